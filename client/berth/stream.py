@@ -12,7 +12,8 @@ from typing import Any, Final
 
 import grpc.aio
 
-from berth.client import Client, Connection
+from berth.client import Client
+from berth.client.transport import Connection
 from berth.pipe import Pipe
 
 VERBS: Final = MappingProxyType(

@@ -17,7 +17,8 @@ from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 import grpc
 
 from berth.channel import DEFAULT_TARGET
-from berth.client import DEFAULT_DEADLINE, Client
+from berth.client import Client
+from berth.client.transport import DEFAULT_DEADLINE
 from berth.v1 import queue_service_pb2 as queue_pb
 
 P = ParamSpec("P")

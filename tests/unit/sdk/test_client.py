@@ -61,7 +61,7 @@ class InThreads:
 
     def __getattr__(self, name: str) -> Any:
         method = getattr(self._client, name)
-        if inspect.isasyncgenfunction(getattr(berth.Client, name)):
+        if not inspect.iscoroutinefunction(getattr(berth.Client, name)):
             return partial(_rows_in_threads, method)
         return partial(asyncio.to_thread, method)
 

@@ -31,7 +31,7 @@ def test_has_every_method_of_the_other() -> None:
 
 
 def _methods(client: type) -> dict[str, Callable[..., Any]]:
-    return {name: each for name, each in vars(client).items() if inspect.isfunction(each) and name[0] != "_"}
+    return {name: each for name, each in inspect.getmembers(client, inspect.isfunction) if name[0] != "_"}
 
 
 async def test_goes_through_lists_and_asks_what_is_no_method(rig: Rig) -> None:

@@ -1,0 +1,98 @@
+"""The methods of `berth.Client` for InspectionService. They build requests; `transport` sends them."""
+
+from collections.abc import Sequence
+
+from berth.client.transport import Transport, read_options
+from berth.items import ItemLike, to_item
+from berth.v1 import inspection_service_pb2 as inspection_pb
+
+
+class InspectionCalls(Transport):
+    """One method for each RPC of InspectionService."""
+
+    async def explain(
+        self,
+        item: ItemLike,
+        *,
+        matrix_rows: int = 0,
+        profile: str = "",
+        max_view_age: float | None = None,
+        any_replica: bool = False,
+    ) -> inspection_pb.ExplainResponse:
+        """Say why an item is where it is, or where a manifest would go: one reason, its turn, and what would help.
+
+        `berth.outcome(answer.plan)` is the verdict. `matrix_rows`: show what every plugin says of so many candidates.
+        """
+        request = inspection_pb.ExplainRequest(
+            item=to_item(item),
+            read=read_options(profile, max_view_age, any_replica=any_replica),
+            matrix_rows=matrix_rows,
+        )
+        return await self._call(lambda to: to.inspection.Explain, request)
+
+    async def list_runs(
+        self,
+        *,
+        namespace: str = "",
+        phases: Sequence[str] = (),
+        names: Sequence[str] = (),
+        page_size: int = 0,
+        page_token: str = "",
+    ) -> inspection_pb.ListRunsResponse:
+        """List the Runs in view, one page; empty `namespace`, `phases` and `names` mean all."""
+        request = inspection_pb.ListRunsRequest(
+            namespace=namespace, phases=phases, names=names, page_size=page_size, page_token=page_token
+        )
+        return await self._call(lambda to: to.inspection.ListRuns, request)
+
+    async def list_pods(
+        self,
+        *,
+        namespace: str = "",
+        phases: Sequence[str] = (),
+        names: Sequence[str] = (),
+        page_size: int = 0,
+        page_token: str = "",
+    ) -> inspection_pb.ListPodsResponse:
+        """List the Pods in view, one page; empty `namespace`, `phases` and `names` mean all."""
+        request = inspection_pb.ListPodsRequest(
+            namespace=namespace, phases=phases, names=names, page_size=page_size, page_token=page_token
+        )
+        return await self._call(lambda to: to.inspection.ListPods, request)
+
+    async def list_candidates(
+        self,
+        *,
+        namespace: str = "",
+        runtime: str = "",
+        kind: str = "",
+        names: Sequence[str] = (),
+        page_size: int = 0,
+        page_token: str = "",
+    ) -> inspection_pb.ListCandidatesResponse:
+        """List the Runtime Pods in view with capacity and use, one page; for `kind` Pod the Nodes.
+
+        Empty `namespace`, `runtime` and `names` mean all.
+        """
+        request = inspection_pb.ListCandidatesRequest(
+            namespace=namespace, runtime=runtime, kind=kind, names=names, page_size=page_size, page_token=page_token
+        )
+        return await self._call(lambda to: to.inspection.ListCandidates, request)
+
+    async def list_reservations(
+        self, *, namespace: str = "", page_size: int = 0, page_token: str = ""
+    ) -> inspection_pb.ListReservationsResponse:
+        """List the room that is taken and not yet seen as assigned, oldest first, one page."""
+        request = inspection_pb.ListReservationsRequest(namespace=namespace, page_size=page_size, page_token=page_token)
+        return await self._call(lambda to: to.inspection.ListReservations, request)
+
+    async def list_pending(
+        self, *, namespace: str = "", page_size: int = 0, page_token: str = ""
+    ) -> inspection_pb.ListPendingResponse:
+        """List what waits in the queue, next first, one page."""
+        request = inspection_pb.ListPendingRequest(namespace=namespace, page_size=page_size, page_token=page_token)
+        return await self._call(lambda to: to.inspection.ListPending, request)
+
+    async def server_info(self) -> inspection_pb.GetServerInfoResponse:
+        """Tell version, role, ages of the views, profiles and counts of the server that answers."""
+        return await self._call(lambda to: to.inspection.GetServerInfo, inspection_pb.GetServerInfoRequest())

@@ -1,0 +1,170 @@
+"""How a call reaches a server: the channel, the deadline, one redirect to the leader. It builds no request."""
+
+import asyncio
+import time
+from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
+from contextlib import contextmanager
+from types import TracebackType
+from typing import Any, Final, Self, TypeVar
+
+import grpc
+import grpc.aio
+
+from berth.channel import DEFAULT_TARGET, host_of, open_channel
+from berth.errors import BerthError
+from berth.v1 import resources_pb2 as pb
+from berth.v1.group_service_pb2_grpc import GroupServiceStub
+from berth.v1.inspection_service_pb2_grpc import InspectionServiceStub
+from berth.v1.placement_service_pb2_grpc import PlacementServiceStub
+from berth.v1.queue_service_pb2_grpc import QueueServiceStub
+
+DEFAULT_DEADLINE: Final = 10.0
+NOT_LEADER: Final = "NOT_LEADER"
+LEADER_ADDRESS: Final = "leader_address"
+NANO: Final = 10**9
+Request = TypeVar("Request")
+Response = TypeVar("Response")
+
+
+class Transport:
+    """The connection behind `berth.Client`."""
+
+    def __init__(
+        self,
+        target: str = DEFAULT_TARGET,
+        *,
+        deadline: float = DEFAULT_DEADLINE,
+        credentials: grpc.ChannelCredentials | None = None,
+        options: Sequence[tuple[str, Any]] = (),
+    ) -> None:
+        """Remember where to connect; `options` are gRPC channel arguments.
+
+        `credentials`: for TLS, with a certificate of the caller's own where the server wants one. A leader that is
+        followed to gets the same.
+        """
+        self.target = target
+        self._deadline = deadline
+        self._options = options
+        self._credentials = credentials
+        self._connection: Connection | None = None
+        self._leader: tuple[str, Connection] | None = None
+        self._closing: set[asyncio.Task[None]] = set()
+
+    async def __aenter__(self) -> Self:
+        self._connection = self._connect(self.target)
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Close the connection; calls in progress end with BerthError. Closing twice does nothing."""
+        connection, self._connection = self._connection, None
+        leader, self._leader = self._leader, None
+        if connection is not None:
+            await connection.channel.close()
+        if leader is not None:
+            await leader[1].channel.close()
+
+    async def _call(self, method: "_Method[Request, Response]", request: Request, wait: float = 0.0) -> Response:
+        """Call; where another replica leads, call that one, once. `wait`: seconds that the server may wait itself."""
+        began = time.monotonic()
+        try:
+            with self._as_berth_errors():
+                return await method(self._opened())(request, timeout=self._deadline + wait)
+        except BerthError as error:
+            if not (leader := _leader_named_by(error)):
+                raise
+        left = max(self._deadline + wait - (time.monotonic() - began), 0.0)
+        with self._as_berth_errors():
+            return await method(self._to(leader))(request, timeout=left)
+
+    async def _stream(self, method: "_Stream[Request, Response]", request: Request) -> AsyncGenerator[Response, None]:
+        """Yield the messages of a stream, which has no deadline. Closing or dropping the generator cancels the call.
+
+        A redirect to the leader is followed once, and only before the first message, so that none is repeated.
+        """
+        connection, may_follow = self._opened(), True
+        while True:
+            call = method(connection)(request)
+            try:
+                with self._as_berth_errors():
+                    async for message in call:
+                        may_follow = False
+                        yield message
+                    return
+            except BerthError as error:
+                leader = _leader_named_by(error)
+                if not (leader and may_follow):
+                    raise
+                connection, may_follow = self._to(leader), False
+            finally:
+                call.cancel()
+
+    def _opened(self) -> "Connection":
+        if self._connection is None:
+            raise RuntimeError("the client is not open: use it inside `async with`")
+        return self._connection
+
+    @contextmanager
+    def _as_berth_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except grpc.aio.AioRpcError as error:
+            raise BerthError.from_rpc_error(error) from error
+        except asyncio.CancelledError:
+            # gRPC says the same when the channel is closed under a call as when the caller itself is cancelled.
+            task = asyncio.current_task()
+            if self._connection is not None or (task is not None and task.cancelling()):
+                raise
+            raise BerthError(grpc.StatusCode.CANCELLED, "the client was closed while the call was on its way") from None
+
+    def _connect(self, target: str) -> "Connection":
+        options = [*self._options]
+        if target != self.target and self._credentials is not None:
+            # Replicas share the certificate of the name that callers know; where they are has no name in it.
+            options.append(("grpc.ssl_target_name_override", host_of(self.target)))
+        return Connection(open_channel(target, credentials=self._credentials, options=options))
+
+    def _to(self, address: str) -> "Connection":
+        """Return a connection to the leader, the same one for as long as it is at that address."""
+        if self._leader is None or self._leader[0] != address:
+            before, self._leader = self._leader, (address, self._connect(address))
+            if before is not None:
+                # Calls that it still answers go on; nobody waits for them here.
+                closing = asyncio.create_task(before[1].channel.close(grace=self._deadline))
+                self._closing.add(closing)
+                closing.add_done_callback(self._closing.discard)
+        return self._leader[1]
+
+
+class Connection:
+    """A channel and the stubs on it, made once."""
+
+    __slots__ = ("channel", "groups", "inspection", "placement", "queue")
+
+    def __init__(self, channel: grpc.aio.Channel) -> None:
+        self.channel = channel
+        self.placement = PlacementServiceStub(channel)
+        self.groups = GroupServiceStub(channel)
+        self.inspection = InspectionServiceStub(channel)
+        self.queue = QueueServiceStub(channel)
+
+
+_Method = Callable[[Connection], "grpc.aio.UnaryUnaryMultiCallable[Request, Response]"]
+_Stream = Callable[[Connection], "grpc.aio.UnaryStreamMultiCallable[Request, Response]"]
+
+
+def _leader_named_by(error: BerthError) -> str:
+    return error.metadata.get(LEADER_ADDRESS, "") if error.reason == NOT_LEADER else ""
+
+
+def read_options(profile: str, max_view_age: float | None, *, any_replica: bool) -> pb.ReadOptions:
+    """Build the options that every read takes; see `berth.Client` for their meaning."""
+    consistency = pb.CONSISTENCY_ANY if any_replica else pb.CONSISTENCY_LEADER
+    read = pb.ReadOptions(profile=profile, consistency=consistency)
+    if max_view_age is not None:
+        read.max_view_age.FromNanoseconds(round(max_view_age * NANO))
+    return read

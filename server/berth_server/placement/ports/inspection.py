@@ -1,0 +1,54 @@
+"""The read-only questions that people ask of the service. Nothing here has behaviour."""
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Protocol
+
+if TYPE_CHECKING:
+    from berth_server.placement import advice, answers
+
+
+class Inspection(Protocol):
+    """What the server believes, for people. Changes nothing. Raises `failures.PlacementError` alone."""
+
+    async def explain(self, question: "advice.ExplainQuestion") -> "advice.ExplainAnswer":
+        """Say why an item is where it is, and what would help. Of its place in the queue only the leader knows."""
+        ...
+
+    async def list_items(
+        self,
+        *,
+        kind: str,
+        namespace: str,
+        phases: Sequence[str],
+        names: Sequence[str] = (),
+        page_size: int,
+        page_token: str,
+    ) -> "answers.Page[answers.ItemSummary]":
+        """List the items of a kind in view, by namespace and name; all of them if `phases` and `names` are empty."""
+        ...
+
+    async def list_candidates(
+        self, *, kind: str, namespace: str, pool: str, names: Sequence[str] = (), page_size: int, page_token: str
+    ) -> "answers.Page[answers.CandidateSummary]":
+        """List the candidates for items of a kind, by namespace and name; all if `pool` and `names` are empty."""
+        ...
+
+    async def list_reservations(
+        self, *, namespace: str, page_size: int, page_token: str
+    ) -> "answers.Page[answers.ReservationInfo]":
+        """List the room that is taken and not yet seen as assigned, oldest first."""
+        ...
+
+    async def list_pending(
+        self, *, namespace: str, page_size: int, page_token: str
+    ) -> "answers.Page[answers.PendingItem]":
+        """List what waits in the queue, next first."""
+        ...
+
+    async def queue_stats(self) -> "answers.QueueStats":
+        """Tell how many keys are in each state, and how many attempts there were."""
+        ...
+
+    async def server_info(self) -> "answers.ServerInfo":
+        """Tell version, role, ages of the views, profiles and counts."""
+        ...
