@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from berth.client import Client
     from berth.errors import BerthError, FieldViolation
-    from berth.items import composite_pod_group, manifest, pod, pod_group, run
+    from berth.items import composite_pod_group, inline_group, manifest, pod, pod_group, run
     from berth.outcomes import (
         AlreadyAssigned,
         AlreadyReserved,
@@ -43,6 +43,7 @@ __all__ = [
     "Unrecognized",
     "Unschedulable",
     "composite_pod_group",
+    "inline_group",
     "manifest",
     "outcome",
     "pod",
@@ -56,7 +57,7 @@ _MODULES = {
     "StreamClient": "berth.stream",
     "SyncClient": "berth.sync",
     **dict.fromkeys(("BerthError", "FieldViolation"), "berth.errors"),
-    **dict.fromkeys(("composite_pod_group", "manifest", "pod", "pod_group", "run"), "berth.items"),
+    **dict.fromkeys(("composite_pod_group", "inline_group", "manifest", "pod", "pod_group", "run"), "berth.items"),
     "with_token_file": "berth.tokens",
 }
 

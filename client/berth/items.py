@@ -39,6 +39,18 @@ def composite_pod_group(
     return group_pb.PlanGroupRequest(composite_pod_group=_key(name, namespace, uid, min_resource_version))
 
 
+def inline_group(*objects: Mapping[str, Any] | tuple[Mapping[str, Any], int]) -> group_pb.PlanGroupRequest:
+    """Ask about the tree that these manifests would make: groups, and their Runs, Pods or templates of Pods.
+
+    `(manifest, 8)` stands for eight copies of a member. Raises ValueError as `manifest` does.
+    """
+    request = group_pb.PlanGroupRequest(inline_group=group_pb.InlineGroup())
+    for each in objects:
+        content, count = each if isinstance(each, tuple) else (each, 0)
+        request.inline_group.objects.add(manifest=manifest(content).manifest, count=count)
+    return request
+
+
 def to_group(group: GroupLike) -> group_pb.PlanGroupRequest:
     """Take `name` or `namespace/name` of a PodGroup, an Item that is a member, or what `pod_group` gives."""
     request = group_pb.PlanGroupRequest()

@@ -23,27 +23,34 @@ _sym_db = _symbol_database.Default()
 
 
 from berth.v1 import resources_pb2 as berth_dot_v1_dot_resources__pb2
+from google.protobuf import struct_pb2 as google_dot_protobuf_dot_struct__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1c\x62\x65rth/v1/group_service.proto\x12\x08\x62\x65rth.v1\x1a\x18\x62\x65rth/v1/resources.proto\"\xbf\x01\n\x10PlanGroupRequest\x12(\n\tpod_group\x18\x01 \x01(\x0b\x32\x13.berth.v1.ObjectKeyH\x00\x12\x32\n\x13\x63omposite_pod_group\x18\x02 \x01(\x0b\x32\x13.berth.v1.ObjectKeyH\x00\x12 \n\x06member\x18\x03 \x01(\x0b\x32\x0e.berth.v1.ItemH\x00\x12#\n\x04read\x18\x04 \x01(\x0b\x32\x15.berth.v1.ReadOptionsB\x06\n\x04what\"\xa8\x01\n\x11PlanGroupResponse\x12$\n\x08snapshot\x18\x01 \x01(\x0b\x32\x12.berth.v1.Snapshot\x12\'\n\x07outcome\x18\x02 \x01(\x0e\x32\x16.berth.v1.GroupOutcome\x12\x0e\n\x06reason\x18\x03 \x01(\t\x12\x0f\n\x07message\x18\x04 \x01(\t\x12#\n\x04root\x18\x05 \x01(\x0b\x32\x15.berth.v1.GroupResult\"\xe9\x02\n\x0bGroupResult\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x0b\n\x03uid\x18\x04 \x01(\t\x12\'\n\x07outcome\x18\x05 \x01(\x0e\x32\x16.berth.v1.GroupOutcome\x12\x0f\n\x07message\x18\x06 \x01(\t\x12\x0f\n\x07minimum\x18\x07 \x01(\x05\x12\x11\n\tscheduled\x18\x08 \x01(\x05\x12\x0f\n\x07pending\x18\t \x01(\x05\x12\x0e\n\x06placed\x18\n \x01(\x05\x12\x14\n\x0ctopology_key\x18\x0b \x01(\t\x12\x0e\n\x06\x64omain\x18\x0c \x01(\t\x12\'\n\x07\x64omains\x18\r \x03(\x0b\x32\x16.berth.v1.DomainResult\x12\'\n\x07members\x18\x0e \x03(\x0b\x32\x16.berth.v1.MemberResult\x12\'\n\x08\x63hildren\x18\x0f \x03(\x0b\x32\x15.berth.v1.GroupResult\"\xc5\x01\n\x0c\x44omainResult\x12\r\n\x05value\x18\x01 \x01(\t\x12\'\n\x07outcome\x18\x02 \x01(\x0e\x32\x16.berth.v1.GroupOutcome\x12\x0e\n\x06placed\x18\x03 \x01(\x05\x12\x0f\n\x07message\x18\x04 \x01(\t\x12\x12\n\x05score\x18\x05 \x01(\x03H\x00\x88\x01\x01\x12&\n\tdiagnosis\x18\x06 \x01(\x0b\x32\x13.berth.v1.Diagnosis\x12\x16\n\x0e\x62locking_group\x18\x07 \x01(\tB\x08\n\x06_score\"\xc7\x01\n\x0cMemberResult\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12!\n\x04item\x18\x02 \x01(\x0b\x32\x13.berth.v1.ObjectKey\x12)\n\tcandidate\x18\x03 \x01(\x0b\x32\x16.berth.v1.CandidateRef\x12\x11\n\tscheduled\x18\x04 \x01(\x08\x12\x0f\n\x07message\x18\x05 \x01(\t\x12&\n\tdiagnosis\x18\x06 \x01(\x0b\x32\x13.berth.v1.Diagnosis\x12\x0f\n\x07\x63\x61veats\x18\x07 \x03(\t*\x81\x02\n\x0cGroupOutcome\x12\x1d\n\x19GROUP_OUTCOME_UNSPECIFIED\x10\x00\x12\x16\n\x12GROUP_OUTCOME_FITS\x10\x01\x12\x1f\n\x1bGROUP_OUTCOME_UNSCHEDULABLE\x10\x02\x12\x1e\n\x1aGROUP_OUTCOME_UNRESOLVABLE\x10\x03\x12!\n\x1dGROUP_OUTCOME_SCHEDULER_ERROR\x10\x04\x12!\n\x1dGROUP_OUTCOME_POD_GROUP_ERROR\x10\x05\x12\x16\n\x12GROUP_OUTCOME_HELD\x10\x06\x12\x1b\n\x17GROUP_OUTCOME_NOT_TRIED\x10\x07\x32T\n\x0cGroupService\x12\x44\n\tPlanGroup\x12\x1a.berth.v1.PlanGroupRequest\x1a\x1b.berth.v1.PlanGroupResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1c\x62\x65rth/v1/group_service.proto\x12\x08\x62\x65rth.v1\x1a\x18\x62\x65rth/v1/resources.proto\x1a\x1cgoogle/protobuf/struct.proto\"\xee\x01\n\x10PlanGroupRequest\x12(\n\tpod_group\x18\x01 \x01(\x0b\x32\x13.berth.v1.ObjectKeyH\x00\x12\x32\n\x13\x63omposite_pod_group\x18\x02 \x01(\x0b\x32\x13.berth.v1.ObjectKeyH\x00\x12 \n\x06member\x18\x03 \x01(\x0b\x32\x0e.berth.v1.ItemH\x00\x12-\n\x0cinline_group\x18\x05 \x01(\x0b\x32\x15.berth.v1.InlineGroupH\x00\x12#\n\x04read\x18\x04 \x01(\x0b\x32\x15.berth.v1.ReadOptionsB\x06\n\x04what\"6\n\x0bInlineGroup\x12\'\n\x07objects\x18\x01 \x03(\x0b\x32\x16.berth.v1.InlineObject\"H\n\x0cInlineObject\x12)\n\x08manifest\x18\x01 \x01(\x0b\x32\x17.google.protobuf.Struct\x12\r\n\x05\x63ount\x18\x02 \x01(\x05\"\xa8\x01\n\x11PlanGroupResponse\x12$\n\x08snapshot\x18\x01 \x01(\x0b\x32\x12.berth.v1.Snapshot\x12\'\n\x07outcome\x18\x02 \x01(\x0e\x32\x16.berth.v1.GroupOutcome\x12\x0e\n\x06reason\x18\x03 \x01(\t\x12\x0f\n\x07message\x18\x04 \x01(\t\x12#\n\x04root\x18\x05 \x01(\x0b\x32\x15.berth.v1.GroupResult\"\x96\x03\n\x0bGroupResult\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x0b\n\x03uid\x18\x04 \x01(\t\x12\'\n\x07outcome\x18\x05 \x01(\x0e\x32\x16.berth.v1.GroupOutcome\x12\x0f\n\x07message\x18\x06 \x01(\t\x12\x0f\n\x07minimum\x18\x07 \x01(\x05\x12\x11\n\tscheduled\x18\x08 \x01(\x05\x12\x0f\n\x07pending\x18\t \x01(\x05\x12\x0e\n\x06placed\x18\n \x01(\x05\x12\x14\n\x0ctopology_key\x18\x0b \x01(\t\x12\x0e\n\x06\x64omain\x18\x0c \x01(\t\x12\'\n\x07\x64omains\x18\r \x03(\x0b\x32\x16.berth.v1.DomainResult\x12\'\n\x07members\x18\x0e \x03(\x0b\x32\x16.berth.v1.MemberResult\x12\'\n\x08\x63hildren\x18\x0f \x03(\x0b\x32\x15.berth.v1.GroupResult\x12+\n\x0cnearest_miss\x18\x10 \x01(\x0b\x32\x15.berth.v1.NearestMiss\"\xf2\x01\n\x0c\x44omainResult\x12\r\n\x05value\x18\x01 \x01(\t\x12\'\n\x07outcome\x18\x02 \x01(\x0e\x32\x16.berth.v1.GroupOutcome\x12\x0e\n\x06placed\x18\x03 \x01(\x05\x12\x0f\n\x07message\x18\x04 \x01(\t\x12\x12\n\x05score\x18\x05 \x01(\x03H\x00\x88\x01\x01\x12&\n\tdiagnosis\x18\x06 \x01(\x0b\x32\x13.berth.v1.Diagnosis\x12\x16\n\x0e\x62locking_group\x18\x07 \x01(\t\x12+\n\x0cnearest_miss\x18\x08 \x01(\x0b\x32\x15.berth.v1.NearestMissB\x08\n\x06_score\"q\n\x0bNearestMiss\x12\x0f\n\x07message\x18\x01 \x01(\t\x12\x0e\n\x06\x64omain\x18\x02 \x01(\t\x12\x11\n\tpod_group\x18\x03 \x01(\t\x12\x0f\n\x07members\x18\x04 \x01(\x05\x12\x1d\n\x05lacks\x18\x05 \x03(\x0b\x32\x0e.berth.v1.Lack\"\xc7\x01\n\x0cMemberResult\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12!\n\x04item\x18\x02 \x01(\x0b\x32\x13.berth.v1.ObjectKey\x12)\n\tcandidate\x18\x03 \x01(\x0b\x32\x16.berth.v1.CandidateRef\x12\x11\n\tscheduled\x18\x04 \x01(\x08\x12\x0f\n\x07message\x18\x05 \x01(\t\x12&\n\tdiagnosis\x18\x06 \x01(\x0b\x32\x13.berth.v1.Diagnosis\x12\x0f\n\x07\x63\x61veats\x18\x07 \x03(\t*\x9e\x02\n\x0cGroupOutcome\x12\x1d\n\x19GROUP_OUTCOME_UNSPECIFIED\x10\x00\x12\x16\n\x12GROUP_OUTCOME_FITS\x10\x01\x12\x1f\n\x1bGROUP_OUTCOME_UNSCHEDULABLE\x10\x02\x12\x1e\n\x1aGROUP_OUTCOME_UNRESOLVABLE\x10\x03\x12!\n\x1dGROUP_OUTCOME_SCHEDULER_ERROR\x10\x04\x12!\n\x1dGROUP_OUTCOME_POD_GROUP_ERROR\x10\x05\x12\x16\n\x12GROUP_OUTCOME_HELD\x10\x06\x12\x1b\n\x17GROUP_OUTCOME_NOT_TRIED\x10\x07\x12\x1b\n\x17GROUP_OUTCOME_SCHEDULED\x10\x08\x32T\n\x0cGroupService\x12\x44\n\tPlanGroup\x12\x1a.berth.v1.PlanGroupRequest\x1a\x1b.berth.v1.PlanGroupResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'berth.v1.group_service_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_GROUPOUTCOME']._serialized_start=1200
-  _globals['_GROUPOUTCOME']._serialized_end=1457
-  _globals['_PLANGROUPREQUEST']._serialized_start=69
-  _globals['_PLANGROUPREQUEST']._serialized_end=260
-  _globals['_PLANGROUPRESPONSE']._serialized_start=263
-  _globals['_PLANGROUPRESPONSE']._serialized_end=431
-  _globals['_GROUPRESULT']._serialized_start=434
-  _globals['_GROUPRESULT']._serialized_end=795
-  _globals['_DOMAINRESULT']._serialized_start=798
-  _globals['_DOMAINRESULT']._serialized_end=995
-  _globals['_MEMBERRESULT']._serialized_start=998
-  _globals['_MEMBERRESULT']._serialized_end=1197
-  _globals['_GROUPSERVICE']._serialized_start=1459
-  _globals['_GROUPSERVICE']._serialized_end=1543
+  _globals['_GROUPOUTCOME']._serialized_start=1612
+  _globals['_GROUPOUTCOME']._serialized_end=1898
+  _globals['_PLANGROUPREQUEST']._serialized_start=99
+  _globals['_PLANGROUPREQUEST']._serialized_end=337
+  _globals['_INLINEGROUP']._serialized_start=339
+  _globals['_INLINEGROUP']._serialized_end=393
+  _globals['_INLINEOBJECT']._serialized_start=395
+  _globals['_INLINEOBJECT']._serialized_end=467
+  _globals['_PLANGROUPRESPONSE']._serialized_start=470
+  _globals['_PLANGROUPRESPONSE']._serialized_end=638
+  _globals['_GROUPRESULT']._serialized_start=641
+  _globals['_GROUPRESULT']._serialized_end=1047
+  _globals['_DOMAINRESULT']._serialized_start=1050
+  _globals['_DOMAINRESULT']._serialized_end=1292
+  _globals['_NEARESTMISS']._serialized_start=1294
+  _globals['_NEARESTMISS']._serialized_end=1407
+  _globals['_MEMBERRESULT']._serialized_start=1410
+  _globals['_MEMBERRESULT']._serialized_end=1609
+  _globals['_GROUPSERVICE']._serialized_start=1900
+  _globals['_GROUPSERVICE']._serialized_end=1984
 # @@protoc_insertion_point(module_scope)

@@ -7,6 +7,7 @@ from berth.v1 import resources_pb2 as _resources_pb2
 from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
+from google.protobuf import struct_pb2 as _struct_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 import builtins as _builtins
@@ -41,6 +42,8 @@ class _GroupOutcomeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_GroupOut
     """It is not decided yet: a group of the tree is not there, members are missing, or one has scheduling gates."""
     GROUP_OUTCOME_NOT_TRIED: _GroupOutcome.ValueType  # 7
     """The decision did not come to it: its parent can't be placed whatever becomes of it."""
+    GROUP_OUTCOME_SCHEDULED: _GroupOutcome.ValueType  # 8
+    """Nothing is left to decide: it has its minimum, and every member is assigned or reserved."""
 
 class GroupOutcome(_GroupOutcome, metaclass=_GroupOutcomeEnumTypeWrapper):
     """What becomes of a group."""
@@ -60,6 +63,8 @@ GROUP_OUTCOME_HELD: GroupOutcome.ValueType  # 6
 """It is not decided yet: a group of the tree is not there, members are missing, or one has scheduling gates."""
 GROUP_OUTCOME_NOT_TRIED: GroupOutcome.ValueType  # 7
 """The decision did not come to it: its parent can't be placed whatever becomes of it."""
+GROUP_OUTCOME_SCHEDULED: GroupOutcome.ValueType  # 8
+"""Nothing is left to decide: it has its minimum, and every member is assigned or reserved."""
 Global___GroupOutcome: _TypeAlias = GroupOutcome  # noqa: Y015
 
 @_typing.final
@@ -71,6 +76,7 @@ class PlanGroupRequest(_message.Message):
     POD_GROUP_FIELD_NUMBER: _builtins.int
     COMPOSITE_POD_GROUP_FIELD_NUMBER: _builtins.int
     MEMBER_FIELD_NUMBER: _builtins.int
+    INLINE_GROUP_FIELD_NUMBER: _builtins.int
     READ_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def pod_group(self) -> _resources_pb2.ObjectKey: ...
@@ -78,8 +84,10 @@ class PlanGroupRequest(_message.Message):
     def composite_pod_group(self) -> _resources_pb2.ObjectKey: ...
     @_builtins.property
     def member(self) -> _resources_pb2.Item:
-        """A member, by what it is; not a manifest of a member that does not exist."""
+        """A Run or Pod of the cluster."""
 
+    @_builtins.property
+    def inline_group(self) -> Global___InlineGroup: ...
     @_builtins.property
     def read(self) -> _resources_pb2.ReadOptions: ...
     def __init__(
@@ -88,17 +96,74 @@ class PlanGroupRequest(_message.Message):
         pod_group: _resources_pb2.ObjectKey | None = ...,
         composite_pod_group: _resources_pb2.ObjectKey | None = ...,
         member: _resources_pb2.Item | None = ...,
+        inline_group: Global___InlineGroup | None = ...,
         read: _resources_pb2.ReadOptions | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["composite_pod_group", b"composite_pod_group", "member", b"member", "pod_group", b"pod_group", "read", b"read", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["composite_pod_group", b"composite_pod_group", "inline_group", b"inline_group", "member", b"member", "pod_group", b"pod_group", "read", b"read", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["composite_pod_group", b"composite_pod_group", "member", b"member", "pod_group", b"pod_group", "read", b"read", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["composite_pod_group", b"composite_pod_group", "inline_group", b"inline_group", "member", b"member", "pod_group", b"pod_group", "read", b"read", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["pod_group", "composite_pod_group", "member"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["pod_group", "composite_pod_group", "member", "inline_group"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
 Global___PlanGroupRequest: _TypeAlias = PlanGroupRequest  # noqa: Y015
+
+@_typing.final
+class InlineGroup(_message.Message):
+    """A tree of groups as it would be once these manifests were applied. They may form a new tree, add members to one that
+    exists, or replace a group or a waiting member of the same name.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OBJECTS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def objects(self) -> _containers.RepeatedCompositeFieldContainer[Global___InlineObject]:
+        """Of one tree, in one namespace. At most 1000 objects and 5000 members."""
+
+    def __init__(
+        self,
+        *,
+        objects: _abc.Iterable[Global___InlineObject] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["objects", b"objects"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___InlineGroup: _TypeAlias = InlineGroup  # noqa: Y015
+
+@_typing.final
+class InlineObject(_message.Message):
+    """One manifest of an InlineGroup."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MANIFEST_FIELD_NUMBER: _builtins.int
+    COUNT_FIELD_NUMBER: _builtins.int
+    count: _builtins.int
+    """Copies of a member, named NAME-0, NAME-1 and so on. 0: the replicas or parallelism of the manifest, else one."""
+    @_builtins.property
+    def manifest(self) -> _struct_pb2.Struct:
+        """A PodGroup, a CompositePodGroup, or anything that Item.manifest takes and that names its PodGroup. A Job with
+        spec.scheduling brings its own PodGroup. A Workload is skipped.
+        """
+
+    def __init__(
+        self,
+        *,
+        manifest: _struct_pb2.Struct | None = ...,
+        count: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["manifest", b"manifest"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["count", b"count", "manifest", b"manifest"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___InlineObject: _TypeAlias = InlineObject  # noqa: Y015
 
 @_typing.final
 class PlanGroupResponse(_message.Message):
@@ -114,8 +179,8 @@ class PlanGroupResponse(_message.Message):
     outcome: Global___GroupOutcome.ValueType
     """Of the root."""
     reason: _builtins.str
-    """A word of a closed list, empty if it fits: Unschedulable, Unresolvable, SchedulerError, PodGroupError,
-    GroupNotFound, WaitingForGroupMembers, Gated.
+    """A word of a closed list, empty if it fits or is scheduled: Unschedulable, Unresolvable, SchedulerError,
+    PodGroupError, GroupNotFound, WaitingForGroupMembers, Gated.
     """
     message: _builtins.str
     """Why, for people."""
@@ -163,11 +228,13 @@ class GroupResult(_message.Message):
     DOMAINS_FIELD_NUMBER: _builtins.int
     MEMBERS_FIELD_NUMBER: _builtins.int
     CHILDREN_FIELD_NUMBER: _builtins.int
+    NEAREST_MISS_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
     """PodGroup or CompositePodGroup."""
     namespace: _builtins.str
     name: _builtins.str
     uid: _builtins.str
+    """Empty for an inline group that does not exist."""
     outcome: Global___GroupOutcome.ValueType
     message: _builtins.str
     """In the words of the condition that the group would get."""
@@ -192,6 +259,10 @@ class GroupResult(_message.Message):
     def children(self) -> _containers.RepeatedCompositeFieldContainer[Global___GroupResult]:
         """Of a CompositePodGroup, in the order in which they are tried: in the domain that it got, else in the first."""
 
+    @_builtins.property
+    def nearest_miss(self) -> Global___NearestMiss:
+        """If it lacks room: that of the domain which lacks the fewest members."""
+
     def __init__(
         self,
         *,
@@ -210,10 +281,11 @@ class GroupResult(_message.Message):
         domains: _abc.Iterable[Global___DomainResult] | None = ...,
         members: _abc.Iterable[Global___MemberResult] | None = ...,
         children: _abc.Iterable[Global___GroupResult] | None = ...,
+        nearest_miss: Global___NearestMiss | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["nearest_miss", b"nearest_miss"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["children", b"children", "domain", b"domain", "domains", b"domains", "kind", b"kind", "members", b"members", "message", b"message", "minimum", b"minimum", "name", b"name", "namespace", b"namespace", "outcome", b"outcome", "pending", b"pending", "placed", b"placed", "scheduled", b"scheduled", "topology_key", b"topology_key", "uid", b"uid"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["children", b"children", "domain", b"domain", "domains", b"domains", "kind", b"kind", "members", b"members", "message", b"message", "minimum", b"minimum", "name", b"name", "namespace", b"namespace", "nearest_miss", b"nearest_miss", "outcome", b"outcome", "pending", b"pending", "placed", b"placed", "scheduled", b"scheduled", "topology_key", b"topology_key", "uid", b"uid"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -232,6 +304,7 @@ class DomainResult(_message.Message):
     SCORE_FIELD_NUMBER: _builtins.int
     DIAGNOSIS_FIELD_NUMBER: _builtins.int
     BLOCKING_GROUP_FIELD_NUMBER: _builtins.int
+    NEAREST_MISS_FIELD_NUMBER: _builtins.int
     value: _builtins.str
     """The value of the label."""
     outcome: Global___GroupOutcome.ValueType
@@ -246,6 +319,10 @@ class DomainResult(_message.Message):
     def diagnosis(self) -> _resources_pb2.Diagnosis:
         """Of the first member that found no place there, with what the nearest candidates lack."""
 
+    @_builtins.property
+    def nearest_miss(self) -> Global___NearestMiss:
+        """Set if the group lacks room there."""
+
     def __init__(
         self,
         *,
@@ -256,16 +333,57 @@ class DomainResult(_message.Message):
         score: _builtins.int | None = ...,
         diagnosis: _resources_pb2.Diagnosis | None = ...,
         blocking_group: _builtins.str = ...,
+        nearest_miss: Global___NearestMiss | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_score", b"_score", "diagnosis", b"diagnosis", "score", b"score"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_score", b"_score", "diagnosis", b"diagnosis", "nearest_miss", b"nearest_miss", "score", b"score"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_score", b"_score", "blocking_group", b"blocking_group", "diagnosis", b"diagnosis", "message", b"message", "outcome", b"outcome", "placed", b"placed", "score", b"score", "value", b"value"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_score", b"_score", "blocking_group", b"blocking_group", "diagnosis", b"diagnosis", "message", b"message", "nearest_miss", b"nearest_miss", "outcome", b"outcome", "placed", b"placed", "score", b"score", "value", b"value"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__score: _TypeAlias = _typing.Literal["score"]  # noqa: Y015
     _WhichOneofArgType__score: _TypeAlias = _typing.Literal["_score", b"_score"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType__score) -> _WhichOneofReturnType__score | None: ...
 
 Global___DomainResult: _TypeAlias = DomainResult  # noqa: Y015
+
+@_typing.final
+class NearestMiss(_message.Message):
+    """How close a group came to fitting."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MESSAGE_FIELD_NUMBER: _builtins.int
+    DOMAIN_FIELD_NUMBER: _builtins.int
+    POD_GROUP_FIELD_NUMBER: _builtins.int
+    MEMBERS_FIELD_NUMBER: _builtins.int
+    LACKS_FIELD_NUMBER: _builtins.int
+    message: _builtins.str
+    """For people: `rack r7 lacks 2 members: gpu 14 of 16 free`."""
+    domain: _builtins.str
+    """The domain of the group's own topology key; empty if it has none."""
+    pod_group: _builtins.str
+    """The PodGroup that lacks room: the group itself, or one below it."""
+    members: _builtins.int
+    """How many members that PodGroup is short of its minimum. An upper bound if its members differ."""
+    @_builtins.property
+    def lacks(self) -> _containers.RepeatedCompositeFieldContainer[_resources_pb2.Lack]:
+        """What these members need together, and what is free in the domain. Empty if the total would suffice."""
+
+    def __init__(
+        self,
+        *,
+        message: _builtins.str = ...,
+        domain: _builtins.str = ...,
+        pod_group: _builtins.str = ...,
+        members: _builtins.int = ...,
+        lacks: _abc.Iterable[_resources_pb2.Lack] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["domain", b"domain", "lacks", b"lacks", "members", b"members", "message", b"message", "pod_group", b"pod_group"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___NearestMiss: _TypeAlias = NearestMiss  # noqa: Y015
 
 @_typing.final
 class MemberResult(_message.Message):

@@ -150,6 +150,7 @@ def _tried(outcomes: list[Outcome], points: Mapping[int, int]) -> tuple[Tried, .
             each.refused[0] if each.refused else None,
             each.blocker,
             points.get(number),
+            each.children,
         )
         for number, each in enumerate(outcomes)
     )

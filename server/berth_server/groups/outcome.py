@@ -42,7 +42,7 @@ class Tried:
     """One domain that was tried: what became of the group there, and how many of its members got a place.
 
     `first`: the first member of a leaf that got none. `blocker`: as in Outcome. `score`: among several that are
-    feasible, the highest is taken.
+    feasible, the highest is taken. `children`: of a composite, those that were tried there.
     """
 
     region: Region
@@ -52,6 +52,7 @@ class Tried:
     first: Refused | None = None
     blocker: str = ""
     score: int | None = None
+    children: "tuple[Outcome, ...]" = field(default=(), compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -70,3 +70,9 @@ class PlacementError(Exception):
         self.metadata = dict(metadata or {})
         self.violations = tuple(violations)
         self.retry_after = retry_after
+
+
+def invalid_field(field: str, description: str) -> PlacementError:
+    """Return the error for one wrong field of a request."""
+    violations = [FieldViolation(field, description)]
+    return PlacementError(Reason.INVALID_FIELD, f"{field}: {description}.", violations=violations)

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum
 
+from berth_server.framework.contracts import Lack
 from berth_server.objects.candidate import CandidateRef, PoolKey
 from berth_server.placement.answers import BindAnswer, Diagnosis, Failure, ReservationInfo, SnapshotInfo
 
@@ -18,6 +19,7 @@ class GroupOutcome(Enum):
     POD_GROUP_ERROR = "PodGroupError"
     HELD = "Held"
     NOT_TRIED = "NotTried"
+    SCHEDULED = "Scheduled"
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +42,17 @@ class MemberAnswer:
 
 
 @dataclass(frozen=True, slots=True)
+class NearestMiss:
+    """How many `members` a PodGroup is short of its minimum. `lacks`: what all of them need, and what is free."""
+
+    pod_group: str
+    members: int
+    message: str
+    domain: str = ""
+    lacks: Sequence[Lack] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class DomainAnswer:
     """One topology domain that was tried. `placed`: members that found a place there. `score`: among feasible ones.
 
@@ -53,6 +66,7 @@ class DomainAnswer:
     blocker: str = ""
     score: int | None = None
     diagnosis: Diagnosis | None = None
+    nearest_miss: NearestMiss | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +102,7 @@ class GroupAnswer:
     domains: Sequence[DomainAnswer] = ()
     members: Sequence[MemberAnswer] = ()
     children: "Sequence[GroupAnswer]" = ()
+    nearest_miss: NearestMiss | None = None
 
 
 @dataclass(frozen=True, slots=True)

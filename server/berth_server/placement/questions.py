@@ -92,10 +92,27 @@ class GroupRef:
 
 
 @dataclass(frozen=True, slots=True)
+class InlineObject:
+    """The manifest of a group or a member. `field`: its path in the request. `copies`: None for one, under its name."""
+
+    field: str
+    what: HypotheticalItem
+    copies: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class InlineGroup:
+    """A tree of groups as it would be once these objects, all of one namespace, were applied."""
+
+    namespace: str
+    objects: tuple[InlineObject, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class PlanGroupQuestion:
     """Where would a whole tree of groups go: the one that a group, or a member, belongs to."""
 
-    what: GroupRef | ExistingItem
+    what: GroupRef | ExistingItem | InlineGroup
     read: ReadOptions = field(default_factory=ReadOptions)
 
 

@@ -6,12 +6,16 @@ from itertools import zip_longest
 from typing import Final
 
 from berth_server.groups.assembly import Whole, seat_of
+from berth_server.groups.evaluation import NOBODY
 from berth_server.groups.outcome import Outcome, Tried, Verdict
 from berth_server.groups.tree import Composite, Leaf, Tree, leaves
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.item import Item
 from berth_server.placement.answers import Diagnosis
 from berth_server.placement.core import Core
+from berth_server.placement.decide.described import not_eligible
+from berth_server.placement.decide.inline_group import shown_uid
+from berth_server.placement.decide.nearest_miss import NearestMisses
 from berth_server.placement.group_answers import (
     Counts,
     DomainAnswer,
@@ -19,7 +23,9 @@ from berth_server.placement.group_answers import (
     GroupName,
     GroupOutcome,
     MemberAnswer,
+    NearestMiss,
 )
+from berth_server.state.cluster import ClusterState
 
 _OUTCOME: Final = {
     Verdict.FITS: GroupOutcome.FITS,
@@ -29,13 +35,15 @@ _OUTCOME: Final = {
 }
 _NOT_TRIED: Final = "not tried: too few are left whatever becomes of it"
 _WOULD_FIT: Final = "it would fit, but not its whole group"
-_ASIDE: Final = "it takes part in no cycle now: Plan with dry_run says why"
 
 
 class GroupDescriber:
     """For one answer, in the step in which the evaluation ended."""
 
-    def __init__(self, core: Core, whole: Whole) -> None:
+    def __init__(self, core: Core, whole: Whole, state: ClusterState) -> None:
+        """`state`: what the tree was assembled from."""
+        self._state = state
+        self._misses = NearestMisses(core.kinds)
         self._core = core
         self._whole = whole
 
@@ -52,21 +60,23 @@ class GroupDescriber:
             pending=sum(len(leaf.pending) for leaf in below),
             placed=0 if outcome is None else len(outcome.placed),
         )
-        ref = GroupName(group.kind, group.namespace, group.name, group.uid)
+        ref = GroupName(group.kind, group.namespace, group.name, shown_uid(group.uid))
         members = self._members(tree, outcome) if isinstance(tree, Leaf) else ()
         if outcome is None:
             children = () if isinstance(tree, Leaf) else [self._group(child, None) for child in tree.children]
             return GroupAnswer(
                 ref, GroupOutcome.NOT_TRIED, counts, topology_key=tree.key, members=members, children=children
             )
+        scheduled = outcome.message == NOBODY and not counts.pending
         return GroupAnswer(
             ref,
-            _OUTCOME[outcome.verdict],
+            GroupOutcome.SCHEDULED if scheduled else _OUTCOME[outcome.verdict],
             counts,
-            message=outcome.message,
+            message="" if scheduled else outcome.message,
             topology_key=tree.key,
-            domain=dict(outcome.region).get(tree.key, "") if outcome.fits else "",
-            domains=[_domain(each) for each in outcome.tried],
+            domain=dict(outcome.region).get(tree.key, "") if outcome.fits or scheduled else "",
+            domains=[_domain(each, self._misses.of_domain(tree, each)) for each in outcome.tried],
+            nearest_miss=self._misses.of_group(outcome),
             members=members,
             children=() if isinstance(tree, Leaf) else self._children(tree, outcome),
         )
@@ -79,14 +89,14 @@ class GroupDescriber:
 
     def _members(self, leaf: Leaf, outcome: Outcome | None) -> list[MemberAnswer]:
         """Describe the members: those that are somewhere, then the others as they are tried."""
-        group = self._core.state.groups.get(leaf.uid)
-        here = [] if group is None else self._core.state.groups.members(group)
+        group = self._state.groups.get(leaf.uid)
+        here = [] if group is None else self._state.groups.members(group)
         aside = {item.uid: item for item in self._whole.aside}
         # Whoever got a place while this was worked out is told where it would have gone.
         pending = {item.uid for item in leaf.pending}
         found = [each for uid in here if uid not in pending and (each := self._scheduled(uid)) is not None]
         found += self._pending(leaf, outcome)
-        found += [_member(aside[uid], message=_ASIDE) for uid in here if uid in aside]
+        found += [_member(aside[uid], message=self._why_aside(aside[uid])) for uid in here if uid in aside]
         return found
 
     def _pending(self, leaf: Leaf, outcome: Outcome | None) -> Iterator[MemberAnswer]:
@@ -98,10 +108,14 @@ class GroupDescriber:
                 caveats = self._core.kind(item).caveats(item, self._core.state.view(item))
                 yield replace(_member(item, candidate=self._candidate(placed[item.uid])), caveats=caveats)
             elif item.uid in refused:
-                diagnosis: Diagnosis = refused[item.uid]
+                diagnosis: Diagnosis = refused[item.uid].diagnosis
                 yield _member(item, message=diagnosis.message, diagnosis=diagnosis)
             else:
                 yield _member(item, message=_WOULD_FIT if number < tried else _NOT_TRIED)
+
+    def _why_aside(self, item: Item) -> str:
+        why = self._core.standing_in_group(item)
+        return "its retry delay has just ended" if why is None else not_eligible(item, why).message
 
     def _scheduled(self, uid: str) -> MemberAnswer | None:
         item = self._core.state.items.get(uid)
@@ -113,7 +127,7 @@ class GroupDescriber:
         return CandidateRef("", uid) if candidate is None else candidate.ref
 
 
-def _domain(tried: Tried) -> DomainAnswer:
+def _domain(tried: Tried, miss: NearestMiss | None) -> DomainAnswer:
     return DomainAnswer(
         value=tried.region[-1][1],
         outcome=_OUTCOME[tried.verdict],
@@ -121,7 +135,8 @@ def _domain(tried: Tried) -> DomainAnswer:
         message=tried.message,
         blocker=tried.blocker,
         score=tried.score,
-        diagnosis=None if tried.first is None else tried.first.why,
+        diagnosis=None if tried.first is None else tried.first.why.diagnosis,
+        nearest_miss=miss,
     )
 
 
@@ -133,4 +148,6 @@ def _member(
     message: str = "",
     diagnosis: Diagnosis | None = None,
 ) -> MemberAnswer:
-    return MemberAnswer(item.kind, item.namespace, item.name, item.uid, candidate, scheduled, message, diagnosis)
+    return MemberAnswer(
+        item.kind, item.namespace, item.name, shown_uid(item.uid), candidate, scheduled, message, diagnosis
+    )

@@ -10,14 +10,14 @@ from berth_server.groups.evaluation import evaluate
 from berth_server.groups.ground import Ground
 from berth_server.groups.outcome import Outcome
 from berth_server.groups.tree import leaves
-from berth_server.placement.answers import Diagnosis
 from berth_server.placement.core import Core
-from berth_server.placement.decide.diagnosis import diagnose_rows
 from berth_server.placement.decide.group_tree import GroupDescriber
+from berth_server.placement.decide.nearest_miss import Refusal, refusal_of
 from berth_server.placement.decide.steps import ShortSteps
 from berth_server.placement.decide.trees import Trees
 from berth_server.placement.group_answers import GroupOutcome, PlanGroupAnswer
-from berth_server.placement.questions import PlanGroupQuestion
+from berth_server.placement.questions import InlineGroup, PlanGroupQuestion
+from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
 from berth_server.state.view import Rows
 
@@ -29,17 +29,25 @@ class GroupPlanner:
         self._core = core
         self._trees = trees
 
-    async def plan(self, question: PlanGroupQuestion) -> PlanGroupAnswer:
-        """See ports.Service."""
+    async def plan(self, question: PlanGroupQuestion, trial: Trial | None = None) -> PlanGroupAnswer:
+        """See ports.Service. With a `trial`, what it holds counts, and the members are placed in it if they fit."""
         core, read = self._core, question.read
         engines = core.reader.engines_of(read.profile)
-        found = await self._trees.find(question.what, read)
-        core.reader.let_time_pass()
-        whole = self._trees.assembled(found)
+        if isinstance(question.what, InlineGroup):
+            whole, state = await self._trees.drafted(question.what, read)
+        else:
+            found = await self._trees.find(question.what, read)
+            core.reader.let_time_pass()
+            whole, state = self._trees.assembled(found), core.state
         if not isinstance(whole, Whole):
             return self.not_evaluated(whole)
-        ground = Ground(core.state, engines, core.kinds, Trial(core.state), ShortSteps(core.clock))
-        return self.evaluated(whole, await evaluate(ground, whole.tree, self.explain))
+        on = Trial(core.state) if trial is None else trial
+        ground = Ground(core.state, engines, core.kinds, on, ShortSteps(core.clock))
+        outcome = await evaluate(ground, whole.tree, self.explain)
+        if trial is not None:
+            for each in outcome.placed:
+                trial.place(each.item, each.candidate)
+        return self.evaluated(whole, outcome, state)
 
     def not_evaluated(self, why: Holding | Broken) -> PlanGroupAnswer:
         """Answer for a tree that is none yet, or never will be as it is."""
@@ -49,14 +57,13 @@ class GroupPlanner:
             return PlanGroupAnswer(snapshot, outcome, outcome.value, why.message)
         return PlanGroupAnswer(snapshot, GroupOutcome.HELD, why.why.value, why.message)
 
-    def evaluated(self, whole: Whole, outcome: Outcome) -> PlanGroupAnswer:
-        """Describe what was decided with `explain`, in the step in which that ended."""
-        root = GroupDescriber(self._core, whole).describe(outcome)
-        reason = "" if outcome.fits else root.outcome.value
+    def evaluated(self, whole: Whole, outcome: Outcome, state: ClusterState | None = None) -> PlanGroupAnswer:
+        """Describe what was decided with `explain`, in the step in which that ended. `state`: of an inline group."""
+        root = GroupDescriber(self._core, whole, state or self._core.state).describe(outcome)
+        reason = "" if root.outcome in (GroupOutcome.FITS, GroupOutcome.SCHEDULED) else root.outcome.value
         pools = sorted({item.pool for leaf in leaves(whole.tree) for item in leaf.pending})
         return PlanGroupAnswer(self._core.reader.snapshot_of_all(), root.outcome, reason, root.message, root, pools)
 
-    def explain(self, cycle: Cycle, rows: Rows, codes: Codes, first: bool) -> Diagnosis:  # noqa: FBT001 -- Explain
+    def explain(self, cycle: Cycle, rows: Rows, codes: Codes, first: bool) -> Refusal:  # noqa: FBT001 -- Explain
         """Say why none of `rows` takes a member. `groups.filling.Explain`."""
-        # Members of a group are mostly alike, and what the nearest candidate lacks takes longest to find out.
-        return diagnose_rows(cycle, rows, codes, self._core.kind(cycle.item).WORDS, nearest=first)
+        return refusal_of(self._core.kind(cycle.item), cycle, rows, codes, first=first)

@@ -19,11 +19,12 @@ from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.clock import Clock
 from berth_server.objects.decode import DecodeError
 from berth_server.objects.item import Item
+from berth_server.objects.resources import Resource
 from berth_server.objects.timestamps import instant
 from berth_server.placement import answers, paging
 from berth_server.placement.decide.diagnosis import diagnose, of_fault
 from berth_server.placement.events.ingest import Ingest
-from berth_server.placement.failures import FieldViolation, PlacementError, Reason
+from berth_server.placement.failures import PlacementError, Reason, invalid_field
 from berth_server.placement.questions import (
     Consistency,
     ExistingItem,
@@ -80,7 +81,7 @@ class Reader:
         self.check_kind(ref.kind, "item")
         self.check_view(read)
         if isinstance(ref, HypotheticalItem):
-            return self._hypothetical(ref)
+            return self.hypothetical(ref, "item.manifest")
         await self.wait_for(ref.kind, ref.min_version, read)
         return self.find(ref)
 
@@ -118,13 +119,26 @@ class Reader:
             )
         return self._state.items[uid]
 
+    def hypothetical(self, ref: HypotheticalItem, field: str) -> Item:
+        """Return the item of a manifest. Raises PlacementError INVALID_FIELD at `field`."""
+        item = self._kinds[ref.kind].see(self.decode(ref, field), monotonic=self._clock.monotonic(), before=None)
+        assert isinstance(item, Item)
+        # It was never seen: whatever version the manifest carries is none of this view.
+        return replace(item, version=0)
+
+    def decode(self, ref: HypotheticalItem, field: str) -> Resource:
+        """Decode a manifest of a followed kind. Raises PlacementError INVALID_FIELD at `field`."""
+        try:
+            return self._kinds.decoder.decode(ref.kind, ref.manifest)
+        except DecodeError as error:
+            raise invalid_field(field, str(error)) from None
+
     def check_kind(self, kind: str, field: str) -> None:
         """Raise PlacementError INVALID_FIELD for a kind of items that this server does not follow."""
         if kind not in self._kinds:
             known = ", ".join(each.NAME for each in self._kinds)
             description = f"this server does not follow {kind}s, only {known}: see `kinds` in its configuration"
-            violations = [FieldViolation(field, description)]
-            raise PlacementError(Reason.INVALID_FIELD, f"{field}: {description}.", violations=violations)
+            raise invalid_field(field, description)
 
     def lead(self) -> None:
         """Raise PlacementError NOT_LEADER, or NO_LEADER if nobody is known to lead, unless this replica decides."""
@@ -142,12 +156,7 @@ class Reader:
         """Return the engines of that profile by kind, "" for the default. Raises PlacementError INVALID_FIELD."""
         engines = self.engines.get(profile or next(iter(self.engines)))
         if engines is None:
-            description = f"no profile {profile!r}; this server has {', '.join(self.engines)}"
-            raise PlacementError(
-                Reason.INVALID_FIELD,
-                f"read.profile: {description}.",
-                violations=[FieldViolation("read.profile", description)],
-            )
+            raise invalid_field("read.profile", f"no profile {profile!r}; this server has {', '.join(self.engines)}")
         return engines
 
     def likeness(self, item: Item) -> tuple[Hashable, ...]:
@@ -254,20 +263,6 @@ class Reader:
         """Return the diagnosis of an item that can't be judged on any candidate; None: it can."""
         found = self._kinds.of(item).unjudgeable(item)
         return None if found is None else of_fault(*found)
-
-    def _hypothetical(self, ref: HypotheticalItem) -> Item:
-        try:
-            resource = self._kinds.decoder.decode(ref.kind, ref.manifest)
-        except DecodeError as error:
-            raise PlacementError(
-                Reason.INVALID_FIELD,
-                f"item.manifest: {error}.",
-                violations=[FieldViolation("item.manifest", str(error))],
-            ) from None
-        item = self._kinds[ref.kind].see(resource, monotonic=self._clock.monotonic(), before=None)
-        assert isinstance(item, Item)
-        # It was never seen: whatever version the manifest carries is none of this view.
-        return replace(item, version=0)
 
 
 def chosen(kind: Kind, cycle: Cycle, best: int) -> int:

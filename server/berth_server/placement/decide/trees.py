@@ -6,8 +6,10 @@ from berth_server.groups.assembly import MAX_DEPTH, Broken, Held, Holding, Whole
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.placement.core import Core
-from berth_server.placement.failures import FieldViolation, PlacementError, Reason
-from berth_server.placement.questions import ExistingItem, GroupRef, ReadOptions
+from berth_server.placement.decide.inline_group import draft_of
+from berth_server.placement.failures import PlacementError, Reason, invalid_field
+from berth_server.placement.questions import ExistingItem, GroupRef, InlineGroup, ReadOptions
+from berth_server.state.cluster import ClusterState
 
 
 class Trees:
@@ -28,13 +30,20 @@ class Trees:
             return self._named(what)
         item = await self._core.reader.locate(what, read)
         if not item.group:
-            description = f"{item.title} belongs to no group; ask Plan with dry_run about it alone"
-            raise PlacementError(
-                Reason.INVALID_FIELD, f"member: {description}.", violations=[FieldViolation("member", description)]
-            )
+            raise invalid_field("member", f"{item.title} belongs to no group; ask Plan with dry_run about it alone")
         group = self._core.state.groups.named(POD_GROUP, item.namespace, item.group)
         missing = f"{item.title} names PodGroup {item.namespace}/{item.group}, which is not there"
         return group or Holding(Held.GROUP_NOT_FOUND, missing)
+
+    async def drafted(self, inline: InlineGroup, read: ReadOptions) -> tuple[Whole | Holding | Broken, ClusterState]:
+        """Build the tree of an inline group; return it with the state that holds its groups and members.
+
+        Raises PlacementError as `find` does.
+        """
+        self._check_followed()
+        self._core.reader.check_view(read)
+        draft = await draft_of(self._core, inline)
+        return self._assembled(draft.state, draft.root), draft.state
 
     def assembled(self, found: Group | Holding) -> Whole | Holding | Broken:
         """Build the tree that a group belongs to, as of now."""
@@ -43,9 +52,12 @@ class Trees:
             now = self._core.state.groups.get(found.uid)
             found = now or Holding(Held.GROUP_NOT_FOUND, f"{found.title} is gone")
         root = root_of(self._core.state, found) if isinstance(found, Group) else found
+        return self._assembled(self._core.state, root)
+
+    def _assembled(self, state: ClusterState, root: Group | Holding | Broken) -> Whole | Holding | Broken:
         if not isinstance(root, Group):
             return root
-        return assemble(self._core.state, root, takes_part=self._takes_part, is_gated=self._is_gated)
+        return assemble(state, root, takes_part=self._takes_part, is_gated=self._is_gated)
 
     def root(self, found: Group | Holding) -> Group | None:
         """Return the root of the tree that a group is in, as of now; None: there is none."""
@@ -79,10 +91,7 @@ class Trees:
 
     def _check_followed(self) -> None:
         if POD_GROUP not in self._core.kinds.followed:
-            description = "this server does not follow PodGroups: see `groups` in its configuration"
-            raise PlacementError(
-                Reason.INVALID_FIELD, f"group: {description}.", violations=[FieldViolation("group", description)]
-            )
+            raise invalid_field("group", "this server does not follow PodGroups: see `groups` in its configuration")
 
     def _takes_part(self, item: Item) -> bool:
         kind, clock = self._core.kind(item), self._core.clock

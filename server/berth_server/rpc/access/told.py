@@ -21,6 +21,7 @@ def _group(answer: GroupAnswer) -> GroupAnswer:
     return replace(
         answer,
         domains=(),
+        nearest_miss=None,
         members=[_member(each) for each in answer.members],
         children=[_group(each) for each in answer.children],
     )

@@ -8,6 +8,7 @@ from berth_server.placement.group_answers import (
     GroupAnswer,
     GroupOutcome,
     MemberAnswer,
+    NearestMiss,
     PlanGroupAnswer,
 )
 from berth_server.rpc.codec.encode import int32, put_candidate, put_diagnosis, put_snapshot
@@ -20,6 +21,7 @@ _OUTCOME: Final = {
     GroupOutcome.POD_GROUP_ERROR: pb.GROUP_OUTCOME_POD_GROUP_ERROR,
     GroupOutcome.HELD: pb.GROUP_OUTCOME_HELD,
     GroupOutcome.NOT_TRIED: pb.GROUP_OUTCOME_NOT_TRIED,
+    GroupOutcome.SCHEDULED: pb.GROUP_OUTCOME_SCHEDULED,
 }
 
 
@@ -41,6 +43,7 @@ def _put_group(into: pb.GroupResult, answer: GroupAnswer) -> None:
     into.scheduled, into.pending, into.placed = counts.scheduled, counts.pending, counts.placed
     into.topology_key = answer.topology_key
     into.domain = answer.domain
+    _put_miss(into.nearest_miss, answer.nearest_miss)
     for domain in answer.domains:
         _put_domain(into.domains.add(), domain)
     for member in answer.members:
@@ -55,10 +58,19 @@ def _put_domain(into: pb.DomainResult, answer: DomainAnswer) -> None:
     into.placed = answer.placed
     into.message = answer.message
     into.blocking_group = answer.blocker
+    _put_miss(into.nearest_miss, answer.nearest_miss)
     if answer.score is not None:
         into.score = answer.score
     if answer.diagnosis is not None:
         put_diagnosis(into.diagnosis, answer.diagnosis)
+
+
+def _put_miss(into: pb.NearestMiss, miss: NearestMiss | None) -> None:
+    if miss is None:
+        return
+    into.message, into.domain, into.pod_group, into.members = miss.message, miss.domain, miss.pod_group, miss.members
+    for lack in miss.lacks:
+        into.lacks.add(resource=lack.resource, needs=lack.needs, free=lack.free)
 
 
 def _put_member(into: pb.MemberResult, answer: MemberAnswer) -> None:

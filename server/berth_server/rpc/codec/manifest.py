@@ -34,9 +34,19 @@ def hypothetical(manifest: Struct, field: str, check: Violations) -> Hypothetica
 
     An absent name becomes `hypothetical`, an absent namespace `default`.
     """
+    return as_item(as_json(manifest, field, check), field, check)
+
+
+def as_json(manifest: Struct, field: str, check: Violations) -> dict[str, Any]:
+    """Return a manifest of any kind as JSON values, with a name and a namespace."""
     whole = _members(manifest.fields.items(), field, check)
-    kind = _checked_kind(whole, field, check)
     whole["metadata"] = _metadata(whole.get("metadata"), f"{field}.metadata", check)
+    return whole
+
+
+def as_item(whole: dict[str, Any], field: str, check: Violations) -> HypotheticalItem:
+    """Return the item that the result of `as_json` stands for."""
+    kind = _checked_kind(whole, field, check)
     if kind in TEMPLATES:
         whole, kind = pod_of(whole, field, check), POD
     if kind == POD:

@@ -1,0 +1,141 @@
+"""Builds the tree of groups that would exist once some manifests were applied. It must not change the real state.
+
+The manifests are laid over the cluster. They may form a new tree, add members to one that exists, or replace a group
+or a waiting member of the same name. A member that already has a place keeps it.
+"""
+
+from collections.abc import Mapping
+from copy import copy
+from dataclasses import dataclass, replace
+from typing import Final, TypeVar
+
+from berth_server.groups.assembly import Broken, Held, Holding, root_of, seat_of
+from berth_server.groups.objects import GroupResource, group_of
+from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP, Group
+from berth_server.objects.item import Item
+from berth_server.placement.core import Core
+from berth_server.placement.decide.steps import ShortSteps
+from berth_server.placement.failures import invalid_field
+from berth_server.placement.questions import InlineGroup, InlineObject
+from berth_server.state.cluster import ClusterState
+from berth_server.state.groups import Groups
+
+_MADE_UP: Final = "inline:"
+"""Prefix of the UIDs that tell inline objects apart during an evaluation."""
+_Name = tuple[str, str]
+"""(kind, name)."""
+T = TypeVar("T", Group, Item)
+
+
+@dataclass(frozen=True, slots=True)
+class Draft:
+    """`state`: read-only; its groups and items are those of one tree, everything else is the real state's."""
+
+    state: ClusterState
+    root: Group | Holding | Broken
+
+
+def shown_uid(uid: str) -> str:
+    """Return the UID that an answer shows: none for an object that does not exist."""
+    return "" if uid.startswith(_MADE_UP) else uid
+
+
+async def draft_of(core: Core, inline: InlineGroup) -> Draft:
+    """Lay the manifests over the cluster as it is on return. Raises PlacementError INVALID_FIELD."""
+    groups: dict[_Name, Group] = {}
+    members: dict[_Name, Item] = {}
+    fields: dict[_Name, str] = {}  # each group that is given or named -> the first manifest that does so
+    pause, now = ShortSteps(core.clock), core.clock.wall()
+    for each in inline.objects:
+        await pause()
+        if each.what.kind in (POD_GROUP, COMPOSITE_POD_GROUP):
+            group = _group(core, each)
+            _add(groups, group, group.name, now, each.field)
+            fields.setdefault((group.kind, group.name), each.field)
+            continue
+        item = _member(core, each)
+        fields.setdefault((POD_GROUP, item.group or ""), each.field)
+        for name in [item.name] if each.copies is None else [f"{item.name}-{n}" for n in range(each.copies)]:
+            await pause()
+            _add(members, item, name, now, each.field)
+    core.reader.let_time_pass()
+    state = copy(core.state)
+    state.groups = _groups(core.state.groups, inline.namespace, groups, list(fields))
+    state.items = _items(core.state, state.groups, members)
+    for item in state.items.values():
+        state.groups.follow(None, item)
+    return Draft(state, _root(state, inline.namespace, fields))
+
+
+def _group(core: Core, given: InlineObject) -> Group:
+    kind = given.what.kind
+    if kind not in core.kinds.followed:
+        raise invalid_field(given.field, f"this server does not follow {kind}s: see `groups` in its configuration")
+    resource = core.reader.decode(given.what, given.field)
+    assert isinstance(resource, GroupResource)
+    return group_of(resource)
+
+
+def _member(core: Core, given: InlineObject) -> Item:
+    core.reader.check_kind(given.what.kind, given.field)
+    item = core.reader.hypothetical(given.what, given.field)
+    if not item.group:
+        link = "spec.schedulingGroup.podGroupName of a Pod, or the annotation berth.dev/pod-group-name of a Run"
+        raise invalid_field(given.field, f"{item.title} names no PodGroup: set {link}")
+    if item.assigned:
+        raise invalid_field(given.field, f"{item.title} is assigned to {item.assigned_name}: leave that out")
+    return item
+
+
+def _add(into: dict[_Name, T], thing: T, name: str, now: int, field: str) -> None:
+    if (thing.kind, name) in into:
+        raise invalid_field(f"{field}.metadata.name", f"{thing.kind} {name} is given twice: rename one of them")
+    uid = f"{_MADE_UP}{thing.kind}/{thing.namespace}/{name}"
+    into[thing.kind, name] = replace(thing, name=name, uid=uid, arrival=now)
+
+
+def _groups(real: Groups, namespace: str, given: Mapping[_Name, Group], names: list[_Name]) -> Groups:
+    """Collect the named groups and all that are linked to them, whether given or real."""
+    found, priority = Groups(), 0
+    while names:
+        kind, name = names.pop()
+        there = real.named(kind, namespace, name)
+        group = given.get((kind, name), there)
+        if group is None or found.named(kind, namespace, name) is not None:
+            continue
+        if there is not None:
+            group, priority = replace(group, uid=there.uid, arrival=there.arrival), there.priority
+        found.put(group)
+        names += [(COMPOSITE_POD_GROUP, group.parent), *((each.kind, each.name) for each in real.children(group))]
+    # Admission fills in spec.priority, so a manifest without it must not contradict the tree that it joins.
+    for group in [each for each in found if (each.kind, each.name) in given and not each.priority]:
+        found.put(replace(group, priority=priority))
+    return found
+
+
+def _items(real: ClusterState, groups: Groups, given: Mapping[_Name, Item]) -> dict[str, Item]:
+    found = dict(given)
+    for group in groups:
+        for uid in real.groups.members(group):
+            there = real.items[uid]
+            new = given.get((there.kind, there.name))
+            if new is None or seat_of(real, there) is not None:
+                found[there.kind, there.name] = there
+            else:
+                found[there.kind, there.name] = replace(new, uid=uid, arrival=there.arrival)
+    return {item.uid: item for item in found.values()}
+
+
+def _root(state: ClusterState, namespace: str, fields: Mapping[_Name, str]) -> Group | Holding | Broken:
+    roots: list[Group] = []
+    for (kind, name), field in fields.items():
+        group = state.groups.named(kind, namespace, name)
+        if group is None:
+            return Holding(Held.GROUP_NOT_FOUND, f"{kind} {namespace}/{name} is neither given nor in the cluster")
+        root = root_of(state, group)
+        if not isinstance(root, Group):
+            return root
+        if roots and root is not roots[0]:
+            raise invalid_field(field, f"belongs to {root.title}, others to {roots[0].title}: ask about one tree")
+        roots.append(root)
+    return roots[0]

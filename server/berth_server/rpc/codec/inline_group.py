@@ -1,0 +1,110 @@
+"""A group given as manifests: the groups and members that applying them would create.
+
+Templates are expanded as their controllers would expand them. This module must not look at the cluster: whether the
+objects form one tree is decided where the groups that already exist are known.
+"""
+
+from typing import Any, Final
+
+import msgspec
+
+from berth.v1 import group_service_pb2 as pb
+from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
+from berth_server.placement.questions import HypotheticalItem, InlineGroup, InlineObject
+from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN, as_item, as_json
+from berth_server.rpc.codec.template import JSON, TEMPLATES
+from berth_server.rpc.codec.violations import Violations
+
+MAX_OBJECTS: Final = 1000
+MAX_MEMBERS: Final = 5000
+_GROUPS: Final = (POD_GROUP, COMPOSITE_POD_GROUP)
+_WORKLOAD: Final = "Workload"
+"""Accepted and skipped: a group carries its own copy of everything that placement needs from its Workload."""
+_KINDS: Final = (*_GROUPS, _WORKLOAD, RUN, POD, *TEMPLATES)
+_JOBS: Final = ("Job", "CronJob")
+
+
+def inline_group(inline: pb.InlineGroup, field: str, check: Violations) -> InlineGroup:
+    """Decode the objects of one tree, and record what is wrong with them in `check`."""
+    field = f"{field}.objects"
+    if len(inline.objects) > MAX_OBJECTS:
+        check.add(field, f"must have at most {MAX_OBJECTS} entries, not {len(inline.objects)}; use count for copies")
+        return InlineGroup(DEFAULT_NAMESPACE, ())
+    found = [made for index, each in enumerate(inline.objects) for made in _objects(each, f"{field}[{index}]", check)]
+    if not found:
+        check.add(field, "must hold a group or a member")
+        return InlineGroup(DEFAULT_NAMESPACE, ())
+    namespace = found[0].what.namespace
+    for each in found:
+        if each.what.namespace != namespace:
+            check.add(f"{each.field}.metadata.namespace", f"must be {namespace}: a tree of groups has one namespace")
+    members = sum(1 if each.copies is None else each.copies for each in found if each.what.kind not in _GROUPS)
+    if members > MAX_MEMBERS:
+        check.add(field, f"must come to at most {MAX_MEMBERS} members, not {members}")
+    return InlineGroup(namespace, tuple(found))
+
+
+def _objects(given: pb.InlineObject, path: str, check: Violations) -> list[InlineObject]:
+    field = f"{path}.manifest"
+    whole = as_json(given.manifest, field, check)
+    whole.pop("status", None)  # the API server drops it on create
+    kind = whole.get("kind")
+    if kind not in _KINDS:
+        check.add(f"{field}.kind", f"must be {', '.join(_KINDS)}")
+        return [_group({**whole, "kind": POD_GROUP}, field)]
+    if given.count < 0 or (given.count and kind in (*_GROUPS, _WORKLOAD)):
+        check.add(f"{path}.count", "must be unset, or a positive number of copies of a member")
+    if kind == _WORKLOAD:
+        return []
+    if kind in _GROUPS:
+        return [_group(whole, field)]
+    if kind in TEMPLATES:
+        return _of_template(whole, given.count, field, check)
+    return [InlineObject(field, as_item(whole, field, check), given.count or None)]
+
+
+def _of_template(owner: JSON, count: int, field: str, check: Violations) -> list[InlineObject]:
+    """Return the Pods that a controller would create; for a Job with `spec.scheduling`, its PodGroup too."""
+    *to_spec, _ = TEMPLATES[owner["kind"]][1]
+    spec, path = _at(owner, *to_spec), ".".join((field, *to_spec))
+    if owner["kind"] not in _JOBS:
+        copies = count or _number(spec, "replicas", 1, path, check)
+        return [InlineObject(field, as_item(owner, field, check), copies)]
+    parallelism = count or _number(spec, "parallelism", 1, path, check)
+    copies = count or min(parallelism, _number(spec, "completions", parallelism, path, check))
+    groups = []
+    pod = _at(spec, "template", "spec")
+    if isinstance(spec.get("scheduling"), dict) and "schedulingGroup" not in pod:
+        pod["schedulingGroup"] = {"podGroupName": owner["metadata"]["name"]}
+        scheduling = _with_policy(spec["scheduling"], parallelism)
+        groups.append(_group({"kind": POD_GROUP, "metadata": owner["metadata"], "spec": scheduling}, field))
+    return [*groups, InlineObject(field, as_item(owner, field, check), copies)]
+
+
+def _with_policy(scheduling: JSON, parallelism: int) -> JSON:
+    """Apply the defaults of the Job controller: the basic policy, and all Pods for a gang without minCount."""
+    policy = scheduling.get("schedulingPolicy") or {"basic": {}}
+    if isinstance(policy, dict) and isinstance(policy.get("gang"), dict):
+        policy = {"gang": {"minCount": max(parallelism, 1), **policy["gang"]}}
+    return {**scheduling, "schedulingPolicy": policy}
+
+
+def _group(whole: JSON, field: str) -> InlineObject:
+    manifest = msgspec.json.encode(whole)
+    return InlineObject(field, HypotheticalItem(whole["kind"], manifest, whole["metadata"]["namespace"]))
+
+
+def _number(spec: JSON, key: str, default: int, path: str, check: Violations) -> int:
+    value = spec.get(key)
+    if type(value) is int and value >= 0:
+        return value
+    if value is not None:
+        check.add(f"{path}.{key}", "must be an integer of at least 0")
+    return default
+
+
+def _at(value: Any, *path: str) -> JSON:
+    """Return the object at a path, or an empty one: `as_item` reports a template that is malformed."""
+    for step in path:
+        value = value.get(step) if isinstance(value, dict) else None
+    return value if isinstance(value, dict) else {}

@@ -1,0 +1,132 @@
+"""PlanGroup on manifests, from the SDK's request to the answer: it foretells what applying them comes to."""
+
+from typing import Any
+
+import pytest
+
+import berth
+from berth_server.placement.failures import PlacementError, Reason
+from berth_server.placement.group_answers import GroupOutcome, PlanGroupAnswer
+from berth_server.rpc.codec.decode_groups import plan_group_question
+from tests.builders import Json
+from tests.group_objects import RACK, composite, member_pod, pod_group, stage
+from tests.harness import Harness
+from tests.invariants import canonical
+from tests.members import KINDS, Members
+from tests.pods import node_json, pod_json
+from tests.unit.placement.decide.test_plan_group import goes
+
+both_kinds = pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.kind)
+GANG: Json = {"schedulingPolicy": {"gang": {}}}
+
+
+async def asked(harness: Harness, *objects: Any) -> PlanGroupAnswer:
+    """Ask, and check that the state is untouched."""
+    state = harness.core.state
+    before = canonical(state), list(state.groups), state.generation
+    answer = await harness.service.plan_group(plan_group_question(berth.inline_group(*objects), deadline=None))
+    assert (canonical(state), list(state.groups), state.generation) == before
+    return answer
+
+
+def owner(kind: str, *, linked: bool = True, **spec: Any) -> Json:
+    """Build an object with a template of Pods."""
+    spec["template"] = {"spec": (member_pod if linked else pod_json)("w")["spec"]}
+    spec = {"jobTemplate": {"spec": spec}} if kind == "CronJob" else spec
+    return {"kind": kind, "metadata": {"name": "w", "namespace": "ns"}, "spec": spec}
+
+
+@both_kinds
+@pytest.mark.parametrize(("size", "want_placed"), [(2, 3), (4, 5), (6, 0)])
+async def test_the_answer_is_what_then_happens(kind: Members, size: int, want_placed: int) -> None:
+    """Every member goes where it was said to go, or nobody does."""
+    harness = await stage(*kind.place("p", 3, rack="a"), *kind.place("q", 3, rack="b"), *kind.place("r", 2, rack="b"))
+    groups = [composite("c", 2), pod_group("g", size, parent="c", key=RACK), pod_group("h", 1, parent="c")]
+    workload = {"kind": "Workload"}
+    answer = await asked(harness, workload, *groups, (kind.member("w"), size), kind.member("lead", "h"))
+    assert answer.root is not None
+    members = [each for child in answer.root.children for each in child.members]
+    assert {answer.root.group.uid, *(each.uid for each in members)} == {""}
+    for each in (*groups, *(kind.member(f"w-{n}") for n in range(size)), kind.member("lead", "h")):
+        harness.put(each)
+    harness.pump()
+    await harness.drive()
+    assert kind.placed(harness) == {each.name: each.candidate.name for each in members if each.candidate}
+    assert len(kind.placed(harness)) == want_placed
+
+
+@pytest.mark.parametrize(
+    ("objects", "want_minimum", "want_members"),
+    [
+        pytest.param([pod_group(), owner("Deployment", replicas=3)], 2, 3, id="replicas"),
+        pytest.param([pod_group(), (owner("StatefulSet", replicas=3), 5)], 2, 5, id="count wins"),
+        pytest.param([pod_group(), owner("Job", parallelism=4, completions=3)], 2, 3, id="few completions"),
+        pytest.param([owner("Job", linked=False, parallelism=4, scheduling=GANG)], 4, 4, id="a gang Job"),
+        pytest.param([owner("CronJob", linked=False, parallelism=2, scheduling={})], 1, 2, id="a basic CronJob"),
+    ],
+)
+async def test_templates(objects: list[Any], want_minimum: int, want_members: int) -> None:
+    """A template stands for as many Pods as its controller would create at once."""
+    answer = await asked(await stage(node_json("n", cpu="9")), *objects)
+    assert answer.root is not None
+    assert (answer.root.counts.minimum, list(goes(answer))) == (want_minimum, [f"w-{n}" for n in range(want_members)])
+
+
+@both_kinds
+async def test_manifests_are_laid_over_the_cluster(kind: Members) -> None:
+    """They add to a tree or replace a part of it; a member that runs stays and pins the domain."""
+    harness = await stage(
+        *kind.place("p", 3, rack="a"),
+        *kind.place("q", 9, rack="b"),
+        composite("c", 1, priority=7),
+        pod_group("g", 3, parent="c", key=RACK, priority=7),
+        kind.member("a", on="p"),
+        kind.member("b"),
+    )
+    assert (await asked(harness, kind.member("a"), kind.member("b"))).reason == "WaitingForGroupMembers"
+    for objects, want in (([kind.member("a"), kind.member("c")], 2), ([pod_group("g", 2, parent="c", key=RACK)], 1)):
+        root = (await asked(harness, *objects)).root
+        assert root is not None
+        assert (root.children[0].domain, root.counts.scheduled, root.counts.placed) == ("a", 1, want)
+
+
+@pytest.mark.parametrize(
+    ("objects", "want_outcome"),
+    [
+        pytest.param([member_pod("a")], GroupOutcome.HELD, id="no group"),
+        pytest.param([pod_group(parent="c")], GroupOutcome.HELD, id="no parent"),
+        pytest.param([composite("c", parent="c")], GroupOutcome.POD_GROUP_ERROR, id="its own parent"),
+        pytest.param([pod_group(minimum=0)], GroupOutcome.POD_GROUP_ERROR, id="minCount 0"),
+        pytest.param([pod_group(), (member_pod("a", cpu="x"), 2)], GroupOutcome.UNRESOLVABLE, id="invalid members"),
+    ],
+)
+async def test_a_tree_that_would_never_be_placed(objects: list[Any], want_outcome: GroupOutcome) -> None:
+    """The outcome is the one that the same objects would have in the cluster."""
+    assert (await asked(await stage(node_json("n")), *objects)).outcome is want_outcome
+
+
+@pytest.mark.parametrize(
+    ("objects", "want_field"),
+    [
+        pytest.param([], "", id="nothing"),
+        pytest.param([{}] * 1001, "", id="too many objects"),
+        pytest.param([(member_pod("a"), 5001)], "", id="too many members"),
+        pytest.param([{"kind": ["Pod"]}], "[0].manifest.kind", id="kind"),
+        pytest.param([(pod_group(), 2)], "[0].count", id="copies of a group"),
+        pytest.param([(member_pod("a"), -1)], "[0].count", id="negative count"),
+        pytest.param([owner("Job", parallelism="4")], "[0].manifest.spec.parallelism", id="parallelism"),
+        pytest.param([{"kind": "Job", "spec": 3}], "[0].manifest.spec", id="no template"),
+        pytest.param([pod_group(priority="high")], "[0].manifest", id="wrong type"),
+        pytest.param([pod_group(), pod_json("a")], "[1].manifest", id="no link"),
+        pytest.param([pod_group(), member_pod("a", on="n")], "[1].manifest", id="nodeName"),
+        pytest.param([pod_group(), pod_group("h")], "[1].manifest", id="two trees"),
+        pytest.param([(member_pod("a"), 2), member_pod("a-1")], "[1].manifest.metadata.name", id="a name twice"),
+        pytest.param([pod_group(), member_pod("a", namespace="b")], "[1].manifest.metadata.namespace", id="namespaces"),
+    ],
+)
+async def test_bad_input(objects: list[Any], want_field: str) -> None:
+    """One violation names the manifest that is wrong."""
+    with pytest.raises(PlacementError) as caught:
+        await asked(await stage(), *objects)
+    assert caught.value.reason is Reason.INVALID_FIELD
+    assert [each.field for each in caught.value.violations] == [f"inline_group.objects{want_field}"]
