@@ -5,7 +5,7 @@ when it begins, the pool with the oldest head first; a pool that comes later, or
 """
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.heap import LazyHeap
@@ -30,14 +30,17 @@ class _Level:
         if not heap:
             del self.pools[key.pool]
 
-    def pop(self) -> str:
+    def has_next(self, paused: Collection[str]) -> bool:
+        return any(pool.kind not in paused for pool in self.pools)
+
+    def pop(self, paused: Collection[str] = ()) -> str:
         """Take the next key of a level that has one."""
         while True:
             if not self.turns:
                 self.turns.extend(sorted(self.pools, key=self._seniority))
             pool = self.turns.popleft()
             heap = self.pools.get(pool)
-            if heap is not None:
+            if heap is not None and pool.kind not in paused:
                 break
         uid = heap.pop()
         assert uid is not None
@@ -87,14 +90,17 @@ class ActiveQueue:
         level.discard(key)
         self._left(number, level)
 
-    def pop(self) -> str | None:
-        """Take out the key whose turn it is and return its UID; None if empty."""
-        head = self._numbers.head()
-        if head is None:
+    def has_next(self, paused: Collection[str]) -> bool:
+        """Whether there is a key of another kind than the `paused` ones."""
+        return self._highest(paused) is not None
+
+    def pop(self, paused: Collection[str] = ()) -> str | None:
+        """Take out the key whose turn it is, passing over the `paused` kinds, and return its UID; None: no such key."""
+        number = self._highest(paused)
+        if number is None:
             return None
-        _, number = head
         level = self._levels[number]
-        uid = level.pop()
+        uid = level.pop(paused)
         self._left(number, level)
         return uid
 
@@ -103,6 +109,12 @@ class ActiveQueue:
         for rest in [self._levels[number].copy() for number in sorted(self._levels, reverse=True)]:
             while rest.pools:
                 yield rest.pop()
+
+    def _highest(self, paused: Collection[str]) -> int | None:
+        if paused:
+            return max((number for number, level in self._levels.items() if level.has_next(paused)), default=None)
+        head = self._numbers.head()
+        return None if head is None else head[1]
 
     def _left(self, number: int, level: _Level) -> None:
         self._size -= 1

@@ -6,7 +6,7 @@ one has got its room, and only a verdict of the filters ends it. Whoever can't b
 Nothing here reads a clock; `now` is monotonic seconds, so a step of the wall clock can't hold or free a key.
 """
 
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Collection, Container, Iterator
 from math import inf
 from typing import Final
 
@@ -110,17 +110,20 @@ class PendingQueue:
         self._places.log.append(event)
         return sum(self._turns.clear(known, now) for known in self._places.waiting.cured_by(event))
 
-    def pop(self, now: float, limit: int = 1, besides: Container[str] = ()) -> list[Popped]:
+    def pop(
+        self, now: float, limit: int = 1, besides: Container[str] = (), paused: Collection[str] = ()
+    ) -> list[Popped]:
         """Begin attempts of the next keys, at most `limit`; of those `besides` only when there are no others.
 
         While nothing is active the earliest key in backoff goes early, unless it is there for an error. Keys whose
         class waits for a cure join it instead; after many of those the call may end with fewer keys than `ready` has.
+        Keys of the `paused` kinds keep their places.
         """
         self.pass_time(now)
         popped: list[Popped] = []
         passed = 0
         while len(popped) < limit and passed < _PASSED_A_CALL:
-            entry = self._places.take_next(besides)
+            entry = self._places.take_next(besides, paused)
             if entry is None:
                 break
             if self._turns.joins_its_class(entry, now):
@@ -185,9 +188,9 @@ class PendingQueue:
         entry = self._places.entries.get(uid)
         return entry.state if entry else None
 
-    def ready(self, now: float) -> bool:
+    def ready(self, now: float, paused: Collection[str] = ()) -> bool:
         """Whether `pop` would return something."""
-        return self._places.has_next(now)
+        return self._places.has_next(now, paused)
 
     def pass_time(self, now: float) -> None:
         """Make active what has waited long enough."""

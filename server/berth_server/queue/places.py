@@ -1,7 +1,7 @@
 """Where every key is: one container a state, each ordered by what ends that state. It moves keys, and has no rules."""
 
 from collections import Counter
-from collections.abc import Container, Iterator
+from collections.abc import Collection, Container, Iterator
 from heapq import heapify, heappop
 from itertools import count
 from math import inf
@@ -99,25 +99,25 @@ class Places:
                 del self.in_flight[entry.attempt]
                 self.log.end(entry.attempt)
 
-    def take_next(self, besides: Container[str] = ()) -> Entry | None:
+    def take_next(self, besides: Container[str] = (), paused: Collection[str] = ()) -> Entry | None:
         """Take out whose turn it is; while nothing is active, the earliest that backs off.
 
         Groups, and what backs off from an error, are never taken early. Of those `besides` the first in turn is taken
-        when there is no other.
+        when there is no other. Keys of the `paused` kinds are left, and while there are such kinds nothing goes early.
         """
         passed: list[Entry] = []
-        found = self._take_first()
+        found = self._take_first(paused)
         while found is not None and found.key.uid in besides:
             passed.append(found)
-            found = self._take_first()
+            found = self._take_first(paused)
         if found is None and passed:
             found = passed.pop(0)
         for entry in passed:
             self.enter(entry, entry.state)
         return found
 
-    def _take_first(self) -> Entry | None:
-        uid = self._active.pop() if self._active else self._backoff.pop()
+    def _take_first(self, paused: Collection[str]) -> Entry | None:
+        uid = self._active.pop(paused) if self._active or paused else self._backoff.pop()
         return None if uid is None else self.entries[uid]
 
     def end_timers(self, now: float) -> None:
@@ -128,8 +128,10 @@ class Places:
                 assert uid is not None
                 self.enter(self.entries[uid], PendingState.ACTIVE)
 
-    def has_next(self, now: float) -> bool:
+    def has_next(self, now: float, paused: Collection[str] = ()) -> bool:
         """Whether `take_next` would find something once the timers due at `now` have ended."""
+        if paused:
+            return self._active.has_next(paused) or self.next_due() <= now
         if self._active or self._backoff:
             return True
         return min(_due(self._full_backoff), _due(self._retry_delay)) <= now

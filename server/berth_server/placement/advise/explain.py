@@ -38,7 +38,7 @@ class Explainer:
             item = core.reader.find(question.item)
         cycle, kind = core.reader.look(item, read.profile), core.kind(item)
         plan = dry_run(core, cycle)
-        standing, brake = (core.standing(item), core.brakes.reason()) if is_known else (None, None)
+        standing, brake = (core.standing(item), core.brakes.reason(item.kind)) if is_known else (None, None)
         reason, message = reason_of(kind, item, plan, standing, place, brake)
         is_judged = isinstance(plan.result, Fits | Unschedulable)
         return ExplainAnswer(

@@ -201,7 +201,7 @@ class Binder:
     def count_scheduled(self, reservation: Reservation) -> None:
         """Count that the item was assigned: once, when the success is known."""
         core = self._core
-        core.brakes.bound(reservation.item.uid)
+        core.brakes.bound(reservation.item)
         core.metrics.sync["scheduled"].inc()
         waited = (core.clock.wall() - reservation.item.arrival) / SECOND
         core.metrics.run_queue_duration.observe(max(waited, 0.0))
@@ -244,8 +244,8 @@ class Binder:
             attempt.until = core.clock.monotonic() + error.retry_after
         if isinstance(error, RefusedError):
             attempt.reasons = (f"{error.code} {error.reason}",)
-        if core.brakes.refused(attempt.uid, error, core.kind(reservation.item).WORDS.rights):
-            core.log.warning("the driver stops taking keys", reason=core.brakes.reason())
+        if core.brakes.refused(reservation.item, error, core.kind(reservation.item).WORDS.rights):
+            core.log.warning("the driver stops taking keys", reason=core.brakes.reason(reservation.item.kind))
 
     def _failed(self, reservation: Reservation, error: Exception) -> _Written:
         item = reservation.item

@@ -70,6 +70,7 @@ class Endings:
         elif item is not None and isinstance(outcome, Error) and outcome.refused:
             self._reporter.waits(item, outcome.message, attempt.message)
         self._core.queue.done(attempt.number, outcome, core.clock.monotonic())
+        core.brakes.ended(attempt.uid)
         self._reporter.look()
 
     async def _outcome(self, attempt: Attempt) -> Outcome:

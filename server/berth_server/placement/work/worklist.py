@@ -62,9 +62,10 @@ class Work:
         core.reader.let_time_pass()
         now = core.clock.monotonic()
         found = []
+        paused = core.brakes.paused()
         room, besides = core.brakes.room(max_items) if self._core.queue.ready(now) else NO_ROOM
-        for popped in self._core.queue.pop(now, room, besides):
-            core.brakes.taken(popped.key.uid)
+        for popped in self._core.queue.pop(now, room, besides, paused):
+            core.brakes.taken(popped.key.pool.kind, popped.key.uid)
             found.append(self._begin(popped, now, lease))
         self._reporter.look()
         self.popped += len(found)
@@ -84,7 +85,7 @@ class Work:
     def _passes_on(self) -> bool:
         """Whether the queue has more than it looked at: those that joined their class took its time."""
         now = self._core.clock.monotonic()
-        return self._core.queue.ready(now) and self._core.brakes.room(1)[0] > 0
+        return self._core.queue.ready(now, self._core.brakes.paused()) and self._core.brakes.room(1)[0] > 0
 
     def reserved(self, attempt_id: str) -> None:
         """Somebody has got room under that attempt: those that are like it are next."""

@@ -13,6 +13,7 @@ from berth_server.placement.failures import PlacementError
 from berth_server.placement.ports import ConflictError, KubeError, ObjectRef, OutcomeUnknownError, RefusedError
 from tests.builders import pod, run
 from tests.harness import Harness
+from tests.pods import node_json, node_of, pod_json, stage
 
 FORBIDDEN = RefusedError("runs.kruntimes.io is forbidden", code=403, reason="Forbidden")
 INVALID = RefusedError("a webhook says no", code=422, reason="Invalid")
@@ -82,7 +83,9 @@ async def test_refusals_of_different_items_stop_the_taking(
     assert bool(info.brake) is want_braked
     said = [line for line in harness.log.lines if line[0] == "the driver stops taking keys"]
     assert len(said) == want_braked
-    assert harness.core.brakes.room(8)[0] == (0 if want_braked else 8)
+    harness.put(run("late"))
+    harness.pump()
+    assert bool(harness.service.work.take(8)) is not want_braked
 
 
 async def test_an_outside_callers_refusals_do_not_count() -> None:
@@ -155,6 +158,39 @@ async def test_rights_that_are_given_back_are_used_within_a_probe() -> None:
     policy.denied = frozenset()
     await drive_for(harness, 11)
     assert len(harness.placements()) == 12
+
+
+@pytest.mark.parametrize("priority", [pytest.param(0, id="equal priority"), pytest.param(-5, id="Pods rank lower")])
+async def test_each_kind_has_its_own_brake(priority: int) -> None:
+    """Pods that are bound meanwhile neither hide that all Runs are refused, nor wait for them."""
+    names = [f"r{number}" for number in range(12)]
+    harness = await stage(pod(capacity={"runs": 100}), node_json(cpu="100"), *(run(name) for name in names))
+    policy = Policy(harness, *names)
+    for number in range(80):
+        harness.put(pod_json(f"web{number}", priority=priority))
+        await drive_for(harness, 1)
+        assert node_of(harness, f"web{number}")
+    assert "runs/status" in harness.core.brakes.reason()
+    assert not harness.core.brakes.reason("Pod")
+    assert len(policy.asked) <= 2 * len(names) + 80 / brakes.PROBE_SECONDS
+    policy.denied = frozenset()
+    await drive_for(harness, 10)
+    assert len(harness.placements()) == len(names)
+
+
+async def test_a_probe_that_finds_no_room_does_not_count() -> None:
+    """Items that fit nowhere, ahead in the queue, do not delay the recovery by one period each."""
+    harness = await refused_by_turns(*[FORBIDDEN] * 20)
+    for number in range(30):
+        harness.put(run(f"lost{number}", namespace=f"empty{number}"))
+    await drive_for(harness, round(brakes.PROBE_SECONDS) + 1)
+    assert len(harness.placements()) == 25
+
+
+async def test_no_connection_is_no_matter_of_rights() -> None:
+    """The remedy names the network."""
+    harness = await refused_by_turns(*[RefusedError("connection refused", code=0, reason="Unreachable")] * 20)
+    assert "check the way to the API server" in harness.core.brakes.reason()
 
 
 async def test_a_probe_that_is_bound_releases_the_brake() -> None:
