@@ -63,6 +63,10 @@
 - name: longest step of both, 100,000 Runs and 10,000 Runtime Pods
   goal: "<= 50 ms"
   limit: {at_most: 0.01, of: "first read of 100,000 Runs and 10,000 Runtime Pods"}
+- name: longest collection while all is replaced, 100,000 Runs and 10,000 Runtime Pods
+  goal: "<= 50 ms"
+  limit: {at_most: 0.25, of: "whole heap collected, 100,000 Runs and 10,000 Runtime Pods"}
+- name: whole heap collected, 100,000 Runs and 10,000 Runtime Pods
 - name: memory, 150,000 Pods on 5,000 Nodes
   goal: "<= 600 MiB"
   limit: {at_most: 600}
@@ -71,6 +75,10 @@
 - name: longest step of both, 150,000 Pods on 5,000 Nodes
   goal: "<= 50 ms"
   limit: {at_most: 0.005, of: "first read of 150,000 Pods on 5,000 Nodes"}
+- name: longest collection while all is replaced, 150,000 Pods on 5,000 Nodes
+  goal: "<= 50 ms"
+  limit: {at_most: 0.25, of: "whole heap collected, 150,000 Pods on 5,000 Nodes"}
+- name: whole heap collected, 150,000 Pods on 5,000 Nodes
 - name: ListRuns, first page of 100,000, longest step
   goal: "<= 50 ms"
 - name: ListPending, first page of 100,000, longest step

@@ -5,6 +5,7 @@ informer decodes.
 """
 
 import asyncio
+import gc
 import json
 import re
 import resource
@@ -18,6 +19,7 @@ from itertools import islice
 from pathlib import Path
 from typing import IO, Any, cast
 
+import structlog
 import uvloop
 
 from benchmarks import node_worlds, worlds
@@ -30,7 +32,8 @@ from berth_server.kube.embedded import EmbeddedStore
 from berth_server.kube.informer import PAGE, listings_of
 from berth_server.kube.pages import page_of
 from berth_server.kube.scheme import Scheme
-from berth_server.observability.collector import reading_much
+from berth_server.observability.collector import PERIOD_SECONDS, Collector, reading_much
+from berth_server.placement.events.ingest import Ingest
 from berth_server.placement.ports import Listing, WatchEvent
 
 RUNS, RUNTIME_PODS = 100_000, 10_000
@@ -53,6 +56,8 @@ def _figures(world: str, what: str) -> Iterator[Figure]:
     yield Figure(f"the same again, {what}", again, f"{again:.1f} s")
     pause = measured["pause"]
     yield Figure(f"longest step of both, {what}", pause, f"{pause * 1e3:.0f} ms")
+    for name, key in (("longest collection while all is replaced", "collection"), ("whole heap collected", "whole")):
+        yield Figure(f"{name}, {what}", measured[key], f"{measured[key] * 1e3:.0f} ms")
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,8 +103,29 @@ async def _read(world: _World, pages: Mapping[str, IO[bytes]]) -> dict[str, floa
         seconds, first = await _timed(ingest.start())
     mib = _most_resident() / 1024
     again, second = await _timed(ingest.relist(world.again))
+    collections = await _collections(ingest, world.again)
     await ingest.stop()
-    return {"mib": mib, "seconds": seconds, "again": again, "pause": max(first, second)}
+    return {"mib": mib, "seconds": seconds, "again": again, "pause": max(first, second), **collections}
+
+
+async def _collections(ingest: Ingest, kind: str) -> dict[str, float]:
+    """Return the CPU seconds of the longest collection while a kind is replaced at full speed, and of a whole one."""
+    view = ingest.views[kind]
+    ingest.replace(Listing(kind, view.version, ()))
+    collector, edges = Collector(time.monotonic, structlog.get_logger()), list[float]()
+    gc.callbacks.append(lambda *_: edges.append(time.thread_time()))
+    listing, due = asyncio.create_task(ingest.relist(kind)), 0.0
+    while not listing.done():
+        await asyncio.sleep(0)
+        # By CPU time, so that a busy machine does not make the periods shorter.
+        if time.thread_time() >= due:
+            collector.collect()
+            due = time.thread_time() + PERIOD_SECONDS
+    await listing
+    gc.unfreeze()
+    gc.collect()
+    *pauses, whole = (stop - start for start, stop in zip(edges[::2], edges[1::2], strict=True))
+    return {"collection": max(pauses), "whole": whole}
 
 
 async def _timed(work: Any) -> tuple[float, float]:

@@ -24,7 +24,7 @@ from berth_server.config.settings import Settings
 from berth_server.driver.loop import Driver
 from berth_server.kube.credentials import CredentialsError
 from berth_server.kube.documents import ManifestError
-from berth_server.observability.collector import reading_much
+from berth_server.observability.collector import Collector, reading_much
 from berth_server.observability.exposition import Exposition, ExpositionError, Pair, serve_metrics
 from berth_server.observability.logging import configure_logging
 from berth_server.placement.core import Core
@@ -104,6 +104,7 @@ async def _run_until(stopping: Stopping, settings: Settings, parts: Parts, serve
 
     core, candidacy = parts.service.core, parts.candidacy
     background = [supervised(name, begin()) for name, begin in parts.background.items()]
+    background.append(supervised("collector", Collector(core.clock.monotonic, log).run()))
     driver = Driver(parts.service, log) if settings.driver == "in-process" else None
     ended_first = [supervised("health", keep_health(core, lambda writer: server.set_writer(writer=writer)))]
 

@@ -1,16 +1,25 @@
-"""Python's garbage collector and a large state: what was read first stays, so it must not be looked at again and again.
+"""Keeps the pauses of Python's garbage collector short, however large the state and however old the process.
 
-A full collection walks every container there is, a third of a second for 100,000 Runs, and the loop stands still
-meanwhile. Nothing here frees memory by hand.
+A full collection walks every container, a third of a second for 100,000 Runs, while the event loop stands still.
+Long-lived objects are therefore frozen, which takes them out of collections; reference counts still free them. The
+collector belongs to the process, so a server embedded in another program must not use this.
 """
 
+import asyncio
 import gc
-from collections.abc import Iterator
+import sys
+import time
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Final
+from typing import Any, Final
 
 YOUNG: Final = 10_000
 """Containers made before the youngest are looked at. By default it is 700, which a few placements make."""
+PERIOD_SECONDS: Final = 0.5
+PAUSE_SECONDS: Final = 0.003
+"""CPU time of a collection above which its survivors are frozen."""
+THAW_SECONDS: Final = 3600.0
+THAW_GROWTH: Final = 1.25
 
 
 @contextmanager
@@ -23,3 +32,41 @@ def reading_much() -> Iterator[None]:
         gc.set_threshold(YOUNG)
     finally:
         gc.enable()
+
+
+class Collector:
+    """Collects by time. Python's own trigger counts net allocations, so it misses a state that is being replaced."""
+
+    def __init__(self, monotonic: Callable[[], float], log: Any, cpu: Callable[[], float] = time.thread_time) -> None:
+        """`cpu`: the CPU seconds of this thread."""
+        self._monotonic = monotonic
+        self._log = log
+        self._cpu = cpu
+        self._thaw_at = monotonic() + THAW_SECONDS
+        self._blocks = sys.getallocatedblocks()
+
+    async def run(self) -> None:
+        """Collect until cancelled."""
+        while True:
+            await asyncio.sleep(PERIOD_SECONDS)
+            self.collect()
+
+    def collect(self) -> None:
+        """Collect what is not frozen. Once an hour, if the heap has grown by a quarter, collect everything."""
+        began = self._cpu()
+        gc.collect()
+        if self._cpu() - began > PAUSE_SECONDS:
+            gc.freeze()
+        if self._monotonic() >= self._thaw_at:
+            self._thaw_at = self._monotonic() + THAW_SECONDS
+            if sys.getallocatedblocks() > THAW_GROWTH * self._blocks:
+                self._thaw()
+
+    def _thaw(self) -> None:
+        """Free the reference cycles that became garbage after they were frozen; nothing else can."""
+        began = self._cpu()
+        gc.unfreeze()
+        freed = gc.collect()
+        gc.freeze()
+        self._blocks = sys.getallocatedblocks()
+        self._log.info("full garbage collection", objects_freed=freed, seconds=round(self._cpu() - began, 3))
