@@ -181,6 +181,10 @@ sdk-floor: venv ## Import the SDK on the oldest versions of its dependencies
 	@cd client && ../$(UV) run --quiet --isolated --no-project --python ../$(BIN)/python $(SDK_FLOOR:%=--with %) \
 	  python -W error -c 'import berth; print("sdk-floor: ok,", berth.manifest({"kind": "Run"}).WhichOneof("item"))'
 
+.PHONY: test-wheel
+test-wheel: venv ## Build the wheel, install it with pip into an empty environment, and use it as a new user does
+	@$(BIN)/python -m tests.e2e.wheel
+
 .PHONY: ci
 ci: ## Everything that CI runs
 	@.ci/run

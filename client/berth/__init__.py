@@ -8,9 +8,10 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from berth import errors, listing
     from berth.client import Client
     from berth.errors import BerthError, FieldViolation
-    from berth.items import composite_pod_group, inline_group, manifest, pod, pod_group, run
+    from berth.items import composite_pod_group, inline_group, manifest, pod, pod_group, ref, run
     from berth.outcomes import (
         AlreadyAssigned,
         AlreadyReserved,
@@ -21,11 +22,12 @@ if TYPE_CHECKING:
         Reserved,
         Unrecognized,
         Unschedulable,
+        batch_results,
         outcome,
     )
     from berth.stream import StreamClient
     from berth.sync import SyncClient
-    from berth.tokens import with_token_file
+    from berth.tokens import tls_credentials, with_token_file
 
 __all__ = [
     "AlreadyAssigned",
@@ -42,13 +44,18 @@ __all__ = [
     "SyncClient",
     "Unrecognized",
     "Unschedulable",
+    "batch_results",
     "composite_pod_group",
+    "errors",
     "inline_group",
+    "listing",
     "manifest",
     "outcome",
     "pod",
     "pod_group",
+    "ref",
     "run",
+    "tls_credentials",
     "with_token_file",
 ]
 
@@ -57,12 +64,20 @@ _MODULES = {
     "StreamClient": "berth.stream",
     "SyncClient": "berth.sync",
     **dict.fromkeys(("BerthError", "FieldViolation"), "berth.errors"),
-    **dict.fromkeys(("composite_pod_group", "inline_group", "manifest", "pod", "pod_group", "run"), "berth.items"),
-    "with_token_file": "berth.tokens",
+    **dict.fromkeys(
+        ("composite_pod_group", "inline_group", "manifest", "pod", "pod_group", "ref", "run"), "berth.items"
+    ),
+    **dict.fromkeys(("tls_credentials", "with_token_file"), "berth.tokens"),
 }
 
 
 def __getattr__(name: str) -> Any:
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    if name in ("errors", "listing"):
+        return import_module(f"berth.{name}")
     return getattr(import_module(_MODULES.get(name, "berth.outcomes")), name)
+
+
+def __dir__() -> list[str]:
+    return sorted({*globals(), *__all__})

@@ -9,14 +9,13 @@ import grpc.aio
 
 DEFAULT_TARGET: Final = "127.0.0.1:50051"
 MAX_RESPONSE_BYTES: Final = 16 * 2**20
-SERVICES: Final = ("berth.v1.PlacementService", "berth.v1.InspectionService", "berth.v1.QueueService")
 
 # Calls are idempotent by their natural keys (an item is reserved or assigned once), so all of them may be repeated, but
 # only when the server was not there: every other code says something about the request.
 SERVICE_CONFIG: Final = {
     "methodConfig": [
         {
-            "name": [{"service": service} for service in SERVICES],
+            "name": [{}],  # every method
             "retryPolicy": {
                 "maxAttempts": 4,
                 "initialBackoff": "0.1s",

@@ -6,7 +6,7 @@ For asking a cluster from files without a server, and for tests (`berth.testing`
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from importlib import import_module
-from typing import Final
+from typing import Any, Final
 
 MISSING: Final = "this needs the server's package: pip install 'berth-scheduler[server]'"
 
@@ -22,13 +22,20 @@ async def serving(cluster: str, *, driver: bool = False) -> AsyncIterator[str]:
     `cluster`: a file, a folder, or `-` for standard input. With `driver` what can be placed is placed before the block
     begins. Raises EmbeddedError.
     """
+    async with running(cluster, driver=driver) as served:
+        yield served.target
+
+
+@asynccontextmanager
+async def running(cluster: str, *, driver: bool) -> AsyncIterator[Any]:
+    """Do the same, but give the server's `EmbeddedCluster`, through which `berth.testing` changes objects."""
     try:
         server = import_module("berth_server.app.embedded")
     except ImportError as error:
         raise EmbeddedError(MISSING) from error
     async with AsyncExitStack() as stack:
         try:
-            target = await stack.enter_async_context(server.serving(cluster, driver=driver))
+            served = await stack.enter_async_context(server.serving(cluster, driver=driver))
         except server.StartError as error:
             raise EmbeddedError(str(error)) from None
-        yield target
+        yield served

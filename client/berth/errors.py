@@ -32,7 +32,13 @@ class BerthError(Exception):
     `code` is gRPC's. `reason` is Berth's, from a closed list such as UNKNOWN_ITEM; it is empty when the failure is not
     the server's word but that of the way to it (no connection, out of time). `metadata` holds the values that the
     sentence speaks of; `violations` every wrong field; `retry_after` seconds, where the server says when to try again.
+
+    As with OSError, the constructor returns the subclass that belongs to the code, if there is one.
     """
+
+    def __new__(cls, code: grpc.StatusCode, *_args: object, **_kwargs: object) -> "BerthError":  # noqa: PYI034 - may be a subclass
+        """Choose the class."""
+        return super().__new__(_CLASSES.get(code, cls) if cls is BerthError else cls)
 
     def __init__(
         self,
@@ -51,6 +57,10 @@ class BerthError(Exception):
         self.metadata = dict(metadata or {})
         self.violations = tuple(violations)
         self.retry_after = retry_after
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # Exception's own would call the constructor with the message alone.
+        return type(self), (self.code, self.message), vars(self)
 
     @classmethod
     def from_rpc_error(cls, error: grpc.aio.AioRpcError) -> "BerthError":
@@ -80,3 +90,52 @@ class BerthError(Exception):
             self.violations = tuple(FieldViolation(each.field, each.description) for each in request.field_violations)
         elif packed.Unpack(retry):
             self.retry_after = retry.retry_delay.ToNanoseconds() / 1e9
+
+
+class InvalidArgumentError(BerthError):
+    """The request is wrong; `violations` names every field."""
+
+
+class NotFoundError(BerthError):
+    """The item, candidate or reservation does not exist."""
+
+
+class FailedPreconditionError(BerthError):
+    """The call is not possible in the current state; repeating it unchanged does not help."""
+
+
+class AbortedError(BerthError):
+    """The cluster changed under the call; read again and decide again."""
+
+
+class ResourceExhaustedError(BerthError):
+    """A limit was reached; try again after `retry_after` seconds."""
+
+
+class UnauthenticatedError(BerthError):
+    """The server does not accept the credentials."""
+
+
+class PermissionDeniedError(BerthError):
+    """The caller lacks a right, which the message names."""
+
+
+class UnavailableError(BerthError):
+    """The server is unreachable or not ready, even after the retries."""
+
+
+class DeadlineExceededError(BerthError):
+    """The deadline passed. A write may still take effect; repeating it is safe."""
+
+
+_CLASSES: Final[Mapping[grpc.StatusCode, type[BerthError]]] = {
+    grpc.StatusCode.INVALID_ARGUMENT: InvalidArgumentError,
+    grpc.StatusCode.NOT_FOUND: NotFoundError,
+    grpc.StatusCode.FAILED_PRECONDITION: FailedPreconditionError,
+    grpc.StatusCode.ABORTED: AbortedError,
+    grpc.StatusCode.RESOURCE_EXHAUSTED: ResourceExhaustedError,
+    grpc.StatusCode.UNAUTHENTICATED: UnauthenticatedError,
+    grpc.StatusCode.PERMISSION_DENIED: PermissionDeniedError,
+    grpc.StatusCode.UNAVAILABLE: UnavailableError,
+    grpc.StatusCode.DEADLINE_EXCEEDED: DeadlineExceededError,
+}

@@ -25,6 +25,18 @@ def pod(name: str, *, namespace: str = "", uid: str = "", min_resource_version: 
     return pb.Item(pod=_key(name, namespace, uid, min_resource_version))
 
 
+def ref(stored: Mapping[str, Any]) -> pb.Item:
+    """Name a Run or Pod as the API server returned it: with its uid, and not older than its resourceVersion.
+
+    A call with this item waits until Berth has seen the caller's own write. Raises ValueError for any other object.
+    """
+    kind, metadata = stored.get("kind"), stored.get("metadata") or {}
+    if kind not in ("Run", "Pod") or not all(metadata.get(key) for key in ("name", "uid", "resourceVersion")):
+        raise ValueError("berth.ref needs a stored Run or Pod: kind, metadata.name, .uid and .resourceVersion")
+    key = _key(metadata["name"], metadata.get("namespace") or "", metadata["uid"], metadata["resourceVersion"])
+    return pb.Item(run=key) if kind == "Run" else pb.Item(pod=key)
+
+
 def pod_group(
     name: str, *, namespace: str = "", uid: str = "", min_resource_version: str = ""
 ) -> group_pb.PlanGroupRequest:

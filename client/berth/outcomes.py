@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import TypeAlias
 
+from berth.errors import BerthError
 from berth.v1 import placement_service_pb2 as placement_pb
 from berth.v1 import resources_pb2 as pb
 
@@ -97,6 +98,17 @@ def outcome(answer: placement_pb.PlanResponse) -> Outcome:
             return Invalid(tuple(answer.invalid.violations))
         case _:
             return Unrecognized()
+
+
+def batch_results(batch: placement_pb.PlanBatchResponse) -> list[placement_pb.PlanResponse | BerthError]:
+    """Return for each plan of a batch its answer, or the error that a single call would have raised."""
+    return [_error(each.failure) if each.HasField("failure") else each.response for each in batch.results]
+
+
+def _error(failure: placement_pb.Failure) -> BerthError:
+    error = BerthError.from_status(failure.code, failure.message, b"")
+    error.reason, error.metadata = failure.reason, dict(failure.metadata)
+    return error
 
 
 def _aside(result: placement_pb.Fits | placement_pb.Unschedulable) -> pb.Reservation | None:

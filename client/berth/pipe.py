@@ -5,6 +5,7 @@ for `berth.stream`.
 """
 
 import asyncio
+from copy import copy
 from typing import TYPE_CHECKING, Any, Final
 
 import grpc
@@ -115,4 +116,4 @@ class _Stream:
         for waiting in self._waiting.values():
             if not waiting.done():
                 # One for each: an exception that is raised twice keeps the traces of both.
-                waiting.set_exception(BerthError(why.code, why.message, reason=why.reason, metadata=why.metadata))
+                waiting.set_exception(copy(why))

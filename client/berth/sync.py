@@ -7,10 +7,8 @@
 One thread behind it has a loop on which the async client runs. Nothing is added here.
 """
 
-import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from functools import wraps
-from threading import Thread
 from types import TracebackType
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
@@ -19,6 +17,7 @@ import grpc
 from berth.channel import DEFAULT_TARGET
 from berth.client import Client
 from berth.client.transport import DEFAULT_DEADLINE
+from berth.loop_thread import LoopThread
 from berth.v1 import queue_service_pb2 as queue_pb
 
 P = ParamSpec("P")
@@ -52,13 +51,10 @@ class SyncClient:
         """See Client."""
         self.target = target
         self._client = Client(target, deadline=deadline, credentials=credentials, options=options)
-        self._loop: asyncio.AbstractEventLoop | None = None
-        self._thread: Thread | None = None
+        self._loop: LoopThread | None = None
 
     def __enter__(self) -> Self:
-        self._loop = asyncio.new_event_loop()
-        self._thread = Thread(target=self._loop.run_forever, name="berth client", daemon=True)
-        self._thread.start()
+        self._loop = LoopThread("berth client")
         self.ask(Client.__aenter__)
         return self
 
@@ -69,13 +65,10 @@ class SyncClient:
 
     def close(self) -> None:
         """Close the connection; calls in progress in other threads end with BerthError. Closing twice does nothing."""
-        loop, thread = self._loop, self._thread
-        if loop is None or thread is None:
+        loop, self._loop = self._loop, None
+        if loop is None:
             return
-        self.ask(_close)
-        self._loop = self._thread = None
-        loop.call_soon_threadsafe(loop.stop)
-        thread.join()
+        loop.run(self._client.close())
         loop.close()
 
     def ask(
@@ -84,13 +77,7 @@ class SyncClient:
         """Await what a function of the async client comes to: `client.ask(ready, "train-7")`."""
         if self._loop is None:
             raise RuntimeError("the client is not open: use it inside `with`")
-        waiting = asyncio.run_coroutine_threadsafe(question(self._client, *args, **kwargs), self._loop)
-        try:
-            return waiting.result()
-        except BaseException:
-            # Interrupted while it waited: nobody wants the answer any more.
-            waiting.cancel()
-            raise
+        return self._loop.run(question(self._client, *args, **kwargs))
 
     def each(
         self, rows: Callable[Concatenate[Client, P], AsyncIterator[R]], *args: P.args, **kwargs: P.kwargs
@@ -114,7 +101,7 @@ class SyncClient:
         finally:
             # Not waited for: a loop that was left may be collected in any thread, the client's own among them.
             if self._loop is not None:
-                asyncio.run_coroutine_threadsafe(end(), self._loop)
+                self._loop.spawn(end())
 
     def watch_queue_stats(self, *, interval: float = 0.0) -> Iterator[queue_pb.WatchQueueStatsResponse]:
         """See Client."""
@@ -137,11 +124,3 @@ class SyncClient:
     pop = _waiting(Client.pop)
     done = _waiting(Client.done)
     server_info = _waiting(Client.server_info)
-
-
-async def _close(client: Client) -> None:
-    await client.close()
-    # Calls of other threads end by that, and are to hear of it before there is no loop any more.
-    others = asyncio.all_tasks() - {asyncio.current_task()}
-    await asyncio.gather(*others, return_exceptions=True)
-    await asyncio.get_running_loop().shutdown_asyncgens()

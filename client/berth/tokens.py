@@ -1,4 +1,4 @@
-"""Tokens that kubelet renews in a file, for callers of a server that asks who calls. Nothing is decided here."""
+"""Credentials from files: TLS, a client certificate, and a token that kubelet renews. Nothing is decided here."""
 
 import time
 from collections.abc import Callable
@@ -48,3 +48,18 @@ def with_token_file(
     call with UNAVAILABLE.
     """
     return grpc.composite_channel_credentials(credentials, grpc.metadata_call_credentials(_Token(Path(path), now)))
+
+
+def tls_credentials(
+    ca_file: str | Path = "", *, cert_file: str | Path = "", key_file: str | Path = "", token_file: str | Path = ""
+) -> grpc.ChannelCredentials:
+    """Return credentials for `Client(credentials=...)` from PEM files. Without `ca_file` gRPC's default roots apply.
+
+    `cert_file` and `key_file` turn on mutual TLS; for `token_file` see `with_token_file`. Raises OSError for a PEM file
+    that can't be read, and ValueError for a certificate without a key or the reverse.
+    """
+    if bool(cert_file) != bool(key_file):
+        raise ValueError("a client certificate needs both cert_file and key_file")
+    contents = (Path(path).read_bytes() if path else None for path in (ca_file, key_file, cert_file))
+    credentials = grpc.ssl_channel_credentials(*contents)
+    return with_token_file(credentials, token_file) if token_file else credentials

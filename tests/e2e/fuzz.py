@@ -14,7 +14,6 @@ from collections import Counter
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass, field
-from pathlib import Path
 from random import Random
 from typing import Any, Final
 
@@ -24,7 +23,7 @@ from google.protobuf.descriptor import FieldDescriptor as Field
 from google.protobuf.struct_pb2 import Struct
 
 import berth.v1
-from tests.e2e.process import Process, serving
+from tests.e2e.process import Process, resident_bytes, serving
 from tests.unit.rpc.crowds import frame, greeting
 
 DEADLINE: Final = 0.5
@@ -264,8 +263,8 @@ async def fuzz(server: Process, inputs: int, seed: int) -> Result:
         for begin in range(0, inputs, 1000):
             await asyncio.gather(*(one(number) for number in range(begin, min(begin + 1000, inputs))))
             if begin <= inputs // 3:
-                result.before = _memory(server)
-        result.after = _memory(server)
+                result.before = resident_bytes(server.popen.pid)
+        result.after = resident_bytes(server.popen.pid)
         health = await _call(channels[-1], "/grpc.health.v1.Health/Check", b"")
         assert health == "OK", health
     return result
@@ -298,11 +297,6 @@ async def _make_noise(port: int, noise: bytes) -> None:
             await asyncio.wait_for(reader.read(100), 0.05)
         writer.close()
         await writer.wait_closed()
-
-
-def _memory(server: Process) -> int:
-    pages = int(Path(f"/proc/{server.popen.pid}/statm").read_text(encoding="ascii").split()[1])
-    return pages * 4096
 
 
 def main() -> None:

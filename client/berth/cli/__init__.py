@@ -4,7 +4,11 @@ A verb's module is imported when the verb is run, and gRPC when a server is call
 neither.
 """
 
-from berth.cli.lazy import LazyGroup
+try:
+    from berth.cli.lazy import LazyGroup
+except ModuleNotFoundError:
+    # pip installs the command with the SDK, whatever the extras are.
+    raise SystemExit("error: the command line needs its extra: pip install 'berth-scheduler[cli]'") from None
 
 VERBS = {
     "get": ("berth.cli.get:get", "List Runs, Pods, candidates, reservations, or what waits."),

@@ -7,7 +7,6 @@ import asyncio
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from berth.cli.failures import CliError, failure_of
@@ -68,19 +67,11 @@ async def now(client: "Client") -> datetime:
 def _credentials(settings: Settings) -> Any:
     if not settings.ca_file:
         return None
-    import grpc  # noqa: PLC0415 - takes 80 ms
+    from berth.tokens import tls_credentials  # noqa: PLC0415 - brings gRPC
 
-    paths = (settings.ca_file, settings.key_file, settings.cert_file)
-    credentials = grpc.ssl_channel_credentials(*(_content(path) if path else None for path in paths))
-    if not settings.token_file:
-        return credentials
-    from berth.tokens import with_token_file  # noqa: PLC0415 - brings gRPC
-
-    return with_token_file(credentials, settings.token_file)
-
-
-def _content(path: str) -> bytes:
     try:
-        return Path(path).read_bytes()
+        return tls_credentials(
+            settings.ca_file, cert_file=settings.cert_file, key_file=settings.key_file, token_file=settings.token_file
+        )
     except OSError as error:
-        raise CliError(f"{path}: {error.strerror}") from None
+        raise CliError(f"{error.filename}: {error.strerror}") from None

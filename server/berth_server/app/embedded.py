@@ -12,7 +12,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
 
-from berth_server.app.wiring import Parts, StartError, build_parts
+from berth_server.app.embedded_cluster import EmbeddedCluster
+from berth_server.app.wiring import StartError, build_parts
 from berth_server.config.addresses import UnixAddress
 from berth_server.config.file import Config
 from berth_server.config.settings import KUBERNETES, Settings
@@ -20,7 +21,6 @@ from berth_server.driver.loop import Driver
 from berth_server.kube.documents import ManifestError
 from berth_server.rpc.server import build_server
 
-_POLL_SECONDS: Final = 0.01
 _logger: Final = logging.getLogger(__name__)
 
 
@@ -44,8 +44,8 @@ class _Log:
 
 
 @asynccontextmanager
-async def serving(cluster: str, *, driver: bool = False) -> AsyncIterator[str]:
-    """Serve a cluster from files (a path, or `-` for standard input) until the block ends; give the target to call.
+async def serving(cluster: str, *, driver: bool = False) -> AsyncIterator[EmbeddedCluster]:
+    """Serve a cluster from files (a path, or `-` for standard input) until the block ends.
 
     With `driver` what can be placed is placed before the block begins, and goes on being placed. Raises StartError for
     what can't be read.
@@ -63,13 +63,14 @@ async def serving(cluster: str, *, driver: bool = False) -> AsyncIterator[str]:
         await server.start()
         await parts.service.start()
         tasks = [asyncio.create_task(begin(), name=name) for name, begin in parts.background.items()]
+        served = EmbeddedCluster(str(server.addresses[0]), parts.service, driver=driver)
         placing = Driver(parts.service, _Log()) if driver else None
         if placing is not None:
             tasks.append(asyncio.create_task(placing.run(), name="driver"))
-            await _until_quiet(parts)
+            await served.until_idle()
         await server.set_synced(synced=True)
         try:
-            yield str(server.addresses[0])
+            yield served
         finally:
             await server.stop(0)
             if placing is not None:
@@ -80,11 +81,3 @@ async def serving(cluster: str, *, driver: bool = False) -> AsyncIterator[str]:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
             await parts.service.stop()
-
-
-async def _until_quiet(parts: Parts) -> None:
-    while True:
-        await asyncio.sleep(_POLL_SECONDS)
-        counts = parts.service.work.counts()
-        if not counts["active"] and not counts["in_flight"]:
-            return

@@ -1,0 +1,89 @@
+"""The embedded server behind a blocking interface. It runs in its own thread, so sync and async tests can call it."""
+
+import json
+from collections.abc import Mapping
+from contextlib import AsyncExitStack, ExitStack
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, Final, Self
+
+from berth.embedded import running
+from berth.loop_thread import LoopThread
+from berth.sync import SyncClient
+
+Manifest = Mapping[str, Any]
+_EMPTY: Final = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "default"}}
+_NODE: Final = {"cpu": "4", "memory": "16Gi", "pods": "110"}
+
+
+class Cluster:
+    """A server and its cluster, running inside `with`. Heartbeats never expire, and nothing executes a Run or a Pod.
+
+    A method that changes an object returns when the server has seen the change and its driver, if any, is idle, so a
+    test needs no polling. Such methods raise ValueError for an object that is malformed, missing or there already.
+    """
+
+    target: str
+    """The address to give to `berth.Client`, or to the program under test."""
+    client: SyncClient
+
+    def __init__(self, path: str | Path | None = None, *, driver: bool = False) -> None:
+        """`path`: a file or folder of manifests to start from. `driver`: the server places pending items itself."""
+        self._path = path
+        self._driver = driver
+
+    def __enter__(self) -> Self:
+        """Start the server. Raises `berth.embedded.EmbeddedError`."""
+        with ExitStack() as stack, TemporaryDirectory(prefix="berth-") as folder:
+            empty = Path(folder) / "empty.json"
+            empty.write_text(json.dumps(_EMPTY), encoding="utf-8")
+            self._loop = LoopThread("berth server")
+            stack.callback(self._loop.close)
+            serving = AsyncExitStack()
+            stack.callback(lambda: self._loop.run(serving.aclose()))
+            server = running(str(self._path or empty), driver=self._driver)
+            self._server = self._loop.run(serving.enter_async_context(server))
+            self.target = self._server.target
+            self.client = stack.enter_context(SyncClient(self.target))
+            self._stack = stack.pop_all()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._stack.close()
+
+    def create(self, manifest: Manifest) -> dict[str, Any]:
+        """Create an object, status included, and return it as it is afterwards. The default namespace is `default`."""
+        self._loop.run(self._server.create(manifest))
+        return self.get(manifest)
+
+    def get(self, manifest: Manifest) -> dict[str, Any]:
+        """Return the current version of the object with this kind, namespace and name."""
+        found: dict[str, Any] = self._loop.run(self._server.get(manifest))
+        return found
+
+    def patch_status(self, manifest: Manifest, status: Manifest) -> None:
+        """Merge `status` into the object's status: `{"phase": "Succeeded"}` ends a Run or a Pod."""
+        self._loop.run(self._server.patch_status(manifest, status))
+
+    def delete(self, manifest: Manifest) -> None:
+        """Delete the object at once."""
+        self._loop.run(self._server.delete(manifest))
+
+    def add_runtime_pod(
+        self, name: str, *, runtime: str, namespace: str = "default", capacity: Manifest | None = None, node: str = ""
+    ) -> dict[str, Any]:
+        """Create a ready Runtime Pod with a fresh heartbeat. It takes two Runs unless `capacity` has `runs`."""
+        annotations = {f"kruntimes.io/capacity.{key}": str(value) for key, value in (capacity or {}).items()}
+        metadata = {"name": name, "namespace": namespace, "labels": {"runtime": runtime}, "annotations": annotations}
+        now = self.client.server_info().as_of.ToJsonString()
+        heartbeat = {"type": "kruntimes.io/RuntimedReady", "status": "True", "lastProbeTime": now}
+        status = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}, heartbeat]}
+        return self.create({"kind": "Pod", "metadata": metadata, "spec": {"nodeName": node}, "status": status})
+
+    def add_node(
+        self, name: str, *, capacity: Manifest | None = None, labels: Manifest | None = None
+    ) -> dict[str, Any]:
+        """Create a Node with 4 CPUs, 16Gi of memory and room for 110 Pods, or what `capacity` says instead."""
+        metadata = {"name": name, "labels": {"kubernetes.io/hostname": name, **(labels or {})}}
+        allocatable = {key: str(value) for key, value in {**_NODE, **(capacity or {})}.items()}
+        return self.create({"kind": "Node", "metadata": metadata, "status": {"allocatable": allocatable}})

@@ -1,0 +1,98 @@
+"""`berth.testing`, and every example of the SDK's page run against it."""
+
+import json
+import subprocess
+import sys
+import threading
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import berth
+from berth.channel import DEFAULT_TARGET, SERVICE_CONFIG
+from berth.embedded import EmbeddedError
+from berth.testing import Cluster
+from tests.unit.cli.asking import QUICKSTART
+from tests.unit.docs.markdown import ROOT, blocks
+
+RUN = {"kind": "Run", "metadata": {"name": "a"}, "spec": {"runtime": "py"}}
+*PROGRAMS, TEST = blocks((ROOT / "docs" / "sdk.md").read_text(encoding="utf-8"), "python")
+
+
+def python(*arguments: str, folder: Path) -> str:
+    """Run a fresh interpreter, which has imported nothing that an example forgot."""
+    command = [sys.executable, *arguments]
+    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)  # noqa: S603 - our own page
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def test_the_programs_of_the_page_work(tmp_path: Path) -> None:
+    """As printed, but for the address."""
+    wants = ["gpu-", "finetune-large 0/4 runtime pods", "UNKNOWN_ITEM no-such-run"]
+    with Cluster(QUICKSTART, driver=True) as cluster:
+        for program, want in zip(PROGRAMS, wants, strict=True):
+            assert want in python("-c", program.replace(DEFAULT_TARGET, cluster.target), folder=tmp_path)
+
+
+def test_the_fixture_works_in_another_project(tmp_path: Path) -> None:
+    """The test of the page, and one without a marker."""
+    plain = "\ndef test_empty(berth_cluster):\n    assert not berth_cluster.client.list_runs().runs\n"
+    (tmp_path / "conftest.py").write_text('pytest_plugins = ["berth.testing.plugin"]', encoding="utf-8")
+    (tmp_path / "test_theirs.py").write_text(TEST + plain, encoding="utf-8")
+    assert "2 passed" in python("-m", "pytest", "-q", "--strict-markers", folder=tmp_path)
+
+
+def test_the_published_service_config_is_the_one_in_use() -> None:
+    """Clients in other languages retry as the SDK does."""
+    assert json.loads((ROOT / "docs" / "service-config.json").read_bytes()) == SERVICE_CONFIG
+
+
+def test_each_change_is_visible_when_it_returns() -> None:
+    """Create, patch and delete, of candidates and of items."""
+    with Cluster() as cluster:
+        pod = cluster.add_runtime_pod("p", runtime="py", capacity={"runs": 1})
+        first = cluster.create(RUN)
+        cluster.client.bind(cluster.client.plan(berth.ref(first)).reserved.id)
+        assert cluster.client.explain(RUN).reason == "InsufficientCapacity"
+        cluster.patch_status(first, {"phase": "Succeeded"})
+        assert cluster.client.explain(RUN).reason == "Fits"
+        cluster.delete(pod)
+        assert cluster.client.explain(RUN).reason == "NoRuntimePods"
+
+
+async def test_an_async_client_can_call_it() -> None:
+    """The server does not need the test's event loop."""
+    pod = {"kind": "Pod", "spec": {"containers": [{"resources": {"requests": {"cpu": "6"}}}]}}
+    with Cluster() as cluster:
+        cluster.add_node("small")
+        cluster.add_node("large", capacity={"cpu": 8})
+        async with berth.Client(cluster.target) as client:
+            assert [row.candidate.name for row in (await client.score(pod)).rows] == ["large"]
+
+
+@pytest.mark.parametrize(
+    ("manifest", "want"),
+    [
+        pytest.param({"kind": "Run"}, "needs kind and metadata.name", id="no-name"),
+        pytest.param({**RUN, "kind": "Rnu"}, "does not read Rnu", id="unknown-kind"),
+        pytest.param({**RUN, "status": 7}, "status", id="malformed"),
+        pytest.param(RUN, "Run default/a already exists", id="twice"),
+    ],
+)
+def test_a_wrong_object_is_refused(manifest: dict[str, Any], want: str) -> None:
+    """With one sentence."""
+    with Cluster() as cluster:
+        cluster.create(RUN)
+        with pytest.raises(ValueError, match=want):
+            cluster.create(manifest)
+
+
+def test_no_thread_is_left() -> None:
+    """Neither after the block nor after a failed start."""
+    with Cluster(driver=True):
+        pass
+    with pytest.raises(EmbeddedError, match="No such file"), Cluster("none.yaml"):
+        pass
+    assert not {"berth server", "berth client"} & {each.name for each in threading.enumerate()}
