@@ -4,7 +4,7 @@
 #   zone b: rack b1 (4 + 4 cpu), rack b2 (2 cpu)   the workers fit in b1, the driver beside them
 apiVersion: scheduling.k8s.io/v1beta1
 kind: CompositePodGroup
-metadata: {name: training}
+metadata: {name: training, uid: training-1}
 spec:
   workloadRef: {workloadName: training, templateName: root}
   schedulingPolicy: {gang: {minGroupCount: 2}}

@@ -5,10 +5,12 @@ from typing import Any
 
 from berth.manifests.exact import half_of_a_pair
 from berth.v1 import group_service_pb2 as group_pb
+from berth.v1 import inspection_service_pb2 as inspection_pb
+from berth.v1 import queue_service_pb2 as queue_pb
 from berth.v1 import resources_pb2 as pb
 
 ItemLike = str | Mapping[str, Any] | pb.Item
-GroupLike = str | pb.Item | group_pb.PlanGroupRequest
+GroupLike = str | pb.Item | inspection_pb.GroupSummary | queue_pb.PoppedItem | group_pb.PlanGroupRequest
 
 
 def run(name: str, *, namespace: str = "", uid: str = "", min_resource_version: str = "") -> pb.Item:
@@ -40,14 +42,14 @@ def ref(stored: Mapping[str, Any]) -> pb.Item:
 def pod_group(
     name: str, *, namespace: str = "", uid: str = "", min_resource_version: str = ""
 ) -> group_pb.PlanGroupRequest:
-    """Ask about the tree of groups that a PodGroup belongs to; the arguments are as of `run`."""
+    """Name the tree of groups that a PodGroup belongs to; the arguments are as of `run`."""
     return group_pb.PlanGroupRequest(pod_group=_key(name, namespace, uid, min_resource_version))
 
 
 def composite_pod_group(
     name: str, *, namespace: str = "", uid: str = "", min_resource_version: str = ""
 ) -> group_pb.PlanGroupRequest:
-    """Ask about the tree of groups that a CompositePodGroup belongs to; see `pod_group`."""
+    """Name the tree of groups that a CompositePodGroup belongs to; see `pod_group`."""
     return group_pb.PlanGroupRequest(composite_pod_group=_key(name, namespace, uid, min_resource_version))
 
 
@@ -64,15 +66,19 @@ def inline_group(*objects: Mapping[str, Any] | tuple[Mapping[str, Any], int]) ->
 
 
 def to_group(group: GroupLike) -> group_pb.PlanGroupRequest:
-    """Take `name` or `namespace/name` of a PodGroup, an Item that is a member, or what `pod_group` gives."""
+    """Take `name` or `namespace/name` of a PodGroup, a member, a listed or popped group, or what `pod_group` gives."""
+    match group:
+        case str():
+            namespace, _, name = group.rpartition("/")
+            return pod_group(name, namespace=namespace)
+        case pb.Item():
+            return group_pb.PlanGroupRequest(member=group)
+        case inspection_pb.GroupSummary(kind="PodGroup", key=key) | queue_pb.PoppedItem(pod_group=key) if key.name:
+            return group_pb.PlanGroupRequest(pod_group=key)
+        case inspection_pb.GroupSummary(key=key) | queue_pb.PoppedItem(composite_pod_group=key):
+            return group_pb.PlanGroupRequest(composite_pod_group=key)
     request = group_pb.PlanGroupRequest()
-    if isinstance(group, str):
-        namespace, _, name = group.rpartition("/")
-        return pod_group(name, namespace=namespace)
-    if isinstance(group, pb.Item):
-        request.member.CopyFrom(group)
-    else:
-        request.CopyFrom(group)
+    request.CopyFrom(group)
     return request
 
 

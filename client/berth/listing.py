@@ -50,6 +50,16 @@ def pods(
     )
 
 
+def groups(
+    client: "Client", *, namespace: str = "", names: Sequence[str] = ()
+) -> "AsyncIterator[inspection_pb.GroupSummary]":
+    """Yield PodGroups and CompositePodGroups, by namespace and name; what is empty selects all."""
+    return _rows(
+        lambda token: client.list_groups(namespace=namespace, names=names, page_size=PAGE, page_token=token),
+        lambda page: page.groups,
+    )
+
+
 def candidates(
     client: "Client", *, namespace: str = "", runtime: str = "", kind: str = "", names: Sequence[str] = ()
 ) -> "AsyncIterator[inspection_pb.CandidateSummary]":

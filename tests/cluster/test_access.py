@@ -11,6 +11,7 @@ import grpc.aio
 import pytest
 from google.protobuf.json_format import ParseDict
 
+from berth.v1.group_service_pb2_grpc import GroupServiceStub
 from berth.v1.inspection_service_pb2_grpc import InspectionServiceStub
 from berth.v1.placement_service_pb2_grpc import PlacementServiceStub
 from berth_server.objects.access import Right
@@ -60,6 +61,11 @@ def calls_in(namespace: str) -> list[tuple[str, dict[str, Any], Right]]:
         ("PlanBatch", {"plans": [{"item": item}]}, named.RESERVE),
         ("Reserve", {"item": item, "candidate": candidate}, named.RESERVE),
         ("Bind", {"target": {"item": item, "candidate": candidate}}, named.BIND),
+        ("PlanGroup", {"member": item}, named.READ),
+        ("ReserveGroup", {"member": item}, named.RESERVE),
+        ("BindGroup", {"member": item}, named.BIND),
+        ("ReleaseGroup", {"member": item}, named.RESERVE),
+        ("ListGroups", {"namespace": namespace}, named.ITEMS),
         ("ListRuns", {"namespace": namespace}, named.ITEMS),
         ("ListPods", {"namespace": namespace}, named.ITEMS),
         ("ListCandidates", {"namespace": namespace}, named.CANDIDATES),
@@ -87,7 +93,7 @@ class Caller:
     """Somebody with a token, or without."""
 
     def __init__(self, channel: grpc.aio.Channel, token: str) -> None:
-        self._stubs = (PlacementServiceStub(channel), InspectionServiceStub(channel))
+        self._stubs = (PlacementServiceStub(channel), GroupServiceStub(channel), InspectionServiceStub(channel))
         self._metadata = (("authorization", f"Bearer {token}"),) if token else ()
 
     async def error(self, rpc: str, request: dict[str, Any]) -> grpc.aio.AioRpcError | None:

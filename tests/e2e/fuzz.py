@@ -112,10 +112,16 @@ _OWNER: Final = {
     "metadata": {"name": "x"},
     "spec": {"template": _POD, "volumeClaimTemplates": [{"metadata": {"name": "v"}}]},
 }
+_SCHEDULING: Final = {
+    "schedulingPolicy": {"gang": {"minCount": 2, "minGroupCount": 1}},
+    "schedulingConstraints": {"topology": [{"key": "zone"}]},
+}
 MANIFESTS: Final[tuple[dict[str, Any], ...]] = (
     _RUN,
     {"kind": "Pod", **_POD},
     *({"kind": kind, **_OWNER} for kind in ("Deployment", "StatefulSet", "DaemonSet", "Job")),
+    *({"kind": kind, "metadata": {"name": "x"}, "spec": _SCHEDULING} for kind in ("PodGroup", "CompositePodGroup")),
+    {"kind": "Job", "metadata": {"name": "x"}, "spec": {"template": _POD, "parallelism": 2, "scheduling": _SCHEDULING}},
 )
 BAD: Final = frozenset({"INTERNAL", "UNKNOWN", "DATA_LOSS"})
 

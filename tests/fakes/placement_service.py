@@ -71,6 +71,7 @@ def make_group_plan() -> group_answers.PlanGroupAnswer:
         group_answers.Counts(1, 0, 2, 1),
         topology_key="rack",
         domain="r1",
+        nearest_miss=group_answers.NearestMiss("g", 1, "rack r2 lacks 1 member"),
         domains=[group_answers.DomainAnswer("r1", fits, 1)],
         members=[
             group_answers.MemberAnswer("Run", "default", "a", "uid-a", make_pod(1)),
@@ -161,7 +162,9 @@ class FakeService:
         """Answer that its one member is bound."""
         await self._meet(question)
         bound = answers.BindAnswer(answers.BindOutcome.BOUND, make_reservation().candidate, 7)
-        return group_answers.BindGroupAnswer([group_answers.MemberBound(make_reservation(), bound)])
+        return group_answers.BindGroupAnswer(
+            [group_answers.MemberBound(questions.ExistingItem("Run", "default", "a"), bound)]
+        )
 
     async def release_group(self, question: questions.ReleaseGroupQuestion) -> int:
         """Answer that one was held."""
@@ -250,6 +253,13 @@ class FakeService:
             fault="",
         )
         return answers.Page([run], "more")
+
+    async def list_groups(
+        self, *, namespace: str, names: Sequence[str] = (), page_size: int, page_token: str
+    ) -> answers.Page[group_answers.GroupSummary]:
+        """Answer that there is none."""
+        await self._meet((namespace, tuple(names), page_size, page_token))
+        return answers.Page([])
 
     async def list_candidates(
         self, *, kind: str, namespace: str, pool: str, names: Sequence[str] = (), page_size: int, page_token: str

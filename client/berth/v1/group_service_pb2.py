@@ -22,35 +22,51 @@ _runtime_version.ValidateProtobufRuntimeVersion(
 _sym_db = _symbol_database.Default()
 
 
+from berth.v1 import placement_service_pb2 as berth_dot_v1_dot_placement__service__pb2
 from berth.v1 import resources_pb2 as berth_dot_v1_dot_resources__pb2
+from google.protobuf import duration_pb2 as google_dot_protobuf_dot_duration__pb2
 from google.protobuf import struct_pb2 as google_dot_protobuf_dot_struct__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1c\x62\x65rth/v1/group_service.proto\x12\x08\x62\x65rth.v1\x1a\x18\x62\x65rth/v1/resources.proto\x1a\x1cgoogle/protobuf/struct.proto\"\xee\x01\n\x10PlanGroupRequest\x12(\n\tpod_group\x18\x01 \x01(\x0b\x32\x13.berth.v1.ObjectKeyH\x00\x12\x32\n\x13\x63omposite_pod_group\x18\x02 \x01(\x0b\x32\x13.berth.v1.ObjectKeyH\x00\x12 \n\x06member\x18\x03 \x01(\x0b\x32\x0e.berth.v1.ItemH\x00\x12-\n\x0cinline_group\x18\x05 \x01(\x0b\x32\x15.berth.v1.InlineGroupH\x00\x12#\n\x04read\x18\x04 \x01(\x0b\x32\x15.berth.v1.ReadOptionsB\x06\n\x04what\"6\n\x0bInlineGroup\x12\'\n\x07objects\x18\x01 \x03(\x0b\x32\x16.berth.v1.InlineObject\"H\n\x0cInlineObject\x12)\n\x08manifest\x18\x01 \x01(\x0b\x32\x17.google.protobuf.Struct\x12\r\n\x05\x63ount\x18\x02 \x01(\x05\"\xa8\x01\n\x11PlanGroupResponse\x12$\n\x08snapshot\x18\x01 \x01(\x0b\x32\x12.berth.v1.Snapshot\x12\'\n\x07outcome\x18\x02 \x01(\x0e\x32\x16.berth.v1.GroupOutcome\x12\x0e\n\x06reason\x18\x03 \x01(\t\x12\x0f\n\x07message\x18\x04 \x01(\t\x12#\n\x04root\x18\x05 \x01(\x0b\x32\x15.berth.v1.GroupResult\"\x96\x03\n\x0bGroupResult\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x0b\n\x03uid\x18\x04 \x01(\t\x12\'\n\x07outcome\x18\x05 \x01(\x0e\x32\x16.berth.v1.GroupOutcome\x12\x0f\n\x07message\x18\x06 \x01(\t\x12\x0f\n\x07minimum\x18\x07 \x01(\x05\x12\x11\n\tscheduled\x18\x08 \x01(\x05\x12\x0f\n\x07pending\x18\t \x01(\x05\x12\x0e\n\x06placed\x18\n \x01(\x05\x12\x14\n\x0ctopology_key\x18\x0b \x01(\t\x12\x0e\n\x06\x64omain\x18\x0c \x01(\t\x12\'\n\x07\x64omains\x18\r \x03(\x0b\x32\x16.berth.v1.DomainResult\x12\'\n\x07members\x18\x0e \x03(\x0b\x32\x16.berth.v1.MemberResult\x12\'\n\x08\x63hildren\x18\x0f \x03(\x0b\x32\x15.berth.v1.GroupResult\x12+\n\x0cnearest_miss\x18\x10 \x01(\x0b\x32\x15.berth.v1.NearestMiss\"\xf2\x01\n\x0c\x44omainResult\x12\r\n\x05value\x18\x01 \x01(\t\x12\'\n\x07outcome\x18\x02 \x01(\x0e\x32\x16.berth.v1.GroupOutcome\x12\x0e\n\x06placed\x18\x03 \x01(\x05\x12\x0f\n\x07message\x18\x04 \x01(\t\x12\x12\n\x05score\x18\x05 \x01(\x03H\x00\x88\x01\x01\x12&\n\tdiagnosis\x18\x06 \x01(\x0b\x32\x13.berth.v1.Diagnosis\x12\x16\n\x0e\x62locking_group\x18\x07 \x01(\t\x12+\n\x0cnearest_miss\x18\x08 \x01(\x0b\x32\x15.berth.v1.NearestMissB\x08\n\x06_score\"q\n\x0bNearestMiss\x12\x0f\n\x07message\x18\x01 \x01(\t\x12\x0e\n\x06\x64omain\x18\x02 \x01(\t\x12\x11\n\tpod_group\x18\x03 \x01(\t\x12\x0f\n\x07members\x18\x04 \x01(\x05\x12\x1d\n\x05lacks\x18\x05 \x03(\x0b\x32\x0e.berth.v1.Lack\"\xc7\x01\n\x0cMemberResult\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12!\n\x04item\x18\x02 \x01(\x0b\x32\x13.berth.v1.ObjectKey\x12)\n\tcandidate\x18\x03 \x01(\x0b\x32\x16.berth.v1.CandidateRef\x12\x11\n\tscheduled\x18\x04 \x01(\x08\x12\x0f\n\x07message\x18\x05 \x01(\t\x12&\n\tdiagnosis\x18\x06 \x01(\x0b\x32\x13.berth.v1.Diagnosis\x12\x0f\n\x07\x63\x61veats\x18\x07 \x03(\t*\x9e\x02\n\x0cGroupOutcome\x12\x1d\n\x19GROUP_OUTCOME_UNSPECIFIED\x10\x00\x12\x16\n\x12GROUP_OUTCOME_FITS\x10\x01\x12\x1f\n\x1bGROUP_OUTCOME_UNSCHEDULABLE\x10\x02\x12\x1e\n\x1aGROUP_OUTCOME_UNRESOLVABLE\x10\x03\x12!\n\x1dGROUP_OUTCOME_SCHEDULER_ERROR\x10\x04\x12!\n\x1dGROUP_OUTCOME_POD_GROUP_ERROR\x10\x05\x12\x16\n\x12GROUP_OUTCOME_HELD\x10\x06\x12\x1b\n\x17GROUP_OUTCOME_NOT_TRIED\x10\x07\x12\x1b\n\x17GROUP_OUTCOME_SCHEDULED\x10\x08\x32T\n\x0cGroupService\x12\x44\n\tPlanGroup\x12\x1a.berth.v1.PlanGroupRequest\x1a\x1b.berth.v1.PlanGroupResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1c\x62\x65rth/v1/group_service.proto\x12\x08\x62\x65rth.v1\x1a berth/v1/placement_service.proto\x1a\x18\x62\x65rth/v1/resources.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\"\xee\x01\n\x10PlanGroupRequest\x12(\n\tpod_group\x18\x01 \x01(\x0b\x32\x13.berth.v1.ObjectKeyH\x00\x12\x32\n\x13\x63omposite_pod_group\x18\x02 \x01(\x0b\x32\x13.berth.v1.ObjectKeyH\x00\x12 \n\x06member\x18\x03 \x01(\x0b\x32\x0e.berth.v1.ItemH\x00\x12-\n\x0cinline_group\x18\x05 \x01(\x0b\x32\x15.berth.v1.InlineGroupH\x00\x12#\n\x04read\x18\x04 \x01(\x0b\x32\x15.berth.v1.ReadOptionsB\x06\n\x04what\"6\n\x0bInlineGroup\x12\'\n\x07objects\x18\x01 \x03(\x0b\x32\x16.berth.v1.InlineObject\"H\n\x0cInlineObject\x12)\n\x08manifest\x18\x01 \x01(\x0b\x32\x17.google.protobuf.Struct\x12\r\n\x05\x63ount\x18\x02 \x01(\x05\"\xa8\x01\n\x11PlanGroupResponse\x12$\n\x08snapshot\x18\x01 \x01(\x0b\x32\x12.berth.v1.Snapshot\x12\'\n\x07outcome\x18\x02 \x01(\x0e\x32\x16.berth.v1.GroupOutcome\x12\x0e\n\x06reason\x18\x03 \x01(\t\x12\x0f\n\x07message\x18\x04 \x01(\t\x12#\n\x04root\x18\x05 \x01(\x0b\x32\x15.berth.v1.GroupResult\"\x96\x03\n\x0bGroupResult\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x0b\n\x03uid\x18\x04 \x01(\t\x12\'\n\x07outcome\x18\x05 \x01(\x0e\x32\x16.berth.v1.GroupOutcome\x12\x0f\n\x07message\x18\x06 \x01(\t\x12\x0f\n\x07minimum\x18\x07 \x01(\x05\x12\x11\n\tscheduled\x18\x08 \x01(\x05\x12\x0f\n\x07pending\x18\t \x01(\x05\x12\x0e\n\x06placed\x18\n \x01(\x05\x12\x14\n\x0ctopology_key\x18\x0b \x01(\t\x12\x0e\n\x06\x64omain\x18\x0c \x01(\t\x12\'\n\x07\x64omains\x18\r \x03(\x0b\x32\x16.berth.v1.DomainResult\x12\'\n\x07members\x18\x0e \x03(\x0b\x32\x16.berth.v1.MemberResult\x12\'\n\x08\x63hildren\x18\x0f \x03(\x0b\x32\x15.berth.v1.GroupResult\x12+\n\x0cnearest_miss\x18\x10 \x01(\x0b\x32\x15.berth.v1.NearestMiss\"\xf2\x01\n\x0c\x44omainResult\x12\r\n\x05value\x18\x01 \x01(\t\x12\'\n\x07outcome\x18\x02 \x01(\x0e\x32\x16.berth.v1.GroupOutcome\x12\x0e\n\x06placed\x18\x03 \x01(\x05\x12\x0f\n\x07message\x18\x04 \x01(\t\x12\x12\n\x05score\x18\x05 \x01(\x03H\x00\x88\x01\x01\x12&\n\tdiagnosis\x18\x06 \x01(\x0b\x32\x13.berth.v1.Diagnosis\x12\x16\n\x0e\x62locking_group\x18\x07 \x01(\t\x12+\n\x0cnearest_miss\x18\x08 \x01(\x0b\x32\x15.berth.v1.NearestMissB\x08\n\x06_score\"q\n\x0bNearestMiss\x12\x0f\n\x07message\x18\x01 \x01(\t\x12\x0e\n\x06\x64omain\x18\x02 \x01(\t\x12\x11\n\tpod_group\x18\x03 \x01(\t\x12\x0f\n\x07members\x18\x04 \x01(\x05\x12\x1d\n\x05lacks\x18\x05 \x03(\x0b\x32\x0e.berth.v1.Lack\"\xc7\x01\n\x0cMemberResult\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12!\n\x04item\x18\x02 \x01(\x0b\x32\x13.berth.v1.ObjectKey\x12)\n\tcandidate\x18\x03 \x01(\x0b\x32\x16.berth.v1.CandidateRef\x12\x11\n\tscheduled\x18\x04 \x01(\x08\x12\x0f\n\x07message\x18\x05 \x01(\t\x12&\n\tdiagnosis\x18\x06 \x01(\x0b\x32\x13.berth.v1.Diagnosis\x12\x0f\n\x07\x63\x61veats\x18\x07 \x03(\t\"\xa3\x02\n\x13ReserveGroupRequest\x12(\n\tpod_group\x18\x01 \x01(\x0b\x32\x13.berth.v1.ObjectKeyH\x00\x12\x32\n\x13\x63omposite_pod_group\x18\x02 \x01(\x0b\x32\x13.berth.v1.ObjectKeyH\x00\x12 \n\x06member\x18\x03 \x01(\x0b\x32\x0e.berth.v1.ItemH\x00\x12\x13\n\x0bowner_token\x18\x04 \x01(\t\x12\x12\n\nattempt_id\x18\x05 \x01(\t\x12\'\n\x04hold\x18\x06 \x01(\x0b\x32\x19.google.protobuf.Duration\x12#\n\x04read\x18\x07 \x01(\x0b\x32\x15.berth.v1.ReadOptions\x12\r\n\x05\x62rief\x18\x08 \x01(\x08\x42\x06\n\x04what\"\x8d\x01\n\x14ReserveGroupResponse\x12)\n\x04plan\x18\x01 \x01(\x0b\x32\x1b.berth.v1.PlanGroupResponse\x12\x0c\n\x04held\x18\x02 \x01(\x05\x12+\n\x0creservations\x18\x03 \x03(\x0b\x32\x15.berth.v1.Reservation\x12\x0f\n\x07renewed\x18\x04 \x01(\x08\"\xc3\x01\n\x10\x42indGroupRequest\x12(\n\tpod_group\x18\x01 \x01(\x0b\x32\x13.berth.v1.ObjectKeyH\x00\x12\x32\n\x13\x63omposite_pod_group\x18\x02 \x01(\x0b\x32\x13.berth.v1.ObjectKeyH\x00\x12 \n\x06member\x18\x03 \x01(\x0b\x32\x0e.berth.v1.ItemH\x00\x12\x13\n\x0bowner_token\x18\x04 \x01(\t\x12\x12\n\nattempt_id\x18\x05 \x01(\tB\x06\n\x04what\"M\n\x11\x42indGroupResponse\x12(\n\x07members\x18\x01 \x03(\x0b\x32\x17.berth.v1.MemberBinding\x12\x0e\n\x06\x66\x61iled\x18\x02 \x01(\x05\"\x99\x01\n\rMemberBinding\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12!\n\x04item\x18\x02 \x01(\x0b\x32\x13.berth.v1.ObjectKey\x12\'\n\x05\x62ound\x18\x03 \x01(\x0b\x32\x16.berth.v1.BindResponseH\x00\x12$\n\x07\x66\x61ilure\x18\x04 \x01(\x0b\x32\x11.berth.v1.FailureH\x00\x42\x08\n\x06result\"\xb2\x01\n\x13ReleaseGroupRequest\x12(\n\tpod_group\x18\x01 \x01(\x0b\x32\x13.berth.v1.ObjectKeyH\x00\x12\x32\n\x13\x63omposite_pod_group\x18\x02 \x01(\x0b\x32\x13.berth.v1.ObjectKeyH\x00\x12 \n\x06member\x18\x03 \x01(\x0b\x32\x0e.berth.v1.ItemH\x00\x12\x13\n\x0bowner_token\x18\x04 \x01(\tB\x06\n\x04what\"(\n\x14ReleaseGroupResponse\x12\x10\n\x08released\x18\x01 \x01(\x05*\x9e\x02\n\x0cGroupOutcome\x12\x1d\n\x19GROUP_OUTCOME_UNSPECIFIED\x10\x00\x12\x16\n\x12GROUP_OUTCOME_FITS\x10\x01\x12\x1f\n\x1bGROUP_OUTCOME_UNSCHEDULABLE\x10\x02\x12\x1e\n\x1aGROUP_OUTCOME_UNRESOLVABLE\x10\x03\x12!\n\x1dGROUP_OUTCOME_SCHEDULER_ERROR\x10\x04\x12!\n\x1dGROUP_OUTCOME_POD_GROUP_ERROR\x10\x05\x12\x16\n\x12GROUP_OUTCOME_HELD\x10\x06\x12\x1b\n\x17GROUP_OUTCOME_NOT_TRIED\x10\x07\x12\x1b\n\x17GROUP_OUTCOME_SCHEDULED\x10\x08\x32\xb8\x02\n\x0cGroupService\x12\x44\n\tPlanGroup\x12\x1a.berth.v1.PlanGroupRequest\x1a\x1b.berth.v1.PlanGroupResponse\x12M\n\x0cReserveGroup\x12\x1d.berth.v1.ReserveGroupRequest\x1a\x1e.berth.v1.ReserveGroupResponse\x12\x44\n\tBindGroup\x12\x1a.berth.v1.BindGroupRequest\x1a\x1b.berth.v1.BindGroupResponse\x12M\n\x0cReleaseGroup\x12\x1d.berth.v1.ReleaseGroupRequest\x1a\x1e.berth.v1.ReleaseGroupResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'berth.v1.group_service_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_GROUPOUTCOME']._serialized_start=1612
-  _globals['_GROUPOUTCOME']._serialized_end=1898
-  _globals['_PLANGROUPREQUEST']._serialized_start=99
-  _globals['_PLANGROUPREQUEST']._serialized_end=337
-  _globals['_INLINEGROUP']._serialized_start=339
-  _globals['_INLINEGROUP']._serialized_end=393
-  _globals['_INLINEOBJECT']._serialized_start=395
-  _globals['_INLINEOBJECT']._serialized_end=467
-  _globals['_PLANGROUPRESPONSE']._serialized_start=470
-  _globals['_PLANGROUPRESPONSE']._serialized_end=638
-  _globals['_GROUPRESULT']._serialized_start=641
-  _globals['_GROUPRESULT']._serialized_end=1047
-  _globals['_DOMAINRESULT']._serialized_start=1050
-  _globals['_DOMAINRESULT']._serialized_end=1292
-  _globals['_NEARESTMISS']._serialized_start=1294
-  _globals['_NEARESTMISS']._serialized_end=1407
-  _globals['_MEMBERRESULT']._serialized_start=1410
-  _globals['_MEMBERRESULT']._serialized_end=1609
-  _globals['_GROUPSERVICE']._serialized_start=1900
-  _globals['_GROUPSERVICE']._serialized_end=1984
+  _globals['_GROUPOUTCOME']._serialized_start=2772
+  _globals['_GROUPOUTCOME']._serialized_end=3058
+  _globals['_PLANGROUPREQUEST']._serialized_start=165
+  _globals['_PLANGROUPREQUEST']._serialized_end=403
+  _globals['_INLINEGROUP']._serialized_start=405
+  _globals['_INLINEGROUP']._serialized_end=459
+  _globals['_INLINEOBJECT']._serialized_start=461
+  _globals['_INLINEOBJECT']._serialized_end=533
+  _globals['_PLANGROUPRESPONSE']._serialized_start=536
+  _globals['_PLANGROUPRESPONSE']._serialized_end=704
+  _globals['_GROUPRESULT']._serialized_start=707
+  _globals['_GROUPRESULT']._serialized_end=1113
+  _globals['_DOMAINRESULT']._serialized_start=1116
+  _globals['_DOMAINRESULT']._serialized_end=1358
+  _globals['_NEARESTMISS']._serialized_start=1360
+  _globals['_NEARESTMISS']._serialized_end=1473
+  _globals['_MEMBERRESULT']._serialized_start=1476
+  _globals['_MEMBERRESULT']._serialized_end=1675
+  _globals['_RESERVEGROUPREQUEST']._serialized_start=1678
+  _globals['_RESERVEGROUPREQUEST']._serialized_end=1969
+  _globals['_RESERVEGROUPRESPONSE']._serialized_start=1972
+  _globals['_RESERVEGROUPRESPONSE']._serialized_end=2113
+  _globals['_BINDGROUPREQUEST']._serialized_start=2116
+  _globals['_BINDGROUPREQUEST']._serialized_end=2311
+  _globals['_BINDGROUPRESPONSE']._serialized_start=2313
+  _globals['_BINDGROUPRESPONSE']._serialized_end=2390
+  _globals['_MEMBERBINDING']._serialized_start=2393
+  _globals['_MEMBERBINDING']._serialized_end=2546
+  _globals['_RELEASEGROUPREQUEST']._serialized_start=2549
+  _globals['_RELEASEGROUPREQUEST']._serialized_end=2727
+  _globals['_RELEASEGROUPRESPONSE']._serialized_start=2729
+  _globals['_RELEASEGROUPRESPONSE']._serialized_end=2769
+  _globals['_GROUPSERVICE']._serialized_start=3061
+  _globals['_GROUPSERVICE']._serialized_end=3373
 # @@protoc_insertion_point(module_scope)

@@ -3,9 +3,11 @@
 isort:skip_file
 Asks where whole groups go: gangs, groups in one topology domain, groups of groups."""
 
+from berth.v1 import placement_service_pb2 as _placement_service_pb2
 from berth.v1 import resources_pb2 as _resources_pb2
 from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
+from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf import message as _message
 from google.protobuf import struct_pb2 as _struct_pb2
 from google.protobuf.internal import containers as _containers
@@ -435,3 +437,255 @@ class MemberResult(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___MemberResult: _TypeAlias = MemberResult  # noqa: Y015
+
+@_typing.final
+class ReserveGroupRequest(_message.Message):
+    """Takes room for a tree of groups."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    POD_GROUP_FIELD_NUMBER: _builtins.int
+    COMPOSITE_POD_GROUP_FIELD_NUMBER: _builtins.int
+    MEMBER_FIELD_NUMBER: _builtins.int
+    OWNER_TOKEN_FIELD_NUMBER: _builtins.int
+    ATTEMPT_ID_FIELD_NUMBER: _builtins.int
+    HOLD_FIELD_NUMBER: _builtins.int
+    READ_FIELD_NUMBER: _builtins.int
+    BRIEF_FIELD_NUMBER: _builtins.int
+    owner_token: _builtins.str
+    """Tells apart the callers of one identity."""
+    attempt_id: _builtins.str
+    """The attempt of QueueService.Pop that this call belongs to, if any."""
+    brief: _builtins.bool
+    """Leave out `plan.root` and `reservations`. For a large gang they cost more than the decision."""
+    @_builtins.property
+    def pod_group(self) -> _resources_pb2.ObjectKey: ...
+    @_builtins.property
+    def composite_pod_group(self) -> _resources_pb2.ObjectKey: ...
+    @_builtins.property
+    def member(self) -> _resources_pb2.Item: ...
+    @_builtins.property
+    def hold(self) -> _duration_pb2.Duration:
+        """How long the room is held. Unset: 30 s. At most 120 s."""
+
+    @_builtins.property
+    def read(self) -> _resources_pb2.ReadOptions: ...
+    def __init__(
+        self,
+        *,
+        pod_group: _resources_pb2.ObjectKey | None = ...,
+        composite_pod_group: _resources_pb2.ObjectKey | None = ...,
+        member: _resources_pb2.Item | None = ...,
+        owner_token: _builtins.str = ...,
+        attempt_id: _builtins.str = ...,
+        hold: _duration_pb2.Duration | None = ...,
+        read: _resources_pb2.ReadOptions | None = ...,
+        brief: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["composite_pod_group", b"composite_pod_group", "hold", b"hold", "member", b"member", "pod_group", b"pod_group", "read", b"read", "what", b"what"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt_id", b"attempt_id", "brief", b"brief", "composite_pod_group", b"composite_pod_group", "hold", b"hold", "member", b"member", "owner_token", b"owner_token", "pod_group", b"pod_group", "read", b"read", "what", b"what"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["pod_group", "composite_pod_group", "member"]  # noqa: Y015
+    _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
+
+Global___ReserveGroupRequest: _TypeAlias = ReserveGroupRequest  # noqa: Y015
+
+@_typing.final
+class ReserveGroupResponse(_message.Message):
+    """The decision, and the room taken."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PLAN_FIELD_NUMBER: _builtins.int
+    HELD_FIELD_NUMBER: _builtins.int
+    RESERVATIONS_FIELD_NUMBER: _builtins.int
+    RENEWED_FIELD_NUMBER: _builtins.int
+    held: _builtins.int
+    """For how many members room is held. 0 unless the outcome is FITS."""
+    renewed: _builtins.bool
+    """The owner had this hold already."""
+    @_builtins.property
+    def plan(self) -> Global___PlanGroupResponse:
+        """A renewal decides nothing, so it has no `root`."""
+
+    @_builtins.property
+    def reservations(self) -> _containers.RepeatedCompositeFieldContainer[_resources_pb2.Reservation]:
+        """One for each of them."""
+
+    def __init__(
+        self,
+        *,
+        plan: Global___PlanGroupResponse | None = ...,
+        held: _builtins.int = ...,
+        reservations: _abc.Iterable[_resources_pb2.Reservation] | None = ...,
+        renewed: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["plan", b"plan"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["held", b"held", "plan", b"plan", "renewed", b"renewed", "reservations", b"reservations"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReserveGroupResponse: _TypeAlias = ReserveGroupResponse  # noqa: Y015
+
+@_typing.final
+class BindGroupRequest(_message.Message):
+    """Assigns the members for which ReserveGroup holds room."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    POD_GROUP_FIELD_NUMBER: _builtins.int
+    COMPOSITE_POD_GROUP_FIELD_NUMBER: _builtins.int
+    MEMBER_FIELD_NUMBER: _builtins.int
+    OWNER_TOKEN_FIELD_NUMBER: _builtins.int
+    ATTEMPT_ID_FIELD_NUMBER: _builtins.int
+    owner_token: _builtins.str
+    """Tells apart the callers of one identity."""
+    attempt_id: _builtins.str
+    """The attempt of QueueService.Pop that this call belongs to, if any."""
+    @_builtins.property
+    def pod_group(self) -> _resources_pb2.ObjectKey: ...
+    @_builtins.property
+    def composite_pod_group(self) -> _resources_pb2.ObjectKey: ...
+    @_builtins.property
+    def member(self) -> _resources_pb2.Item: ...
+    def __init__(
+        self,
+        *,
+        pod_group: _resources_pb2.ObjectKey | None = ...,
+        composite_pod_group: _resources_pb2.ObjectKey | None = ...,
+        member: _resources_pb2.Item | None = ...,
+        owner_token: _builtins.str = ...,
+        attempt_id: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["composite_pod_group", b"composite_pod_group", "member", b"member", "pod_group", b"pod_group", "what", b"what"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt_id", b"attempt_id", "composite_pod_group", b"composite_pod_group", "member", b"member", "owner_token", b"owner_token", "pod_group", b"pod_group", "what", b"what"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["pod_group", "composite_pod_group", "member"]  # noqa: Y015
+    _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
+
+Global___BindGroupRequest: _TypeAlias = BindGroupRequest  # noqa: Y015
+
+@_typing.final
+class BindGroupResponse(_message.Message):
+    """What each write came to. Members that were assigned stay so; reserve the group again to place the others."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MEMBERS_FIELD_NUMBER: _builtins.int
+    FAILED_FIELD_NUMBER: _builtins.int
+    failed: _builtins.int
+    """How many of them have a `failure`."""
+    @_builtins.property
+    def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___MemberBinding]: ...
+    def __init__(
+        self,
+        *,
+        members: _abc.Iterable[Global___MemberBinding] | None = ...,
+        failed: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["failed", b"failed", "members", b"members"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BindGroupResponse: _TypeAlias = BindGroupResponse  # noqa: Y015
+
+@_typing.final
+class MemberBinding(_message.Message):
+    """The assignment of one member."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KIND_FIELD_NUMBER: _builtins.int
+    ITEM_FIELD_NUMBER: _builtins.int
+    BOUND_FIELD_NUMBER: _builtins.int
+    FAILURE_FIELD_NUMBER: _builtins.int
+    kind: _builtins.str
+    """Run or Pod."""
+    @_builtins.property
+    def item(self) -> _resources_pb2.ObjectKey: ...
+    @_builtins.property
+    def bound(self) -> _placement_service_pb2.BindResponse: ...
+    @_builtins.property
+    def failure(self) -> _placement_service_pb2.Failure: ...
+    def __init__(
+        self,
+        *,
+        kind: _builtins.str = ...,
+        item: _resources_pb2.ObjectKey | None = ...,
+        bound: _placement_service_pb2.BindResponse | None = ...,
+        failure: _placement_service_pb2.Failure | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["bound", b"bound", "failure", b"failure", "item", b"item", "result", b"result"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bound", b"bound", "failure", b"failure", "item", b"item", "kind", b"kind", "result", b"result"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType_result: _TypeAlias = _typing.Literal["bound", "failure"]  # noqa: Y015
+    _WhichOneofArgType_result: _TypeAlias = _typing.Literal["result", b"result"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType_result) -> _WhichOneofReturnType_result | None: ...
+
+Global___MemberBinding: _TypeAlias = MemberBinding  # noqa: Y015
+
+@_typing.final
+class ReleaseGroupRequest(_message.Message):
+    """Gives the room of a tree back."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    POD_GROUP_FIELD_NUMBER: _builtins.int
+    COMPOSITE_POD_GROUP_FIELD_NUMBER: _builtins.int
+    MEMBER_FIELD_NUMBER: _builtins.int
+    OWNER_TOKEN_FIELD_NUMBER: _builtins.int
+    owner_token: _builtins.str
+    """Tells apart the callers of one identity."""
+    @_builtins.property
+    def pod_group(self) -> _resources_pb2.ObjectKey: ...
+    @_builtins.property
+    def composite_pod_group(self) -> _resources_pb2.ObjectKey: ...
+    @_builtins.property
+    def member(self) -> _resources_pb2.Item: ...
+    def __init__(
+        self,
+        *,
+        pod_group: _resources_pb2.ObjectKey | None = ...,
+        composite_pod_group: _resources_pb2.ObjectKey | None = ...,
+        member: _resources_pb2.Item | None = ...,
+        owner_token: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["composite_pod_group", b"composite_pod_group", "member", b"member", "pod_group", b"pod_group", "what", b"what"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["composite_pod_group", b"composite_pod_group", "member", b"member", "owner_token", b"owner_token", "pod_group", b"pod_group", "what", b"what"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["pod_group", "composite_pod_group", "member"]  # noqa: Y015
+    _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
+
+Global___ReleaseGroupRequest: _TypeAlias = ReleaseGroupRequest  # noqa: Y015
+
+@_typing.final
+class ReleaseGroupResponse(_message.Message):
+    """What was given back."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RELEASED_FIELD_NUMBER: _builtins.int
+    released: _builtins.int
+    """For how many members. 0: nothing was held."""
+    def __init__(
+        self,
+        *,
+        released: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["released", b"released"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReleaseGroupResponse: _TypeAlias = ReleaseGroupResponse  # noqa: Y015

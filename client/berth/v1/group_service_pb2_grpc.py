@@ -40,6 +40,21 @@ class GroupServiceStub(object):
                 request_serializer=berth_dot_v1_dot_group__service__pb2.PlanGroupRequest.SerializeToString,
                 response_deserializer=berth_dot_v1_dot_group__service__pb2.PlanGroupResponse.FromString,
                 _registered_method=True)
+        self.ReserveGroup = channel.unary_unary(
+                '/berth.v1.GroupService/ReserveGroup',
+                request_serializer=berth_dot_v1_dot_group__service__pb2.ReserveGroupRequest.SerializeToString,
+                response_deserializer=berth_dot_v1_dot_group__service__pb2.ReserveGroupResponse.FromString,
+                _registered_method=True)
+        self.BindGroup = channel.unary_unary(
+                '/berth.v1.GroupService/BindGroup',
+                request_serializer=berth_dot_v1_dot_group__service__pb2.BindGroupRequest.SerializeToString,
+                response_deserializer=berth_dot_v1_dot_group__service__pb2.BindGroupResponse.FromString,
+                _registered_method=True)
+        self.ReleaseGroup = channel.unary_unary(
+                '/berth.v1.GroupService/ReleaseGroup',
+                request_serializer=berth_dot_v1_dot_group__service__pb2.ReleaseGroupRequest.SerializeToString,
+                response_deserializer=berth_dot_v1_dot_group__service__pb2.ReleaseGroupResponse.FromString,
+                _registered_method=True)
 
 
 class GroupServiceServicer(object):
@@ -54,6 +69,29 @@ class GroupServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ReserveGroup(self, request, context):
+        """Decide as PlanGroup does, and hold room for all members that go or for none. The hold ends as a whole. The same
+        call again renews it.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def BindGroup(self, request, context):
+        """Check the whole hold again, then assign each member, and answer when every outcome is known. The writes go on if
+        the caller leaves; the same call again joins them.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ReleaseGroup(self, request, context):
+        """Give the hold of a tree back.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_GroupServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -61,6 +99,21 @@ def add_GroupServiceServicer_to_server(servicer, server):
                     servicer.PlanGroup,
                     request_deserializer=berth_dot_v1_dot_group__service__pb2.PlanGroupRequest.FromString,
                     response_serializer=berth_dot_v1_dot_group__service__pb2.PlanGroupResponse.SerializeToString,
+            ),
+            'ReserveGroup': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReserveGroup,
+                    request_deserializer=berth_dot_v1_dot_group__service__pb2.ReserveGroupRequest.FromString,
+                    response_serializer=berth_dot_v1_dot_group__service__pb2.ReserveGroupResponse.SerializeToString,
+            ),
+            'BindGroup': grpc.unary_unary_rpc_method_handler(
+                    servicer.BindGroup,
+                    request_deserializer=berth_dot_v1_dot_group__service__pb2.BindGroupRequest.FromString,
+                    response_serializer=berth_dot_v1_dot_group__service__pb2.BindGroupResponse.SerializeToString,
+            ),
+            'ReleaseGroup': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReleaseGroup,
+                    request_deserializer=berth_dot_v1_dot_group__service__pb2.ReleaseGroupRequest.FromString,
+                    response_serializer=berth_dot_v1_dot_group__service__pb2.ReleaseGroupResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -91,6 +144,87 @@ class GroupService(object):
             '/berth.v1.GroupService/PlanGroup',
             berth_dot_v1_dot_group__service__pb2.PlanGroupRequest.SerializeToString,
             berth_dot_v1_dot_group__service__pb2.PlanGroupResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReserveGroup(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/berth.v1.GroupService/ReserveGroup',
+            berth_dot_v1_dot_group__service__pb2.ReserveGroupRequest.SerializeToString,
+            berth_dot_v1_dot_group__service__pb2.ReserveGroupResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def BindGroup(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/berth.v1.GroupService/BindGroup',
+            berth_dot_v1_dot_group__service__pb2.BindGroupRequest.SerializeToString,
+            berth_dot_v1_dot_group__service__pb2.BindGroupResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReleaseGroup(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/berth.v1.GroupService/ReleaseGroup',
+            berth_dot_v1_dot_group__service__pb2.ReleaseGroupRequest.SerializeToString,
+            berth_dot_v1_dot_group__service__pb2.ReleaseGroupResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -20,6 +20,16 @@ class GroupServiceStub:
     """Decide where every member of a whole tree of groups would go, and reserve nothing. Also for groups whose members
     another scheduler places.
     """
+    ReserveGroup: _aio.UnaryUnaryMultiCallable[_group_service_pb2.ReserveGroupRequest, _group_service_pb2.ReserveGroupResponse]
+    """Decide as PlanGroup does, and hold room for all members that go or for none. The hold ends as a whole. The same
+    call again renews it.
+    """
+    BindGroup: _aio.UnaryUnaryMultiCallable[_group_service_pb2.BindGroupRequest, _group_service_pb2.BindGroupResponse]
+    """Check the whole hold again, then assign each member, and answer when every outcome is known. The writes go on if
+    the caller leaves; the same call again joins them.
+    """
+    ReleaseGroup: _aio.UnaryUnaryMultiCallable[_group_service_pb2.ReleaseGroupRequest, _group_service_pb2.ReleaseGroupResponse]
+    """Give the hold of a tree back."""
 
 class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
     """Placement of PodGroups and CompositePodGroups of scheduling.k8s.io. Needs `groups` in the server's configuration."""
@@ -33,5 +43,33 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
         """Decide where every member of a whole tree of groups would go, and reserve nothing. Also for groups whose members
         another scheduler places.
         """
+
+    @_abc_1.abstractmethod
+    def ReserveGroup(
+        self,
+        request: _group_service_pb2.ReserveGroupRequest,
+        context: _aio.ServicerContext[_group_service_pb2.ReserveGroupRequest, _abc.Awaitable[_group_service_pb2.ReserveGroupResponse]],
+    ) -> _abc.Awaitable[_group_service_pb2.ReserveGroupResponse]:
+        """Decide as PlanGroup does, and hold room for all members that go or for none. The hold ends as a whole. The same
+        call again renews it.
+        """
+
+    @_abc_1.abstractmethod
+    def BindGroup(
+        self,
+        request: _group_service_pb2.BindGroupRequest,
+        context: _aio.ServicerContext[_group_service_pb2.BindGroupRequest, _abc.Awaitable[_group_service_pb2.BindGroupResponse]],
+    ) -> _abc.Awaitable[_group_service_pb2.BindGroupResponse]:
+        """Check the whole hold again, then assign each member, and answer when every outcome is known. The writes go on if
+        the caller leaves; the same call again joins them.
+        """
+
+    @_abc_1.abstractmethod
+    def ReleaseGroup(
+        self,
+        request: _group_service_pb2.ReleaseGroupRequest,
+        context: _aio.ServicerContext[_group_service_pb2.ReleaseGroupRequest, _abc.Awaitable[_group_service_pb2.ReleaseGroupResponse]],
+    ) -> _abc.Awaitable[_group_service_pb2.ReleaseGroupResponse]:
+        """Give the hold of a tree back."""
 
 def add_GroupServiceServicer_to_server(servicer: GroupServiceServicer, server: _aio.Server) -> None: ...

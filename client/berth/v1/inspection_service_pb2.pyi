@@ -23,6 +23,56 @@ else:
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class _GroupState:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _GroupStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_GroupState.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    GROUP_STATE_UNSPECIFIED: _GroupState.ValueType  # 0
+    GROUP_STATE_INCOMPLETE: _GroupState.ValueType  # 1
+    """Its parent is missing, or fewer members or children exist than its minimum."""
+    GROUP_STATE_PENDING: _GroupState.ValueType  # 2
+    """It waits, and its status reports no failed attempt."""
+    GROUP_STATE_UNSCHEDULABLE: _GroupState.ValueType  # 3
+    """It waits, and its status reports a failed attempt."""
+    GROUP_STATE_RESERVED: _GroupState.ValueType  # 4
+    """It has its minimum once the reserved members are bound. Only the leader knows this."""
+    GROUP_STATE_PARTIALLY_BOUND: _GroupState.ValueType  # 5
+    """Some members are assigned, but it has never had its minimum."""
+    GROUP_STATE_SCHEDULED: _GroupState.ValueType  # 6
+    """It has its minimum."""
+    GROUP_STATE_DEGRADED: _GroupState.ValueType  # 7
+    """It had its minimum and now runs below it."""
+    GROUP_STATE_FINISHED: _GroupState.ValueType  # 8
+    """It had its minimum, and no member runs or waits any more."""
+    GROUP_STATE_INVALID: _GroupState.ValueType  # 9
+    """Its tree is not valid."""
+
+class GroupState(_GroupState, metaclass=_GroupStateEnumTypeWrapper):
+    """Where a group stands."""
+
+GROUP_STATE_UNSPECIFIED: GroupState.ValueType  # 0
+GROUP_STATE_INCOMPLETE: GroupState.ValueType  # 1
+"""Its parent is missing, or fewer members or children exist than its minimum."""
+GROUP_STATE_PENDING: GroupState.ValueType  # 2
+"""It waits, and its status reports no failed attempt."""
+GROUP_STATE_UNSCHEDULABLE: GroupState.ValueType  # 3
+"""It waits, and its status reports a failed attempt."""
+GROUP_STATE_RESERVED: GroupState.ValueType  # 4
+"""It has its minimum once the reserved members are bound. Only the leader knows this."""
+GROUP_STATE_PARTIALLY_BOUND: GroupState.ValueType  # 5
+"""Some members are assigned, but it has never had its minimum."""
+GROUP_STATE_SCHEDULED: GroupState.ValueType  # 6
+"""It has its minimum."""
+GROUP_STATE_DEGRADED: GroupState.ValueType  # 7
+"""It had its minimum and now runs below it."""
+GROUP_STATE_FINISHED: GroupState.ValueType  # 8
+"""It had its minimum, and no member runs or waits any more."""
+GROUP_STATE_INVALID: GroupState.ValueType  # 9
+"""Its tree is not valid."""
+Global___GroupState: _TypeAlias = GroupState  # noqa: Y015
+
 class _PendingState:
     ValueType = _typing.NewType("ValueType", _builtins.int)
     V: _TypeAlias = ValueType  # noqa: Y015
@@ -336,6 +386,140 @@ class ListPodsResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ListPodsResponse: _TypeAlias = ListPodsResponse  # noqa: Y015
+
+@_typing.final
+class ListGroupsRequest(_message.Message):
+    """Selects groups of both kinds."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAMESPACE_FIELD_NUMBER: _builtins.int
+    NAMES_FIELD_NUMBER: _builtins.int
+    PAGE_SIZE_FIELD_NUMBER: _builtins.int
+    PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    namespace: _builtins.str
+    """Empty: all namespaces."""
+    page_size: _builtins.int
+    """0: 100 rows. At most 1000."""
+    page_token: _builtins.str
+    @_builtins.property
+    def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Only those of these names. Empty: all. At most 1000."""
+
+    def __init__(
+        self,
+        *,
+        namespace: _builtins.str = ...,
+        names: _abc.Iterable[_builtins.str] | None = ...,
+        page_size: _builtins.int = ...,
+        page_token: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["names", b"names", "namespace", b"namespace", "page_size", b"page_size", "page_token", b"page_token"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListGroupsRequest: _TypeAlias = ListGroupsRequest  # noqa: Y015
+
+@_typing.final
+class GroupSummary(_message.Message):
+    """One group as the server sees it."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KIND_FIELD_NUMBER: _builtins.int
+    KEY_FIELD_NUMBER: _builtins.int
+    STATE_FIELD_NUMBER: _builtins.int
+    STATE_AGE_FIELD_NUMBER: _builtins.int
+    MESSAGE_FIELD_NUMBER: _builtins.int
+    GANG_FIELD_NUMBER: _builtins.int
+    MINIMUM_FIELD_NUMBER: _builtins.int
+    ASSIGNED_FIELD_NUMBER: _builtins.int
+    RESERVED_FIELD_NUMBER: _builtins.int
+    PENDING_FIELD_NUMBER: _builtins.int
+    TOPOLOGY_KEY_FIELD_NUMBER: _builtins.int
+    PARENT_FIELD_NUMBER: _builtins.int
+    PRIORITY_FIELD_NUMBER: _builtins.int
+    CREATED_AT_FIELD_NUMBER: _builtins.int
+    kind: _builtins.str
+    """PodGroup or CompositePodGroup."""
+    state: Global___GroupState.ValueType
+    message: _builtins.str
+    """More about the state, for people."""
+    gang: _builtins.bool
+    """The policy is gang, not basic."""
+    minimum: _builtins.int
+    """minCount or minGroupCount; 1 for the basic policy."""
+    assigned: _builtins.int
+    """Members of the whole subtree that have not ended: those that are assigned, reserved, and neither."""
+    reserved: _builtins.int
+    pending: _builtins.int
+    topology_key: _builtins.str
+    """The label key of its topology constraint, if it has one."""
+    parent: _builtins.str
+    """The CompositePodGroup that it names; empty for a root."""
+    priority: _builtins.int
+    @_builtins.property
+    def key(self) -> _resources_pb2.ObjectKey:
+        """`min_resource_version` is the version that the view has."""
+
+    @_builtins.property
+    def state_age(self) -> _duration_pb2.Duration:
+        """How long it has been in that state. Unset unless a condition in its status records it."""
+
+    @_builtins.property
+    def created_at(self) -> _timestamp_pb2.Timestamp: ...
+    def __init__(
+        self,
+        *,
+        kind: _builtins.str = ...,
+        key: _resources_pb2.ObjectKey | None = ...,
+        state: Global___GroupState.ValueType = ...,
+        state_age: _duration_pb2.Duration | None = ...,
+        message: _builtins.str = ...,
+        gang: _builtins.bool = ...,
+        minimum: _builtins.int = ...,
+        assigned: _builtins.int = ...,
+        reserved: _builtins.int = ...,
+        pending: _builtins.int = ...,
+        topology_key: _builtins.str = ...,
+        parent: _builtins.str = ...,
+        priority: _builtins.int = ...,
+        created_at: _timestamp_pb2.Timestamp | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["created_at", b"created_at", "key", b"key", "state_age", b"state_age"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assigned", b"assigned", "created_at", b"created_at", "gang", b"gang", "key", b"key", "kind", b"kind", "message", b"message", "minimum", b"minimum", "parent", b"parent", "pending", b"pending", "priority", b"priority", "reserved", b"reserved", "state", b"state", "state_age", b"state_age", "topology_key", b"topology_key"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GroupSummary: _TypeAlias = GroupSummary  # noqa: Y015
+
+@_typing.final
+class ListGroupsResponse(_message.Message):
+    """A page of groups."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    GROUPS_FIELD_NUMBER: _builtins.int
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    next_page_token: _builtins.str
+    @_builtins.property
+    def groups(self) -> _containers.RepeatedCompositeFieldContainer[Global___GroupSummary]: ...
+    def __init__(
+        self,
+        *,
+        groups: _abc.Iterable[Global___GroupSummary] | None = ...,
+        next_page_token: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["groups", b"groups", "next_page_token", b"next_page_token"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListGroupsResponse: _TypeAlias = ListGroupsResponse  # noqa: Y015
 
 @_typing.final
 class ListCandidatesRequest(_message.Message):

@@ -45,6 +45,11 @@ class InspectionServiceStub(object):
                 request_serializer=berth_dot_v1_dot_inspection__service__pb2.ListPodsRequest.SerializeToString,
                 response_deserializer=berth_dot_v1_dot_inspection__service__pb2.ListPodsResponse.FromString,
                 _registered_method=True)
+        self.ListGroups = channel.unary_unary(
+                '/berth.v1.InspectionService/ListGroups',
+                request_serializer=berth_dot_v1_dot_inspection__service__pb2.ListGroupsRequest.SerializeToString,
+                response_deserializer=berth_dot_v1_dot_inspection__service__pb2.ListGroupsResponse.FromString,
+                _registered_method=True)
         self.ListCandidates = channel.unary_unary(
                 '/berth.v1.InspectionService/ListCandidates',
                 request_serializer=berth_dot_v1_dot_inspection__service__pb2.ListCandidatesRequest.SerializeToString,
@@ -85,6 +90,14 @@ class InspectionServiceServicer(object):
 
     def ListPods(self, request, context):
         """ListPods lists the Pods in view, by namespace and name. Needs `kinds.pod` in the server's configuration.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListGroups(self, request, context):
+        """ListGroups lists PodGroups and CompositePodGroups with their state, by namespace and name. Needs `groups` in the
+        server's configuration.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -137,6 +150,11 @@ def add_InspectionServiceServicer_to_server(servicer, server):
                     servicer.ListPods,
                     request_deserializer=berth_dot_v1_dot_inspection__service__pb2.ListPodsRequest.FromString,
                     response_serializer=berth_dot_v1_dot_inspection__service__pb2.ListPodsResponse.SerializeToString,
+            ),
+            'ListGroups': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListGroups,
+                    request_deserializer=berth_dot_v1_dot_inspection__service__pb2.ListGroupsRequest.FromString,
+                    response_serializer=berth_dot_v1_dot_inspection__service__pb2.ListGroupsResponse.SerializeToString,
             ),
             'ListCandidates': grpc.unary_unary_rpc_method_handler(
                     servicer.ListCandidates,
@@ -219,6 +237,33 @@ class InspectionService(object):
             '/berth.v1.InspectionService/ListPods',
             berth_dot_v1_dot_inspection__service__pb2.ListPodsRequest.SerializeToString,
             berth_dot_v1_dot_inspection__service__pb2.ListPodsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListGroups(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/berth.v1.InspectionService/ListGroups',
+            berth_dot_v1_dot_inspection__service__pb2.ListGroupsRequest.SerializeToString,
+            berth_dot_v1_dot_inspection__service__pb2.ListGroupsResponse.FromString,
             options,
             channel_credentials,
             insecure,

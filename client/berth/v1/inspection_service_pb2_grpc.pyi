@@ -20,6 +20,10 @@ class InspectionServiceStub:
     """ListRuns lists the Runs in view, by namespace and name."""
     ListPods: _aio.UnaryUnaryMultiCallable[_inspection_service_pb2.ListPodsRequest, _inspection_service_pb2.ListPodsResponse]
     """ListPods lists the Pods in view, by namespace and name. Needs `kinds.pod` in the server's configuration."""
+    ListGroups: _aio.UnaryUnaryMultiCallable[_inspection_service_pb2.ListGroupsRequest, _inspection_service_pb2.ListGroupsResponse]
+    """ListGroups lists PodGroups and CompositePodGroups with their state, by namespace and name. Needs `groups` in the
+    server's configuration.
+    """
     ListCandidates: _aio.UnaryUnaryMultiCallable[_inspection_service_pb2.ListCandidatesRequest, _inspection_service_pb2.ListCandidatesResponse]
     """ListCandidates lists the Runtime Pods or Nodes in view with capacity and use, by namespace and name."""
     ListReservations: _aio.UnaryUnaryMultiCallable[_inspection_service_pb2.ListReservationsRequest, _inspection_service_pb2.ListReservationsResponse]
@@ -49,6 +53,16 @@ class InspectionServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _aio.ServicerContext[_inspection_service_pb2.ListPodsRequest, _abc.Awaitable[_inspection_service_pb2.ListPodsResponse]],
     ) -> _abc.Awaitable[_inspection_service_pb2.ListPodsResponse]:
         """ListPods lists the Pods in view, by namespace and name. Needs `kinds.pod` in the server's configuration."""
+
+    @_abc_1.abstractmethod
+    def ListGroups(
+        self,
+        request: _inspection_service_pb2.ListGroupsRequest,
+        context: _aio.ServicerContext[_inspection_service_pb2.ListGroupsRequest, _abc.Awaitable[_inspection_service_pb2.ListGroupsResponse]],
+    ) -> _abc.Awaitable[_inspection_service_pb2.ListGroupsResponse]:
+        """ListGroups lists PodGroups and CompositePodGroups with their state, by namespace and name. Needs `groups` in the
+        server's configuration.
+        """
 
     @_abc_1.abstractmethod
     def ListCandidates(

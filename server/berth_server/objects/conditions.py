@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import msgspec
 
-from berth_server.objects.timestamps import format_time
+from berth_server.objects.timestamps import format_time, micros
 
 TRUE: Final = "True"
 FALSE: Final = "False"
@@ -53,7 +53,6 @@ def check_conditions(raw: msgspec.Raw) -> None:
 
 def read_conditions(raw: bytes) -> dict[str, OwnCondition]:
     """Return the conditions of `raw` (a JSON list, null or empty) by their type."""
-    found: list[dict[str, Any]] = (msgspec.json.decode(raw) or []) if raw else []
     read = [
         OwnCondition(
             type=str(each.get("type")),
@@ -61,9 +60,18 @@ def read_conditions(raw: bytes) -> dict[str, OwnCondition]:
             reason=str(each.get("reason") or ""),
             message=str(each.get("message") or ""),
         )
-        for each in found
+        for each in _decoded(raw)
     ]
     return {each.type: each for each in read}
+
+
+def transition_time(raw: bytes, of: str, status: str) -> int | None:
+    """Return since when the condition of a type has that status, in wall microseconds; None: it does not say."""
+    for each in _decoded(raw):
+        stamp = each.get("lastTransitionTime")
+        if (each.get("type"), each.get("status")) == (of, status) and isinstance(stamp, str):
+            return micros(stamp)
+    return None
 
 
 def with_own(raw: bytes, own: Iterable[OwnCondition], now: datetime) -> list[dict[str, Any]]:
@@ -71,7 +79,7 @@ def with_own(raw: bytes, own: Iterable[OwnCondition], now: datetime) -> list[dic
 
     `lastTransitionTime` moves only when a status changes (Kubernetes API conventions).
     """
-    conditions: list[dict[str, Any]] = (msgspec.json.decode(raw) or []) if raw else []
+    conditions = _decoded(raw)
     for condition in own:
         before = next((each for each in conditions if each.get("type") == condition.type), None)
         if condition.final and before is not None and before.get("status") == TRUE:
@@ -89,3 +97,7 @@ def with_own(raw: bytes, own: Iterable[OwnCondition], now: datetime) -> list[dic
         else:
             before.update(values)
     return conditions
+
+
+def _decoded(raw: bytes) -> list[dict[str, Any]]:
+    return (msgspec.json.decode(raw) or []) if raw else []

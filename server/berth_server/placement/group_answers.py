@@ -2,11 +2,14 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from datetime import datetime
 from enum import Enum
 
 from berth_server.framework.contracts import Lack
 from berth_server.objects.candidate import CandidateRef, PoolKey
+from berth_server.objects.group import Group
 from berth_server.placement.answers import BindAnswer, Diagnosis, Failure, ReservationInfo, SnapshotInfo
+from berth_server.placement.questions import ExistingItem
 
 
 class GroupOutcome(Enum):
@@ -20,6 +23,11 @@ class GroupOutcome(Enum):
     HELD = "Held"
     NOT_TRIED = "NotTried"
     SCHEDULED = "Scheduled"
+
+    @property
+    def is_success(self) -> bool:
+        """Whether the group has, or would have, all that it needs."""
+        return self in (GroupOutcome.FITS, GroupOutcome.SCHEDULED)
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,19 +132,20 @@ class PlanGroupAnswer:
 class ReserveGroupAnswer:
     """The verdict on a tree, and for how many members its owner holds room now: none unless it fits.
 
-    `reservations`, and `plan.root`, are there if that was asked for.
+    `reservations`, and `plan.root`, are there if that was asked for. `renewed`: the owner had this hold already.
     """
 
     plan: PlanGroupAnswer
     held: int = 0
     reservations: Sequence[ReservationInfo] = ()
+    renewed: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class MemberBound:
     """What the assignment of one member came to. Each stands by itself: one that failed undoes no other."""
 
-    reservation: ReservationInfo
+    item: ExistingItem
     result: BindAnswer | Failure
 
 
@@ -145,3 +154,31 @@ class BindGroupAnswer:
     """All members that were to be assigned."""
 
     members: Sequence[MemberBound]
+
+
+class GroupState(Enum):
+    """Where a group stands; see the enum of the same name in the API."""
+
+    INCOMPLETE = "Incomplete"
+    PENDING = "Pending"
+    UNSCHEDULABLE = "Unschedulable"
+    RESERVED = "Reserved"
+    PARTIALLY_BOUND = "PartiallyBound"
+    SCHEDULED = "Scheduled"
+    DEGRADED = "Degraded"
+    FINISHED = "Finished"
+    INVALID = "Invalid"
+
+
+@dataclass(frozen=True, slots=True)
+class GroupSummary:
+    """A row of the list of groups. `state_age`: seconds, if known. The counts are members of the whole subtree."""
+
+    group: Group
+    state: GroupState
+    message: str = ""
+    state_age: float | None = None
+    assigned: int = 0
+    reserved: int = 0
+    pending: int = 0
+    created_at: datetime | None = None

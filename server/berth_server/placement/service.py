@@ -19,6 +19,7 @@ from berth_server.placement.bind.groups import GroupBinder
 from berth_server.placement.bind.settle import Settler
 from berth_server.placement.core import Core
 from berth_server.placement.decide.described import reservation_info
+from berth_server.placement.decide.group_holds import GroupHolds
 from berth_server.placement.decide.groups import GroupPlanner
 from berth_server.placement.decide.place_group import GroupPlacer
 from berth_server.placement.decide.plan import Planner
@@ -127,7 +128,8 @@ class PlacementService:
         self._reserver = Reserver(self.core, self._planner)
         self.settler = Settler(self.core, given.jitter, self._bind_landed)
         self._binder = Binder(self.core, self._reserver, self.settler.take)
-        self._group_binder = GroupBinder(self.core, trees, self._group_placer, self._binder)
+        self._group_holds = GroupHolds(self.core, trees)
+        self._group_binder = GroupBinder(self.core, trees, self._group_holds, self._binder)
 
     async def start(self) -> None:
         """Read the whole cluster, then follow it."""
@@ -135,6 +137,7 @@ class PlacementService:
 
     async def drain(self) -> None:
         """Wait until no write is in flight. Nothing is cut off."""
+        await self._group_binder.drain()
         await self._binder.drain()
         await self.reporter.drain()
         await self.rescuer.drain()
@@ -186,7 +189,7 @@ class PlacementService:
     async def release_group(self, question: ReleaseGroupQuestion) -> int:
         """See ports.Service."""
         self.core.reader.lead()
-        return await self._group_placer.release(question)
+        return await self._group_holds.release(question)
 
     async def reserve(self, question: ReserveQuestion) -> answers.ReserveAnswer:
         """See ports.Service."""

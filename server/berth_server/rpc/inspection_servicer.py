@@ -7,7 +7,7 @@ import grpc.aio
 from berth.v1 import inspection_service_pb2 as pb
 from berth.v1.inspection_service_pb2_grpc import InspectionServiceServicer
 from berth_server.placement.ports import Inspection
-from berth_server.rpc.codec import decode_inspection, encode_advice, encode_inspection
+from berth_server.rpc.codec import decode_inspection, encode_advice, encode_groups, encode_inspection
 from berth_server.rpc.deadlines import Deadlines
 
 
@@ -44,6 +44,15 @@ class InspectionServicer(InspectionServiceServicer):
         """List the Pods in view."""
         page = decode_inspection.pods_page(request)
         return encode_inspection.pods_response(await self._inspection.list_items(**page._asdict()))
+
+    async def ListGroups(  # noqa: N802 - named in the proto
+        self,
+        request: pb.ListGroupsRequest,
+        context: grpc.aio.ServicerContext[pb.ListGroupsRequest, Awaitable[pb.ListGroupsResponse]],  # noqa: ARG002
+    ) -> pb.ListGroupsResponse:
+        """List the groups in view."""
+        page = decode_inspection.groups_page(request)
+        return encode_groups.groups_response(await self._inspection.list_groups(**page._asdict()))
 
     async def ListCandidates(  # noqa: N802 - named in the proto
         self,

@@ -9,7 +9,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
+import grpc
+
 import berth
+from berth.items import GroupLike
 from berth.v1 import queue_service_pb2 as queue_pb
 from berth.v1 import resources_pb2 as pb
 from berth_server.objects.clock import Clock
@@ -22,6 +25,7 @@ from berth_server.placement.questions import (
     BindGroupQuestion,
     BindQuestion,
     ExistingItem,
+    GroupRef,
     PlanQuestion,
     ReserveGroupQuestion,
     existing,
@@ -89,17 +93,25 @@ class RemotePlacing:
             raise _failure(error) from None
 
     async def reserve_group(self, question: ReserveGroupQuestion) -> GroupDecided:
-        """See ports.Placing. Raises PlacementError: there is no RPC that places groups."""
-        what = question.what
-        raise PlacementError(
-            Reason.NOT_ELIGIBLE,
-            f"{what.kind} {what.namespace}/{what.name} is placed by the driver inside of a server: start it with"
-            " --driver in-process.",
-        )
+        """See ports.Placing."""
+        try:
+            return await self._client.reserve_group(
+                _group(question.what), attempt_id=question.attempt_id, owner_token=question.owner, brief=True
+            )
+        except berth.BerthError as error:
+            raise _failure(error) from None
 
     async def bind_group(self, question: BindGroupQuestion) -> object:
-        """See ports.Placing. Nothing was reserved."""
-        raise NotImplementedError(question)
+        """See ports.Placing. Waits for as long as the lease lasts: Done would give back what is not yet written."""
+        until = self._clock.monotonic() + self._lease
+        while True:
+            try:
+                return await self._client.bind_group(
+                    _group(question.what), attempt_id=question.attempt_id, owner_token=question.owner
+                )
+            except berth.BerthError as error:
+                if error.code is not grpc.StatusCode.DEADLINE_EXCEEDED or self._clock.monotonic() >= until:
+                    raise _failure(error) from None
 
     async def done(self, attempt_id: str) -> None:
         """See ports.Placing."""
@@ -122,6 +134,11 @@ def _popped(item: queue_pb.PoppedItem, until: float) -> PoppedItem:
 def _item(item: ExistingItem) -> pb.Item:
     key = pb.ObjectKey(namespace=item.namespace, name=item.name, uid=item.uid)
     return pb.Item(run=key) if item.kind == RUN else pb.Item(pod=key)
+
+
+def _group(root: GroupRef | ExistingItem) -> GroupLike:
+    named = berth.pod_group if root.kind == POD_GROUP else berth.composite_pod_group
+    return named(root.name, namespace=root.namespace, uid=root.uid)
 
 
 def _failure(error: berth.BerthError) -> PlacementError:

@@ -103,6 +103,8 @@ class Reservations:
         """HELD alone, by when they end."""
         self._by_id: dict[str, Reservation] = {}
         self._by_item: dict[str, Reservation] = {}
+        self._by_group: dict[str, dict[str, Reservation]] = {}
+        """Root of a tree -> its members' reservations by id, for as long as they can only end together."""
 
     # --- reads ----------------------------------------------------------------------------------------------------
 
@@ -113,6 +115,10 @@ class Reservations:
     def of_item(self, uid: str) -> Reservation | None:
         """Return the reservation of that item."""
         return self._by_item.get(uid)
+
+    def of_group(self, root: str) -> list[Reservation]:
+        """Return the hold of the tree with that root, in the order of the decision; empty from its `commit` on."""
+        return list(self._by_group.get(root, {}).values())
 
     def __iter__(self) -> Iterator[Reservation]:
         """Oldest first."""
@@ -155,7 +161,7 @@ class Reservations:
         """Take room for all members of a tree that go, in one step; `group`: its root.
 
         None of them may have any. The filters must have taken each of them in this very step, with those before it in
-        their places.
+        their places. Until `commit`, whatever ends one of these reservations ends all of them.
         """
         taken = [seat for seat in seats if seat.item.uid in self._by_item]
         assert not taken, f"{taken[0].item.uid} is reserved already"
@@ -174,7 +180,13 @@ class Reservations:
             held.append(reservation)
         for reservation in held:
             reservation.judged = self._state.generation
+        self._by_group.setdefault(group, {}).update((each.id, each) for each in held)
         return held
+
+    def commit(self, root: str, held_until: float) -> None:
+        """The binds of a tree begin: from now on each member keeps or loses its room by itself."""
+        for reservation in self._by_group.pop(root).values():
+            self.renew(reservation, held_until)
 
     def renew(self, reservation: Reservation, held_until: float) -> None:
         """Hold on for longer, never for shorter."""
@@ -193,6 +205,13 @@ class Reservations:
         self._holds.discard(reservation.id)
         self._state.unhold(reservation.item.uid)
         self._ended(reservation, end)
+        if reservation.id in self._by_group.get(reservation.group, ()):
+            self.drop_group(reservation.group, end)
+
+    def drop_group(self, root: str, end: End) -> None:
+        """Give back the hold of the tree with that root, if it has one that is not committed."""
+        for reservation in self._by_group.pop(root, {}).values():
+            self.drop(reservation, end)
 
     def pass_time(self, now: float) -> None:
         """End what was held until now, or until before."""
@@ -209,6 +228,7 @@ class Reservations:
     def send(self, reservation: Reservation, version: int) -> None:
         """The one write goes out, carrying `version`."""
         assert reservation.state is State.HELD
+        assert reservation.id not in self._by_group.get(reservation.group, ()), "its group is not committed"
         self._holds.discard(reservation.id)
         reservation.state = State.BINDING
         reservation.version = version

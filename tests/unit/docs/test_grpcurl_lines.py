@@ -30,6 +30,7 @@ QUICKSTART: Final = ROOT / "examples" / "quickstart.yaml"
 PRINTED: Final = "127.0.0.1:50051"
 LIMIT_SECONDS: Final = 30
 _COMMAND: Final = re.compile(r"^(?:\$ )?(?=grpcurl )", re.MULTILINE)
+_OWN_SERVER: Final = re.compile(r"\$ \S*berth-server serve --cluster (\S+) --driver off\n(?=\$ grpcurl )")
 
 
 def commands(document: Path) -> list[list[str]]:
@@ -46,9 +47,9 @@ WITH_COMMANDS: Final = [document for document in markdown.documents() if command
 
 
 @asynccontextmanager
-async def channel_to_quickstart() -> AsyncIterator[grpc.aio.Channel]:
-    """Serve the quickstart as `--driver off` does, on a port of its own."""
-    parts = build_parts(Settings(cluster=str(QUICKSTART), metrics_listen=None, driver="off"), Config(), NullLog())
+async def channel_to(cluster: Path) -> AsyncIterator[grpc.aio.Channel]:
+    """Serve an example as `--driver off` does, on a port of its own."""
+    parts = build_parts(Settings(cluster=str(cluster), metrics_listen=None, driver="off"), Config(), NullLog())
     address = TcpAddress("127.0.0.1", 0)
     server = build_server([address], parts.service, parts.service.inspector, parts.metrics)
     await server.start()
@@ -101,12 +102,25 @@ async def run(channel: grpc.aio.Channel, words: list[str]) -> None:
 @pytest.mark.parametrize("document", [pytest.param(path, id=markdown.name_of(path)) for path in WITH_COMMANDS])
 async def test_every_line_works_as_printed(document: Path) -> None:
     """All commands of one page, one after another."""
-    async with asyncio.timeout(LIMIT_SECONDS), channel_to_quickstart() as channel:
+    async with asyncio.timeout(LIMIT_SECONDS), channel_to(QUICKSTART) as channel:
         for words in commands(document):
             try:
                 await run(channel, words)
             except grpc.aio.AioRpcError as error:
                 pytest.fail(f"{shlex.join(words)}: {error.code().name}: {error.details()}")
+
+
+async def test_blocks_that_start_their_own_server() -> None:
+    """Their commands work on the example that the first line serves."""
+    texts = (document.read_text(encoding="utf-8").replace("\\\n", "") for document in markdown.documents())
+    found = [
+        start for text in texts for block in markdown.blocks(text, "console") if (start := _OWN_SERVER.match(block))
+    ]
+    assert found
+    for start in found:
+        async with asyncio.timeout(LIMIT_SECONDS), channel_to(ROOT / start[1]) as channel:
+            for command in _COMMAND.split(start.string)[1:]:
+                await run(channel, shlex.split(command))
 
 
 def test_there_are_lines_to_try() -> None:

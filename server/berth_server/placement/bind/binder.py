@@ -15,7 +15,7 @@ from berth_server.objects.item import Item
 from berth_server.placement import answers
 from berth_server.placement.bind.outgoing import outgoing
 from berth_server.placement.core import Core
-from berth_server.placement.decide.described import check_owner, conflict, not_eligible
+from berth_server.placement.decide.described import check_owner, check_single, conflict, not_eligible
 from berth_server.placement.decide.read import rejection_at
 from berth_server.placement.decide.reserve import Reserver, stale_target
 from berth_server.placement.failures import PlacementError, Reason
@@ -56,13 +56,15 @@ class Binder:
         self._room = asyncio.Semaphore(MAX_BINDS_IN_FLIGHT)
         self._writes: dict[str, asyncio.Task[_Written]] = {}
 
-    async def bind(self, question: BindQuestion) -> answers.BindAnswer:
-        """See ports.Service."""
+    async def bind(self, question: BindQuestion, *, with_group: bool = False) -> answers.BindAnswer:
+        """See ports.Service. `with_group`: BindGroup asks, so the item may be a member."""
         self._core.attempts.of(question.attempt_id)
         found = await self._target(question)
         if isinstance(found, answers.BindAnswer):
             return found
         check_owner(found, question.owner)
+        if not with_group:
+            check_single(found)
         attempt = self._core.attempts.of(question.attempt_id, found.item.uid)
         if attempt is not None:
             self._core.reservations.adopt(found, attempt.id)

@@ -1,58 +1,144 @@
-"""Binds the members of a tree of groups, each by itself: one that fails undoes no other, and is told as its own."""
+"""BindGroup: checks the whole hold once more, then binds each member by itself. A write that fails undoes no other.
+
+The work belongs to a supervised task, never to the call. A caller that goes away must not leave half a gang bound,
+and its next call joins the task.
+"""
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from typing import Final
 
-from berth_server.placement.answers import BindAnswer, Failure
+from berth_server.groups.assembly import fault_of
+from berth_server.groups.headcount import headcount
+from berth_server.objects.candidate import CandidateRef
+from berth_server.objects.group import Group
+from berth_server.objects.item import Item
+from berth_server.placement.answers import BindAnswer, BindOutcome, Failure
 from berth_server.placement.bind.binder import Binder
 from berth_server.placement.core import Core
-from berth_server.placement.decide.described import reservation_info
-from berth_server.placement.decide.place_group import GroupPlacer
+from berth_server.placement.decide.group_holds import GroupHolds, reserved_by_other
 from berth_server.placement.decide.trees import Trees
 from berth_server.placement.failures import PlacementError, Reason
 from berth_server.placement.group_answers import BindGroupAnswer, MemberBound
-from berth_server.placement.questions import BindGroupQuestion, BindQuestion
+from berth_server.placement.questions import BindGroupQuestion, BindQuestion, ExistingItem
 from berth_server.state.reservations import Reservation
 
 AT_ONCE: Final = 32
 """Writes of one group under way: half of all that may be, so that others get theirs."""
+TURN_SECONDS: Final = 300.0
+"""How long a member keeps its room while it waits for its turn to be written."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Binding:
+    """One hold that is being bound, known by its `first` reservation. A refusal is a result: nobody may be waiting."""
+
+    first: Reservation
+    task: asyncio.Task[BindGroupAnswer | PlacementError]
 
 
 class GroupBinder:
-    """Goes through what `GroupPlacer` holds."""
+    """Belongs to one event loop."""
 
-    def __init__(self, core: Core, trees: Trees, placer: GroupPlacer, binder: Binder) -> None:
+    def __init__(self, core: Core, trees: Trees, holds: GroupHolds, binder: Binder) -> None:
         self._core = core
         self._trees = trees
-        self._placer = placer
+        self._holds = holds
         self._binder = binder
+        self._bindings: list[_Binding] = []
+        """Oldest first. A tree has two if it got a new hold while the last writes of the one before are out."""
 
     async def bind(self, question: BindGroupQuestion) -> BindGroupAnswer:
-        """See ports.Service. Raises PlacementError UNKNOWN_RESERVATION if nothing is held."""
-        self._core.attempts.of(question.attempt_id)
+        """See ports.Service."""
+        core = self._core
         root = self._trees.root(await self._trees.find(question.what, question.read))
-        held = [] if root is None else self._placer.held(root, question.owner)
-        if not held:
-            what = f"{question.what.kind} {question.what.namespace}/{question.what.name}"
-            raise PlacementError(
-                Reason.UNKNOWN_RESERVATION,
-                f"no room is held for members of the tree of {what}: it was released, has expired or is bound."
-                " Reserve the group again.",
-                metadata={"kind": question.what.kind, "name": question.what.name},
-            )
-        members: list[MemberBound] = []
+        core.reader.let_time_pass()
+        core.attempts.of(question.attempt_id, None if root is None else root.uid)
+        if root is None:
+            raise _nothing_held(question)
+        held = core.reservations.of_group(root.uid)
+        binding = next((each for each in reversed(self._bindings) if each.first.group == root.uid), None)
+        if held and (binding is None or binding.first is not held[0]):
+            binding = self._begin(root, self._holds.own(root, question.owner))
+        if binding is None:
+            return await self._already_bound(root, question)
+        if binding.first.owner != question.owner:
+            raise reserved_by_other(root)
+        result = await asyncio.shield(binding.task)
+        if isinstance(result, PlacementError):
+            raise result
+        return result
+
+    async def drain(self) -> None:
+        """Wait until every group that is being bound has had all its writes."""
+        while self._bindings:
+            await asyncio.wait([each.task for each in self._bindings])
+
+    def _begin(self, root: Group, held: Sequence[Reservation]) -> _Binding:
+        if held[0].judged == self._core.state.generation:
+            # Nothing has changed since the decision. By the task's first step something may have, and a check costs.
+            self._commit(root)
+            binding = _Binding(held[0], asyncio.create_task(self._all(held), name=f"bind {root.title}"))
+        else:
+            binding = _Binding(held[0], asyncio.create_task(self._checked(root, held), name=f"bind {root.title}"))
+        self._bindings.append(binding)
+        binding.task.add_done_callback(lambda _: self._bindings.remove(binding))
+        return binding
+
+    def _commit(self, root: Group) -> None:
+        self._core.reservations.commit(root.uid, self._core.clock.monotonic() + TURN_SECONDS)
+
+    async def _checked(self, root: Group, held: Sequence[Reservation]) -> BindGroupAnswer | PlacementError:
+        try:
+            await self._holds.confirm(root, held, "bind")
+        except PlacementError as error:
+            return error
+        self._commit(root)
+        return await self._all(held)
+
+    async def _all(self, held: Sequence[Reservation]) -> BindGroupAnswer:
+        results: dict[str, MemberBound] = {}
         left = iter(held)
-        await asyncio.gather(*(self._some(left, question, members) for _ in range(min(AT_ONCE, len(held)))))
+        await asyncio.gather(*(self._some(left, results) for _ in range(min(AT_ONCE, len(held)))))
+        return BindGroupAnswer([results[each.id] for each in held])
+
+    async def _some(self, left: Iterator[Reservation], results: dict[str, MemberBound]) -> None:
+        for each in left:
+            results[each.id] = await self._one(each, each.attempt_id)
+
+    async def _one(self, held: Reservation, attempt_id: str = "") -> MemberBound:
+        try:
+            bound = await self._binder.bind(BindQuestion(held.id, held.owner, attempt_id), with_group=True)
+        except PlacementError as error:
+            return _member(held.item, Failure(error.reason, error.message, error.metadata))
+        return _member(held.item, bound)
+
+    async def _already_bound(self, root: Group, question: BindGroupQuestion) -> BindGroupAnswer:
+        """Answer a call that is repeated after its hold was bound, provided that the tree got its minimum."""
+        state = self._core.state
+        self._holds.own(root, question.owner)
+        if fault_of(state, root) or not headcount(state, root).enough_soon:
+            raise _nothing_held(question)
+        members = []
+        for item, written in [(item, self._core.reservations.of_item(item.uid)) for item in self._holds.members(root)]:
+            if item.holds_capacity:
+                on = CandidateRef(item.assigned_name, state.occupancy.assigned_to(item) or "")
+                members.append(_member(item, BindAnswer(BindOutcome.ALREADY_BOUND, on, item.version)))
+            elif written is not None:
+                members.append(await self._one(written))
         return BindGroupAnswer(members)
 
-    async def _some(self, left: Iterator[Reservation], question: BindGroupQuestion, members: list[MemberBound]) -> None:
-        for reservation in left:
-            told = reservation_info(self._core, reservation)
-            members.append(MemberBound(told, await self._one(reservation, question)))
 
-    async def _one(self, reservation: Reservation, question: BindGroupQuestion) -> BindAnswer | Failure:
-        try:
-            return await self._binder.bind(BindQuestion(reservation.id, question.owner, reservation.attempt_id))
-        except PlacementError as error:
-            return Failure(error.reason, error.message, error.metadata)
+def _member(item: Item, result: BindAnswer | Failure) -> MemberBound:
+    return MemberBound(ExistingItem(item.kind, item.namespace, item.name, item.uid), result)
+
+
+def _nothing_held(question: BindGroupQuestion) -> PlacementError:
+    what = question.what
+    return PlacementError(
+        Reason.UNKNOWN_RESERVATION,
+        f"no room is held for {what.kind} {what.namespace}/{what.name}: it was never reserved, or its hold has ended."
+        " Reserve the group first.",
+        metadata={"kind": what.kind, "namespace": what.namespace, "name": what.name},
+    )

@@ -44,6 +44,12 @@ def check_owner(reservation: Reservation, owner: str) -> None:
         )
 
 
+def check_single(reservation: Reservation) -> None:
+    """Raise PlacementError MEMBER_OF_GROUP if the reservation is a part of a group's hold."""
+    if reservation.group:
+        raise not_eligible(reservation.item, Member(reservation.item.group or ""))
+
+
 def not_eligible(item: Item, why: Standing) -> PlacementError:
     """Return the error of a caller that wants to reserve or bind an item which takes part in no cycle."""
     title = item.title

@@ -37,6 +37,13 @@ _NOT_TRIED: Final = "not tried: too few are left whatever becomes of it"
 _WOULD_FIT: Final = "it would fit, but not its whole group"
 
 
+def verdict_of(outcome: Outcome) -> tuple[GroupOutcome, str]:
+    """Return the outcome and the message that an answer has for one group."""
+    if outcome.message == NOBODY and not any(leaf.pending for leaf in leaves(outcome.group)):
+        return GroupOutcome.SCHEDULED, ""
+    return _OUTCOME[outcome.verdict], outcome.message
+
+
 class GroupDescriber:
     """For one answer, in the step in which the evaluation ended."""
 
@@ -67,14 +74,14 @@ class GroupDescriber:
             return GroupAnswer(
                 ref, GroupOutcome.NOT_TRIED, counts, topology_key=tree.key, members=members, children=children
             )
-        scheduled = outcome.message == NOBODY and not counts.pending
+        came, message = verdict_of(outcome)
         return GroupAnswer(
             ref,
-            GroupOutcome.SCHEDULED if scheduled else _OUTCOME[outcome.verdict],
+            came,
             counts,
-            message="" if scheduled else outcome.message,
+            message=message,
             topology_key=tree.key,
-            domain=dict(outcome.region).get(tree.key, "") if outcome.fits or scheduled else "",
+            domain=dict(outcome.region).get(tree.key, "") if came.is_success else "",
             domains=[_domain(each, self._misses.of_domain(tree, each)) for each in outcome.tried],
             nearest_miss=self._misses.of_group(outcome),
             members=members,

@@ -3,6 +3,8 @@
 The members may be another scheduler's: then the answer is what this one would do in its place.
 """
 
+from dataclasses import replace
+
 from berth_server.framework.contracts import Codes
 from berth_server.framework.cycle import Cycle
 from berth_server.groups.assembly import Broken, Holding, Whole
@@ -11,7 +13,7 @@ from berth_server.groups.ground import Ground
 from berth_server.groups.outcome import Outcome
 from berth_server.groups.tree import leaves
 from berth_server.placement.core import Core
-from berth_server.placement.decide.group_tree import GroupDescriber
+from berth_server.placement.decide.group_tree import GroupDescriber, verdict_of
 from berth_server.placement.decide.nearest_miss import Refusal, refusal_of
 from berth_server.placement.decide.steps import ShortSteps
 from berth_server.placement.decide.trees import Trees
@@ -60,9 +62,15 @@ class GroupPlanner:
     def evaluated(self, whole: Whole, outcome: Outcome, state: ClusterState | None = None) -> PlanGroupAnswer:
         """Describe what was decided with `explain`, in the step in which that ended. `state`: of an inline group."""
         root = GroupDescriber(self._core, whole, state or self._core.state).describe(outcome)
-        reason = "" if root.outcome in (GroupOutcome.FITS, GroupOutcome.SCHEDULED) else root.outcome.value
         pools = sorted({item.pool for leaf in leaves(whole.tree) for item in leaf.pending})
-        return PlanGroupAnswer(self._core.reader.snapshot_of_all(), root.outcome, reason, root.message, root, pools)
+        return replace(self.briefly(outcome), root=root, pools=pools)
+
+    def briefly(self, outcome: Outcome) -> PlanGroupAnswer:
+        """Answer with the verdict on the root alone."""
+        came, message = verdict_of(outcome)
+        return PlanGroupAnswer(
+            self._core.reader.snapshot_of_all(), came, "" if came.is_success else came.value, message
+        )
 
     def explain(self, cycle: Cycle, rows: Rows, codes: Codes, first: bool) -> Refusal:  # noqa: FBT001 -- Explain
         """Say why none of `rows` takes a member. `groups.filling.Explain`."""

@@ -5,6 +5,7 @@ room is taken: it stands unless something changed that it rests on, and then it 
 """
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from berth_server.framework.contracts import PluginError
@@ -17,17 +18,19 @@ from berth_server.groups.recheck import stands
 from berth_server.groups.tree import leaves
 from berth_server.objects.group import Group
 from berth_server.placement.core import Core
-from berth_server.placement.decide.described import reservation_info
+from berth_server.placement.decide.described import not_eligible, reservation_info
+from berth_server.placement.decide.group_holds import GroupHolds
 from berth_server.placement.decide.groups import GroupPlanner
+from berth_server.placement.decide.quota import check_quota
 from berth_server.placement.decide.rejections import Rejections
 from berth_server.placement.decide.steps import ShortSteps
 from berth_server.placement.decide.trees import Trees
 from berth_server.placement.failures import PlacementError, Reason
 from berth_server.placement.group_answers import GroupOutcome, PlanGroupAnswer, ReserveGroupAnswer
-from berth_server.placement.questions import ReleaseGroupQuestion, ReserveGroupQuestion
+from berth_server.placement.questions import ReserveGroupQuestion
 from berth_server.placement.work import attempts
 from berth_server.placement.work.attempts import Attempt
-from berth_server.state.reservations import End, Reservation, Seat, State
+from berth_server.state.reservations import Reservation, Seat
 from berth_server.state.trial import Trial
 
 if TYPE_CHECKING:
@@ -36,12 +39,6 @@ if TYPE_CHECKING:
 
 TRIES: Final = 4
 """How often a tree is decided before its attempt ends in a conflict."""
-_OUTCOME: Final = {
-    Verdict.FITS: GroupOutcome.FITS,
-    Verdict.UNSCHEDULABLE: GroupOutcome.UNSCHEDULABLE,
-    Verdict.UNRESOLVABLE: GroupOutcome.UNRESOLVABLE,
-    Verdict.ERROR: GroupOutcome.SCHEDULER_ERROR,
-}
 
 
 class GroupPlacer:
@@ -55,6 +52,7 @@ class GroupPlacer:
         self._decided = decided
         self._trees = trees
         self._planner = planner
+        self._holds = GroupHolds(core, trees)
 
     async def reserve(self, question: ReserveGroupQuestion) -> ReserveGroupAnswer:
         """See ports.Service."""
@@ -69,42 +67,24 @@ class GroupPlacer:
                     return answer
         raise self._conflict(found, question)
 
-    def held(self, root: Group, owner: str | None = None) -> list[Reservation]:
-        """Return the room that is held for members of a tree and not bound, by that owner, or by anybody."""
-        core = self._core
-        uids = (uid for group in self._trees.below(root) for uid in core.state.groups.members(group))
-        found = filter(None, map(core.reservations.of_item, uids))
-        return [
-            each
-            for each in found
-            if each.state is State.HELD and each.group == root.uid and owner in (None, each.owner)
-        ]
-
-    async def release(self, question: ReleaseGroupQuestion) -> int:
-        """See ports.Service."""
-        root = self._trees.root(await self._trees.find(question.what, question.read))
-        held = [] if root is None else self.held(root, None if question.of_others else question.owner)
-        for reservation in held:
-            self._core.reservations.drop(reservation, End.RELEASED)
-        self._core.ingest.tell()
-        return len(held)
-
     # --- one decision ---------------------------------------------------------------------------------------------
 
     async def _decide(self, found: Group | Holding, question: ReserveGroupQuestion) -> ReserveGroupAnswer | None:
         """Decide once; None: what the decision rests on changed meanwhile."""
         core = self._core
         core.reader.let_time_pass()
-        attempt, root = core.attempts.of(question.attempt_id), self._trees.root(found)
+        root = self._trees.root(found)
+        attempt = core.attempts.of(question.attempt_id, None if root is None else root.uid)
         if attempt is not None:
             core.queue.planned(attempt.number, core.clock.monotonic())
-        held = [] if root is None else self.held(root, question.owner)
+        held = [] if root is None else self._own(root, question.owner, attempt)
         if root is not None and held:
-            return self._renewed(root, held, question)
+            return await self._renewed(root, held, question)
         whole = self._trees.assembled(found)
         if not isinstance(whole, Whole):
             _note(attempt, attempts.Verdict.HELD, *_words(whole))
             return ReserveGroupAnswer(self._planner.not_evaluated(whole))
+        self._check_ours(whole, attempt)
         if attempt is not None:
             attempt.size = sum(len(leaf.pending) for leaf in leaves(whole.tree))
         rejections = Rejections(core, self._planner.explain if question.explained else None)
@@ -114,17 +94,36 @@ class GroupPlacer:
         attempt = core.attempts.of(question.attempt_id)
         if outcome.fits and not self._stands(found, outcome, generation, question.read.profile):
             return None
-        self._decided(whole, outcome)
         plan = self._answer(whole, outcome, explained=question.explained)
+        if plan.outcome is not GroupOutcome.SCHEDULED:
+            self._decided(whole, outcome)
         if not outcome.fits:
             self._failed(attempt, whole, outcome, rejections)
             return ReserveGroupAnswer(plan)
         unjudged = self._unjudged(outcome)
         if unjudged:
             _note(attempt, attempts.Verdict.NOT_JUDGED, (IneligibleReason.NOT_JUDGED.value,), unjudged)
-            return ReserveGroupAnswer(plan)
+            why = {"why": IneligibleReason.NOT_JUDGED.value}
+            raise PlacementError(Reason.NOT_ELIGIBLE, f"{unjudged}. Its group is not placed.", metadata=why)
         taken = self._take(whole.tree.uid, outcome, question, attempt)
         return self._held_by(plan, taken, question)
+
+    def _own(self, root: Group, owner: str, attempt: Attempt | None) -> list[Reservation]:
+        try:
+            return self._holds.own(root, owner)
+        except PlacementError:
+            if attempt is not None and not attempt.parts:
+                _note(attempt, attempts.Verdict.RESERVED_BY_OTHER)
+            raise
+
+    def _check_ours(self, whole: Whole, attempt: Attempt | None) -> None:
+        """Raise PlacementError NOT_ELIGIBLE if a waiting member is another scheduler's: its bind would be refused."""
+        core = self._core
+        for item in (item for leaf in leaves(whole.tree) for item in leaf.pending):
+            if not core.kind(item).is_ours(item) and (why := core.standing_in_group(item)) is not None:
+                error = not_eligible(item, why)
+                _note(attempt, attempts.Verdict.HELD, (error.metadata["why"],), error.message)
+                raise error
 
     def _held_by(
         self, plan: PlanGroupAnswer, held: Sequence[Reservation], question: ReserveGroupQuestion
@@ -151,6 +150,8 @@ class GroupPlacer:
         self, root: str, outcome: Outcome, question: ReserveGroupQuestion, attempt: Attempt | None
     ) -> list[Reservation]:
         core = self._core
+        if attempt is None:
+            check_quota(core, [each.item for each in outcome.placed], question.owner)
         seats = []
         for each in outcome.placed:
             part = None if attempt is None else core.attempts.part(attempt, each.item.uid)
@@ -171,21 +172,22 @@ class GroupPlacer:
             core.queue.reserved(attempt.number, core.clock.monotonic())
         return held
 
-    def _renewed(self, root: Group, held: Sequence[Reservation], question: ReserveGroupQuestion) -> ReserveGroupAnswer:
+    async def _renewed(
+        self, root: Group, held: Sequence[Reservation], question: ReserveGroupQuestion
+    ) -> ReserveGroupAnswer:
         core = self._core
+        await self._holds.confirm(root, held, "reserve")
         for reservation in held:
             core.reservations.renew(reservation, core.clock.monotonic() + question.hold)
         plan = PlanGroupAnswer(core.reader.snapshot_of_all(), GroupOutcome.FITS, message=f"{root.title} is reserved")
-        return self._held_by(plan, held, question)
+        return replace(self._held_by(plan, held, question), renewed=True)
 
     # --- what it came to ------------------------------------------------------------------------------------------
 
     def _answer(self, whole: Whole, outcome: Outcome, *, explained: bool) -> PlanGroupAnswer:
         if explained:
             return self._planner.evaluated(whole, outcome)
-        came = _OUTCOME[outcome.verdict]
-        reason = "" if outcome.fits else came.value
-        return PlanGroupAnswer(self._core.reader.snapshot_of_all(), came, reason, outcome.message)
+        return self._planner.briefly(outcome)
 
     def _failed(self, attempt: Attempt | None, whole: Whole, outcome: Outcome, rejections: Rejections) -> None:
         match outcome.verdict:

@@ -123,7 +123,7 @@ class Planner:
             _note(attempt, Verdict.CONFLICT)
             core.metrics.reservation_conflicts["reserve"].inc()
             raise conflict(item, cycle.view.columns.names[row], rejection_at(cycle, row, code))
-        check_quota(core.reservations, cycle, owner, core.clock.monotonic())
+        check_quota(core, (item,), owner)
         reservation = core.reservations.hold(
             item,
             core.state.candidates[cycle.view.columns.uids[row]],

@@ -6,7 +6,7 @@ from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.item import Item
 from berth_server.placement import answers
 from berth_server.placement.core import Core
-from berth_server.placement.decide.described import check_owner, conflict, not_eligible, reservation_info
+from berth_server.placement.decide.described import check_owner, check_single, conflict, not_eligible, reservation_info
 from berth_server.placement.decide.plan import Planner, not_judged
 from berth_server.placement.decide.read import rejection_at
 from berth_server.placement.failures import PlacementError, Reason
@@ -38,6 +38,7 @@ class Reserver:
             return False
         if not question.of_others:
             check_owner(reservation, question.owner)
+        check_single(reservation)
         if reservation.state is not State.HELD:
             raise _in_progress(reservation)
         core.reservations.drop(reservation, End.RELEASED)

@@ -23,7 +23,7 @@ class Trees:
 
         Raises PlacementError as `Reader.locate` does.
         """
-        self._check_followed()
+        self.check_followed()
         self._core.reader.check_view(read)
         if isinstance(what, GroupRef):
             await self._core.reader.wait_for(what.kind, what.min_version, read)
@@ -40,7 +40,7 @@ class Trees:
 
         Raises PlacementError as `find` does.
         """
-        self._check_followed()
+        self.check_followed()
         self._core.reader.check_view(read)
         draft = await draft_of(self._core, inline)
         return self._assembled(draft.state, draft.root), draft.state
@@ -72,6 +72,11 @@ class Trees:
             for child in self._core.state.groups.children(group):
                 yield from self.below(child, depth - 1)
 
+    def check_followed(self) -> None:
+        """Raise PlacementError INVALID_FIELD unless this server follows groups."""
+        if POD_GROUP not in self._core.kinds.followed:
+            raise invalid_field("group", "this server does not follow PodGroups: see `groups` in its configuration")
+
     # --- by name --------------------------------------------------------------------------------------------------
 
     def _named(self, ref: GroupRef) -> Group:
@@ -88,10 +93,6 @@ class Trees:
                 retry_after=0.0,
             )
         return group
-
-    def _check_followed(self) -> None:
-        if POD_GROUP not in self._core.kinds.followed:
-            raise invalid_field("group", "this server does not follow PodGroups: see `groups` in its configuration")
 
     def _takes_part(self, item: Item) -> bool:
         kind, clock = self._core.kind(item), self._core.clock

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
-    from berth_server.placement import advice, answers
+    from berth_server.placement import advice, answers, group_answers
 
 
 class Inspection(Protocol):
@@ -25,6 +25,12 @@ class Inspection(Protocol):
         page_token: str,
     ) -> "answers.Page[answers.ItemSummary]":
         """List the items of a kind in view, by namespace and name; all of them if `phases` and `names` are empty."""
+        ...
+
+    async def list_groups(
+        self, *, namespace: str, names: Sequence[str] = (), page_size: int, page_token: str
+    ) -> "answers.Page[group_answers.GroupSummary]":
+        """List the groups of both kinds with their state, by namespace and name; all of them if `names` is empty."""
         ...
 
     async def list_candidates(

@@ -47,7 +47,7 @@ class Service(Protocol):
         ...
 
     async def bind_group(self, question: "questions.BindGroupQuestion") -> "group_answers.BindGroupAnswer":
-        """Bind every member of a tree for which the owner holds room, each by itself; answer when all are known."""
+        """Check the owner's hold on a tree again, then bind each member by itself. A further call joins the first."""
         ...
 
     async def release_group(self, question: "questions.ReleaseGroupQuestion") -> int:

@@ -14,11 +14,13 @@ from berth_server.objects.candidate import Candidate, CandidateRef
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.timestamps import instant
-from berth_server.placement import answers, paging
+from berth_server.placement import answers, group_answers, paging
 from berth_server.placement.advice import ExplainAnswer, ExplainQuestion
 from berth_server.placement.advise.explain import Explainer
 from berth_server.placement.core import Core
 from berth_server.placement.decide.described import reservation_info
+from berth_server.placement.decide.trees import Trees
+from berth_server.placement.show.groups import summaries
 from berth_server.placement.work.shown import shown_row
 from berth_server.placement.work.worklist import Work
 from berth_server.state.reservations import State
@@ -65,6 +67,24 @@ class Inspector:
             self._core.state.items.values(), _by_name, wants, page_size, page_token, scope
         )
         return answers.Page([self._item(item) for item in items], following)
+
+    async def list_groups(
+        self, *, namespace: str, names: Sequence[str] = (), page_size: int, page_token: str
+    ) -> answers.Page[group_answers.GroupSummary]:
+        """See ports.Inspection."""
+        Trees(self._core).check_followed()
+        self._core.reader.let_time_pass()
+        named = frozenset(names)
+        groups, following = await paging.smallest(
+            list(self._core.state.groups),
+            # The two kinds may share a name. A space sorts before every character of a name.
+            lambda each: f"{each.namespace}/{each.name} {each.kind}",
+            lambda each: namespace in ("", each.namespace) and (not named or each.name in named),
+            page_size,
+            page_token,
+            f"groups/{namespace}{_short(named)}",
+        )
+        return answers.Page(await summaries(self._core, groups), following)
 
     async def list_candidates(
         self, *, kind: str, namespace: str, pool: str, names: Sequence[str] = (), page_size: int, page_token: str

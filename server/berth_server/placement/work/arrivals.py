@@ -68,6 +68,8 @@ class Arrivals:
             self._groups.member_changed(before, None, held)
             self._forget(before.uid)
         if change.group:
+            if self._core.state.groups.get(change.group) is None:
+                self._core.reservations.drop_group(change.group, End.ITEM_GONE)
             for item in self._groups.group_changed(change.group):
                 self._enqueue(item)
         # Both the item and any fact may end reservations, which makes facts of its own.

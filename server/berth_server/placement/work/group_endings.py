@@ -3,6 +3,8 @@
 Members that were bound stay so, whatever became of the others: those are tried again, with the rest counted.
 """
 
+from typing import Final
+
 from berth_server.placement.core import Core
 from berth_server.placement.work.attempts import Attempt, Verdict
 from berth_server.placement.work.behind import Behind
@@ -11,6 +13,8 @@ from berth_server.placement.work.reporter import Reporter
 from berth_server.queue.backoff import backoff
 from berth_server.queue.outcomes import Conflict, Error, Forget, Held, Left, Outcome, RetryAt, Unschedulable
 from berth_server.state.reservations import End, State
+
+RESERVED_RETRY_SECONDS: Final = 1.0
 
 
 class GroupEndings:
@@ -35,6 +39,9 @@ class GroupEndings:
                 return Unschedulable(attempt.reasons, attempt.message, shared=False, size=attempt.size)
             case Verdict.HELD:
                 return Held(attempt.reasons[0], attempt.message)
+            case Verdict.RESERVED_BY_OTHER:
+                # A hold that gets bound changes nothing of the key, so no event would wake the members that it left.
+                return RetryAt(self._core.clock.monotonic() + RESERVED_RETRY_SECONDS)
             case Verdict.RESERVED:
                 return self._bound(attempt, is_whole=key is None)
             case _:

@@ -79,10 +79,10 @@ class CheckedService:
         return await self._service.bind_group(question)
 
     async def release_group(self, question: questions.ReleaseGroupQuestion) -> int:
-        """See ports.Service. Of another owner's it takes a right."""
-        if question.of_others:
-            await self._check(rights.DELETE, question.what.namespace)
-        return await self._service.release_group(question)
+        """See ports.Service. Unlike the id of a reservation a name can be guessed, so one's own takes a right too."""
+        await self._check(rights.RESERVE, question.what.namespace)
+        of_others = await self._doorman.allows(rights.DELETE.within(question.what.namespace))
+        return await self._service.release_group(replace(question, of_others=of_others))
 
     async def reserve(self, question: questions.ReserveQuestion) -> answers.ReserveAnswer:
         """See ports.Service."""
@@ -170,6 +170,15 @@ class CheckedInspection:
         await self._doorman.check(rights.ITEMS.within(namespace))
         return await self._inspection.list_items(
             kind=kind, namespace=namespace, phases=phases, names=names, page_size=page_size, page_token=page_token
+        )
+
+    async def list_groups(
+        self, *, namespace: str, names: Sequence[str] = (), page_size: int, page_token: str
+    ) -> answers.Page[group_answers.GroupSummary]:
+        """See ports.Inspection."""
+        await self._doorman.check(rights.ITEMS.within(namespace))
+        return await self._inspection.list_groups(
+            namespace=namespace, names=names, page_size=page_size, page_token=page_token
         )
 
     async def list_candidates(

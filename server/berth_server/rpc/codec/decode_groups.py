@@ -1,10 +1,20 @@
-"""Requests of GroupService to questions. Raises PlacementError INVALID_FIELD with all violations."""
+"""Requests of GroupService to questions. Raises PlacementError INVALID_FIELD or UID_REQUIRED with all violations."""
 
 from berth.v1 import group_service_pb2 as pb
-from berth_server.placement.questions import ExistingItem, GroupRef, PlanGroupQuestion
-from berth_server.rpc.codec import parts
+from berth_server.placement.questions import (
+    BindGroupQuestion,
+    ExistingItem,
+    GroupRef,
+    PlanGroupQuestion,
+    ReadOptions,
+    ReleaseGroupQuestion,
+    ReserveGroupQuestion,
+)
+from berth_server.rpc.codec import fields, parts
 from berth_server.rpc.codec.inline_group import inline_group
 from berth_server.rpc.codec.violations import Violations
+
+_Request = pb.PlanGroupRequest | pb.ReserveGroupRequest | pb.BindGroupRequest | pb.ReleaseGroupRequest
 
 
 def plan_group_question(request: pb.PlanGroupRequest, *, deadline: float | None) -> PlanGroupQuestion:
@@ -16,16 +26,60 @@ def plan_group_question(request: pb.PlanGroupRequest, *, deadline: float | None)
     return check.passed(question)
 
 
-def _what(request: pb.PlanGroupRequest, check: Violations) -> GroupRef | ExistingItem:
+def reserve_group_question(
+    request: pb.ReserveGroupRequest, *, identity: str, deadline: float | None
+) -> ReserveGroupQuestion:
+    """Decode a ReserveGroup of the caller `identity`."""
+    check = Violations()
+    question = ReserveGroupQuestion(
+        what=_what(request, check),
+        owner=parts.owner_of(identity, request.owner_token, check),
+        attempt_id=fields.bounded(request.attempt_id, "attempt_id", check),
+        read=parts.read_options(request.read, deadline, check),
+        hold=parts.hold_seconds(request.hold, check),
+        explained=not request.brief,
+    )
+    return check.passed(question)
+
+
+def bind_group_question(request: pb.BindGroupRequest, *, identity: str, deadline: float | None) -> BindGroupQuestion:
+    """Decode a BindGroup of the caller `identity`."""
+    check = Violations()
+    question = BindGroupQuestion(
+        what=_what(request, check),
+        owner=parts.owner_of(identity, request.owner_token, check),
+        attempt_id=fields.bounded(request.attempt_id, "attempt_id", check),
+        read=ReadOptions(deadline=deadline),
+    )
+    return check.passed(question)
+
+
+def release_group_question(
+    request: pb.ReleaseGroupRequest, *, identity: str, deadline: float | None
+) -> ReleaseGroupQuestion:
+    """Decode a ReleaseGroup of the caller `identity`."""
+    check = Violations()
+    question = ReleaseGroupQuestion(
+        what=_what(request, check),
+        owner=parts.owner_of(identity, request.owner_token, check),
+        read=ReadOptions(deadline=deadline),
+    )
+    return check.passed(question)
+
+
+def _what(request: _Request, check: Violations) -> GroupRef | ExistingItem:
+    writes = not isinstance(request, pb.PlanGroupRequest)
     match request.WhichOneof("what"):
         case "pod_group":
-            return parts.group_ref("PodGroup", request.pod_group, "pod_group", check)
+            return parts.group_ref("PodGroup", request.pod_group, "pod_group", check, uid_required=writes)
         case "composite_pod_group":
-            return parts.group_ref("CompositePodGroup", request.composite_pod_group, "composite_pod_group", check)
+            return parts.group_ref(
+                "CompositePodGroup", request.composite_pod_group, "composite_pod_group", check, uid_required=writes
+            )
         case "member" if request.member.WhichOneof("item") == "manifest":
             check.add("member.manifest", "must be a run or a pod; PlanGroup takes manifests in inline_group")
         case "member":
-            item = parts.item_ref(request.member, "member", check)
+            item = parts.item_ref(request.member, "member", check, uid_required=writes)
             if isinstance(item, ExistingItem):
                 return item
         case _:

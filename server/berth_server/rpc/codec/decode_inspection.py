@@ -22,6 +22,15 @@ class ItemsPage(NamedTuple):
     page_token: str
 
 
+class GroupsPage(NamedTuple):
+    """What `Inspection.list_groups` is asked for."""
+
+    namespace: str
+    names: tuple[str, ...]
+    page_size: int
+    page_token: str
+
+
 class CandidatesPage(NamedTuple):
     """What `Inspection.list_candidates` is asked for."""
 
@@ -73,6 +82,18 @@ def pods_page(request: pb.ListPodsRequest) -> ItemsPage:
         kind=POD,
         namespace=parts.namespace_of(request.namespace, "namespace", check),
         phases=parts.names(request.phases, "phases", check),
+        names=parts.names(request.names, "names", check),
+        page_size=fields.row_count(request.page_size, "page_size", check, default=DEFAULT_ROWS),
+        page_token=parts.page_token(request.page_token, check),
+    )
+    return check.passed(page)
+
+
+def groups_page(request: pb.ListGroupsRequest) -> GroupsPage:
+    """Decode a ListGroups."""
+    check = Violations()
+    page = GroupsPage(
+        namespace=parts.namespace_of(request.namespace, "namespace", check),
         names=parts.names(request.names, "names", check),
         page_size=fields.row_count(request.page_size, "page_size", check, default=DEFAULT_ROWS),
         page_token=parts.page_token(request.page_token, check),

@@ -82,11 +82,8 @@ def plan_batch_response(batch: Iterable[answers.PlanAnswer | answers.Failure]) -
         into = response.results.add()
         if isinstance(each, answers.PlanAnswer):
             put_plan(into.response, each)
-            continue
-        into.failure.code = TABLE[each.reason].code.value[0]
-        into.failure.reason = each.reason.value
-        into.failure.message = each.message
-        into.failure.metadata.update(each.metadata)
+        else:
+            put_failure(into.failure, each)
     return response
 
 
@@ -110,6 +107,14 @@ def put_plan(response: placement_pb.PlanResponse, answer: answers.PlanAnswer) ->
     _put_head(response, answer)
     _add_scored(response.best.add, answer.best)
     _put_result(response, answer.result)
+
+
+def put_failure(into: placement_pb.Failure, failure: answers.Failure) -> None:
+    """Fill what a call of its own would have failed with."""
+    into.code = TABLE[failure.reason].code.value[0]
+    into.reason = failure.reason.value
+    into.message = failure.message
+    into.metadata.update(failure.metadata)
 
 
 def put_candidate(into: pb.CandidateRef, candidate: CandidateRef) -> None:

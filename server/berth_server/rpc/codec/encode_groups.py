@@ -1,17 +1,31 @@
-"""Answers about groups to responses of GroupService. Rows are filled in place, as in `encode`."""
+"""Answers about groups to responses. Rows are filled in place, as in `encode`."""
 
 from typing import Final
 
 from berth.v1 import group_service_pb2 as pb
+from berth.v1 import inspection_service_pb2 as inspection_pb
+from berth_server.placement.answers import Failure, Page
 from berth_server.placement.group_answers import (
+    BindGroupAnswer,
     DomainAnswer,
     GroupAnswer,
     GroupOutcome,
+    GroupSummary,
     MemberAnswer,
     NearestMiss,
     PlanGroupAnswer,
+    ReserveGroupAnswer,
 )
-from berth_server.rpc.codec.encode import int32, put_candidate, put_diagnosis, put_snapshot
+from berth_server.rpc.codec.encode import (
+    bind_response,
+    int32,
+    put_candidate,
+    put_diagnosis,
+    put_failure,
+    put_reservation,
+    put_snapshot,
+)
+from berth_server.rpc.codec.times import put_instant, put_span
 
 _OUTCOME: Final = {
     GroupOutcome.FITS: pb.GROUP_OUTCOME_FITS,
@@ -31,6 +45,46 @@ def plan_group_response(answer: PlanGroupAnswer) -> pb.PlanGroupResponse:
     put_snapshot(response.snapshot, answer.snapshot)
     if answer.root is not None:
         _put_group(response.root, answer.root)
+    return response
+
+
+def reserve_group_response(answer: ReserveGroupAnswer) -> pb.ReserveGroupResponse:
+    """Encode the decision and the room taken."""
+    response = pb.ReserveGroupResponse(plan=plan_group_response(answer.plan), held=answer.held, renewed=answer.renewed)
+    for each in answer.reservations:
+        put_reservation(response.reservations.add(), each)
+    return response
+
+
+def bind_group_response(answer: BindGroupAnswer) -> pb.BindGroupResponse:
+    """Encode what the write of each member came to."""
+    response = pb.BindGroupResponse()
+    for each in answer.members:
+        into = response.members.add(kind=each.item.kind)
+        into.item.namespace, into.item.name, into.item.uid = each.item.namespace, each.item.name, each.item.uid
+        if isinstance(each.result, Failure):
+            put_failure(into.failure, each.result)
+            response.failed += 1
+        else:
+            into.bound.CopyFrom(bind_response(each.result))
+    return response
+
+
+def groups_response(page: Page[GroupSummary]) -> inspection_pb.ListGroupsResponse:
+    """Encode a page of groups. A key carries the version seen, ready to be asked for again."""
+    response = inspection_pb.ListGroupsResponse(next_page_token=page.next_page_token)
+    for row in page.rows:
+        group = row.group
+        into = response.groups.add(kind=group.kind, state=f"GROUP_STATE_{row.state.name}", message=row.message)
+        into.key.namespace, into.key.name, into.key.uid = group.namespace, group.name, group.uid
+        into.key.min_resource_version = str(group.version)
+        into.gang, into.minimum, into.priority = group.gang, int32(group.minimum), int32(group.priority)
+        into.topology_key, into.parent = group.key, group.parent
+        into.assigned, into.reserved, into.pending = row.assigned, row.reserved, row.pending
+        if row.state_age is not None:
+            put_span(into.state_age, row.state_age)
+        if row.created_at is not None:
+            put_instant(into.created_at, row.created_at)
     return response
 
 

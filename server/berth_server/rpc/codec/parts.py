@@ -52,9 +52,9 @@ def _existing(kind: str, key: pb.ObjectKey, field: str, check: Violations, *, ui
     return named
 
 
-def group_ref(kind: str, key: pb.ObjectKey, field: str, check: Violations) -> GroupRef:
+def group_ref(kind: str, key: pb.ObjectKey, field: str, check: Violations, *, uid_required: bool = False) -> GroupRef:
     """Return a group of the cluster."""
-    found = _existing(kind, key, field, check, uid_required=False)
+    found = _existing(kind, key, field, check, uid_required=uid_required)
     return GroupRef(kind, found.namespace, found.name, found.uid, found.min_version)
 
 

@@ -8,7 +8,9 @@ import berth
 from berth_server.placement.failures import PlacementError, Reason
 from berth_server.placement.group_answers import GroupOutcome, PlanGroupAnswer
 from berth_server.rpc.codec.decode_groups import plan_group_question
+from berth_server.rpc.codec.encode_groups import plan_group_response
 from tests.builders import Json
+from tests.e2e.fuzz import Fuzzer
 from tests.group_objects import RACK, composite, member_pod, pod_group, stage
 from tests.harness import Harness
 from tests.invariants import canonical
@@ -130,3 +132,16 @@ async def test_bad_input(objects: list[Any], want_field: str) -> None:
         await asked(await stage(), *objects)
     assert caught.value.reason is Reason.INVALID_FIELD
     assert [each.field for each in caught.value.violations] == [f"inline_group.objects{want_field}"]
+
+
+async def test_mangled_manifests_get_an_answer_or_a_violation() -> None:
+    """A value of any JSON type at any place is the caller's mistake, never an internal error."""
+    harness, fuzzer = await stage(node_json("n", labels={"zone": "a"})), Fuzzer(1)
+    seen: set[object] = set()
+    for number in range(1500):
+        try:
+            answer = await asked(harness, *(fuzzer.manifest() for _ in range(1 + number % 2)))
+            seen.add(plan_group_response(answer).reason)
+        except PlacementError as error:
+            seen.add(error.reason)
+    assert seen >= {Reason.INVALID_FIELD, "Unschedulable", "PodGroupError"}

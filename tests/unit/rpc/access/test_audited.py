@@ -9,13 +9,17 @@ from berth_server.objects.candidate import CandidateRef
 from berth_server.placement.answers import Failure, Reserved, Unschedulable
 from berth_server.placement.failures import PlacementError, Reason
 from berth_server.placement.questions import (
+    BindGroupQuestion,
     BindQuestion,
     ExistingItem,
     FilterQuestion,
+    GroupRef,
     HypotheticalItem,
     PlanGroupQuestion,
     PlanQuestion,
+    ReleaseGroupQuestion,
     ReleaseQuestion,
+    ReserveGroupQuestion,
     ReserveQuestion,
     ScoreQuestion,
 )
@@ -28,6 +32,8 @@ ME = "user:me/t"
 NAMED = {"namespace": "team-a", "item": "Run/train", "run_uid": "u1"}
 RESERVED = make_reservation()
 OF_RESERVED = {"namespace": "default", "item": "Run/train", "run_uid": "run-uid", "candidate": "py-1"}
+GROUP = GroupRef("PodGroup", "team-a", "g")
+OF_GROUP = {"namespace": "team-a", "item": "PodGroup/g", "members": "1"}
 PLAN = PlanQuestion(ITEM, ME)
 
 
@@ -41,6 +47,24 @@ def audited() -> tuple[FakeService, NullLog, AuditedService]:
     ("method", "question", "want"),
     [
         pytest.param("plan", PLAN, {"verb": "plan", "outcome": "Unschedulable", **NAMED}, id="plan"),
+        pytest.param(
+            "reserve_group",
+            ReserveGroupQuestion(GROUP, ME),
+            {"verb": "reserve_group", "outcome": "Fits", **OF_GROUP},
+            id="reserve-group",
+        ),
+        pytest.param(
+            "bind_group",
+            BindGroupQuestion(GROUP, ME),
+            {"verb": "bind_group", "outcome": "Bound", **OF_GROUP},
+            id="bind-group",
+        ),
+        pytest.param(
+            "release_group",
+            ReleaseGroupQuestion(GROUP, ME),
+            {"verb": "release_group", "outcome": "Released", **OF_GROUP},
+            id="release-group",
+        ),
         pytest.param(
             "reserve",
             ReserveQuestion(ITEM, CandidateRef("py-1", "p"), ME),

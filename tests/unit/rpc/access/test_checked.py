@@ -17,6 +17,7 @@ import berth.v1
 from berth.stream import VERBS
 from berth.v1.queue_service_pb2 import DriveRequest
 from berth_server.objects.access import Right, User
+from berth_server.placement.questions import ReleaseGroupQuestion
 from berth_server.rpc.access.doorman import Doorman
 from berth_server.rpc.access.rights import RIGHTS
 from tests.fakes.clock import FakeClock
@@ -54,6 +55,11 @@ CALLS: tuple[tuple[str, str, dict[str, Any], Right | None], ...] = (
     ("PlanGroup", "", {"podGroup": {"name": "g", "namespace": "a"}}, READ),
     ("PlanGroup", "composite", {"compositePodGroup": {"name": "c"}}, READ.within("default")),
     ("PlanGroup", "member", {"member": ITEM}, READ),
+    ("PlanGroup", "inline", {"inlineGroup": {"objects": [MANIFEST]}}, READ),
+    ("ReserveGroup", "", {"member": ITEM}, RESERVE),
+    ("BindGroup", "", {"member": ITEM}, BIND),
+    ("ReleaseGroup", "", {"member": ITEM}, RESERVE),
+    ("ListGroups", "", {"namespace": "a"}, Right("list", "items", "a")),
     ("Pop", "", {}, Right("update", "queue")),
     ("Done", "", {"attemptId": "x"}, Right("update", "queue")),
     ("WatchQueueStats", "", {}, Right("list", "pending")),
@@ -250,6 +256,20 @@ async def test_domains_are_told_to_those_who_may_list_candidates() -> None:
             assert bool(leaf.domains) is bool(refused.diagnosis.reasons[0].nearest_miss) is want
             assert [each.count for each in refused.diagnosis.reasons] == [3]
             assert (placed.candidate.name, leaf.domain) == ("py-1", "r1")
+            assert leaf.HasField("nearest_miss") is want
+            server.may(RESERVE, *rights)
+            assert (await server.call("ReserveGroup", {"member": ITEM})).plan.root == root
+
+
+async def test_the_group_of_another_owner_is_released_with_the_right_to_delete() -> None:
+    """Without it placement releases the caller's own hold only."""
+    async with guarded() as server:
+        for rights, want in (((RESERVE,), False), ((RESERVE, DELETE), True)):
+            server.may(*rights)
+            await server.call("ReleaseGroup", {"member": ITEM})
+            question = server.rig.service.asked[-1]
+            assert isinstance(question, ReleaseGroupQuestion)
+            assert question.of_others is want
 
 
 async def test_what_a_caller_reserves_is_its_own() -> None:

@@ -1,0 +1,245 @@
+"""ReserveGroup, BindGroup and ReleaseGroup for a caller that takes its time: the hold stands or falls as one."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import pytest
+
+from berth_server.placement.answers import BindOutcome, Failure
+from berth_server.placement.bind.groups import AT_ONCE
+from berth_server.placement.decide.quota import MOST_HELD
+from berth_server.placement.failures import PlacementError, Reason
+from berth_server.placement.group_answers import GroupOutcome, ReserveGroupAnswer
+from berth_server.placement.ports import RefusedError
+from berth_server.placement.questions import (
+    BindGroupQuestion,
+    BindQuestion,
+    GroupRef,
+    PlanGroupQuestion,
+    ReleaseGroupQuestion,
+    ReleaseQuestion,
+    ReserveGroupQuestion,
+)
+from tests.builders import run
+from tests.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
+from tests.harness import Harness
+from tests.members import KINDS, Members, Pods
+from tests.pods import node_json, pod_json
+from tests.unit.placement.groups.test_queue import gang, room
+
+GROUP = GroupRef("PodGroup", "ns", "g")
+ME = "user:me"
+Step = Callable[[Harness], Awaitable[object]]
+
+
+async def reserve(harness: Harness, owner: str = ME, name: str = "g", **more: Any) -> ReserveGroupAnswer:
+    """Reserve a PodGroup."""
+    question = ReserveGroupQuestion(GroupRef("PodGroup", "ns", name), owner, explained=True, **more)
+    return await harness.service.reserve_group(question)
+
+
+async def bind(harness: Harness, owner: str = ME) -> list[BindOutcome | Reason]:
+    """Bind the group, and return what became of each member."""
+    results = [each.result for each in (await harness.service.bind_group(BindGroupQuestion(GROUP, owner))).members]
+    return [each.reason if isinstance(each, Failure) else each.outcome for each in results]
+
+
+async def release(harness: Harness, owner: str = ME, *, of_others: bool = False) -> int:
+    """Release the group."""
+    return await harness.service.release_group(ReleaseGroupQuestion(GROUP, owner, of_others))
+
+
+async def refusal(call: Awaitable[object]) -> Reason:
+    """Return why a call fails."""
+    with pytest.raises(PlacementError) as caught:
+        await call
+    return caught.value.reason
+
+
+@pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.kind)
+async def test_every_call_can_be_repeated(kind: Members) -> None:
+    """A retry renews, or reports what is done, before and after the watch shows it. Unrelated changes undo nothing."""
+    harness = await stage(pod_group(key=RACK), kind.member("a"), kind.member("b"), *kind.place("p", 2, rack="r"))
+    await reserve(harness)
+    assert (await release(harness), await release(harness)) == (2, 0)
+    first = await reserve(harness)
+    await harness.advance(20)
+    harness.put(node_json("elsewhere"))
+    harness.pump()
+    again = await reserve(harness)
+    assert (first.renewed, again.renewed) == (False, True)
+    assert [each.id for each in again.reservations] == [each.id for each in first.reservations]
+    await harness.advance(20)
+    assert await bind(harness) == [BindOutcome.BOUND] * 2
+    for _ in range(2):
+        assert await bind(harness) == [BindOutcome.ALREADY_BOUND] * 2
+        assert (await reserve(harness)).plan.outcome is GroupOutcome.SCHEDULED
+        assert await release(harness) == 0
+        harness.pump()
+    assert kind.placed(harness) == {"a": "p", "b": "p"}
+
+
+async def squatter(harness: Harness) -> None:
+    """Let another scheduler take the room of the last member."""
+    harness.put(pod_json("squatter", on="n3"))
+
+
+async def held_tree() -> Harness:
+    """Hold room for a tree: of `g` one member runs and one goes to n2, of `h` the only one goes to n3."""
+    nodes = [node_json(name, cpu="1", labels={RACK: "r"}) for name in ("n1", "n2", "n3")]
+    groups = [composite("c", 2, key=RACK), pod_group("g", 2, parent="c"), pod_group("h", 1, parent="c")]
+    harness = await stage(*nodes, *groups, member_pod("runs", on="n1"), member_pod("a"), member_pod("b", "h"))
+    assert [each.candidate.name for each in (await reserve(harness)).reservations] == ["n2", "n3"]
+    return harness
+
+
+@pytest.mark.parametrize(
+    "event",
+    [
+        pytest.param(lambda h: h.advance(30), id="expiry"),
+        pytest.param(lambda h: h.delete("Pod", "b"), id="a member is deleted"),
+        pytest.param(lambda h: h.delete("Node", "n3", ""), id="a candidate is deleted"),
+        pytest.param(lambda h: h.delete("CompositePodGroup", "c"), id="the root is deleted"),
+    ],
+)
+async def test_what_ends_one_reservation_ends_all(event: Step) -> None:
+    """At once, so the rest can neither be bound nor keep room from others."""
+    harness = await held_tree()
+    await event(harness)
+    harness.pump()
+    assert not harness.reservations
+    assert await refusal(bind(harness)) is Reason.UNKNOWN_RESERVATION
+
+
+@pytest.mark.parametrize("call", [bind, reserve])
+@pytest.mark.parametrize(
+    "event",
+    [
+        pytest.param(lambda h: h.change("Node", "n3", {"spec": {"unschedulable": True}}, ""), id="cordoned"),
+        pytest.param(squatter, id="room is taken"),
+        pytest.param(lambda h: h.label("Node", "n3", "", **{RACK: "other"}), id="another rack"),
+        pytest.param(lambda h: h.label("Node", "n3", "", **{RACK: ""}), id="no rack"),
+        pytest.param(lambda h: h.set_status("Pod", "runs", phase="Failed"), id="a running member fails"),
+        pytest.param(lambda h: h.change("PodGroup", "g", {"spec": pod_group("g", 3)["spec"]}), id="minCount rises"),
+        pytest.param(lambda h: h.delete("PodGroup", "h"), id="a child is deleted"),
+    ],
+)
+async def test_an_outdated_hold_binds_nobody(event: Step, call: Step) -> None:
+    """The whole hold is checked before the first write, and before a renewal."""
+    harness = await held_tree()
+    harness.put(member_pod("spare"))  # enough members exist whatever happens; this one has no room
+    await event(harness)
+    harness.pump()
+    assert await refusal(call(harness)) is Reason.RESERVATION_CONFLICT
+    assert not harness.reservations
+    assert not {"a", "b"} & set(Pods().placed(harness))
+
+
+async def test_a_member_is_never_bound_or_released_alone() -> None:
+    """Not even by the owner of the hold, who knows the ids."""
+    harness = await stage(pod_group(), *gang(2), room(2))
+    held = (await reserve(harness)).reservations[0]
+    by_name = BindQuestion((harness.run(held.name), held.candidate), ME)
+    assert await refusal(harness.bind(held.id, owner=ME)) is Reason.MEMBER_OF_GROUP
+    assert await refusal(harness.service.bind(by_name)) is Reason.MEMBER_OF_GROUP
+    assert await refusal(harness.service.release(ReleaseQuestion(held.id, ME))) is Reason.MEMBER_OF_GROUP
+    assert await release(harness) == 2
+
+
+@pytest.mark.parametrize(
+    "ending",
+    [
+        bind,
+        pytest.param(lambda h: release(h, "admin", of_others=True), id="release"),
+        pytest.param(lambda h: h.advance(30), id="expiry"),
+    ],
+)
+async def test_a_hold_keeps_other_owners_out(ending: Step) -> None:
+    """The driver does not bind a late member on the strength of it, and places the rest however it ends."""
+    harness = await stage(pod_group(), *gang(2), room(3))
+    await reserve(harness)
+    for call in (reserve, bind, release):
+        assert await refusal(call(harness, "user:other")) is Reason.RESERVED_BY_OTHER
+    harness.put(member_run("late"))
+    await harness.drive()
+    assert not harness.placements()
+    await ending(harness)
+    await harness.advance(1)
+    await harness.drive()
+    assert len(harness.placements()) == 3
+
+
+async def test_binding_outlasts_the_call_and_the_hold() -> None:
+    """Members that wait for their turn keep their room; the next call joins, and nobody is written twice."""
+    size = AT_ONCE + 3
+    harness = await stage(pod_group(minimum=size), *gang(size), room(size), held=True)
+    await reserve(harness, hold=1)
+    first = asyncio.create_task(bind(harness))
+    await harness.rest()
+    first.cancel()
+    await harness.advance(2)
+    assert await refusal(release(harness)) is await refusal(reserve(harness)) is Reason.BIND_IN_PROGRESS
+    assert await refusal(bind(harness, "user:other")) is Reason.RESERVED_BY_OTHER
+    second = asyncio.create_task(bind(harness))
+    await harness.rest()
+    harness.store.held = False
+    for write in list(harness.store.writes):
+        await harness.store.answer(write)
+    assert await second == [BindOutcome.BOUND] * size
+    assert list(harness.store.assigned.values()) == [1] * size
+
+
+async def test_a_failed_write_is_repaired_by_reserving_again() -> None:
+    """Until then a repeated bind does not claim success."""
+    harness = await stage(pod_group(), *gang(2), room(2))
+    await reserve(harness)
+    harness.store.failures = [RefusedError("no", code=422, reason="Invalid")]
+    assert await bind(harness) == [Reason.BIND_REFUSED, BindOutcome.BOUND]
+    assert await refusal(bind(harness)) is Reason.UNKNOWN_RESERVATION
+    assert (await reserve(harness)).held == 1
+    assert await bind(harness) == [BindOutcome.BOUND]
+
+
+async def test_a_group_counts_once_against_the_quota_and_with_all_its_room() -> None:
+    """The first hold may have any size; together with another one it must stay within a quarter of the pool."""
+    size = MOST_HELD + 1
+    things = [pod_group("g", size), *gang(size), pod_group("h", 2), *gang(2, "h"), run("single")]
+    harness = await stage(*things, room(size + 3))
+    assert (await reserve(harness)).held == size
+    assert await refusal(harness.plan("single", owner=ME)) is Reason.TOO_MANY_HELD
+    await harness.set_capacity("p1", runs=4 * (size + 2) - 1)
+    harness.pump()
+    assert await refusal(reserve(harness, f"{ME}/token", "h")) is Reason.TOO_MANY_HELD
+    await harness.set_capacity("p1", runs=4 * (size + 2))
+    harness.pump()
+    assert (await reserve(harness, ME, "h")).held == 2
+
+
+async def test_an_attempt_lifts_the_quota_for_its_own_group_only() -> None:
+    """A driver places whatever the queue hands it."""
+    harness = await stage(pod_group("g", age=90), *gang(2), pod_group("h"), *gang(2, "h"), run("single"), room(5))
+    await harness.plan("single", owner=ME)
+    popped = next(each for each in await harness.service.pop(max_items=9, wait=0) if each.item.name == "g")
+    assert await refusal(reserve(harness, ME, "h", attempt_id=popped.attempt_id)) is Reason.ATTEMPT_OVER
+    assert (await reserve(harness, attempt_id=popped.attempt_id)).held == 2
+
+
+@pytest.mark.parametrize("first", ["default-scheduler", "berth"], ids=["all members", "one member"])
+async def test_a_group_of_another_scheduler_is_planned_and_never_placed(first: str) -> None:
+    """Neither a caller nor the driver takes room for it."""
+    members = [member_pod("a", schedulerName=first), member_pod("b", schedulerName="default-scheduler")]
+    harness = await stage(pod_group(), *members, node_json("n", cpu="2"))
+    assert (await harness.service.plan_group(PlanGroupQuestion(GROUP))).outcome is GroupOutcome.FITS
+    assert await refusal(reserve(harness)) is Reason.NOT_ELIGIBLE
+    await harness.drive()
+    await harness.advance(60)
+    assert (harness.reservations, harness.store.written) == ([], 0)
+
+
+@pytest.mark.parametrize("call", [reserve, bind, release])
+async def test_a_follower_refuses(call: Step) -> None:
+    """Only the leader has holds."""
+    harness = await stage(pod_group(), *gang(2), room(2))
+    harness.core.reader.identity.leader = False
+    assert await refusal(call(harness)) is Reason.NOT_LEADER
