@@ -1,11 +1,20 @@
 """What Explain shows of every plugin, against the oracle: each filter is asked about each candidate."""
 
+from collections import Counter
+from random import Random
+
+from berth_server.placement.advice import ExplainQuestion
 from berth_server.placement.advise.matrix import matrix
+from berth_server.placement.questions import ExistingItem
 from tests.builders import KINDS
 from tests.conftest import base_seed
+from tests.oracle.pods import filters, random_pods, rules, worlds
 from tests.oracle.rules import judge_by_all
+from tests.oracle.scores import PodScore
 from tests.oracle.worlds import random_world
+from tests.pods import stage
 from tests.property.engine_worlds import reader_of
+from tests.property.pod_service import objects_of
 from tests.property.test_oracle import oracle_verdict
 
 WORLDS = 250
@@ -33,8 +42,44 @@ def test_the_matrix_agrees_with_the_oracle() -> None:
             scores = oracle_verdict(world, key).scores
             totals = {row.scored.candidate.name: row.scored.total for row in shown.rows if not row.rejections}
             assert totals == {name: score.total for name, score in scores.items()}
+            for row in shown.rows[: len(totals)]:
+                cells = {
+                    each.plugin: (each.raw, each.normalized, each.normalized * each.weight)
+                    for each in row.scored.scores
+                }
+                assert PodScore(cells, row.scored.total) == scores[row.scored.candidate.name]
             assert list(totals) == sorted(totals, key=lambda name: (-totals[name], name))
             few = matrix(cycle, 3)
             assert few.rows == shown.rows[:3]
             assert few.left_out == max(len(want) - 3, 0)
     assert rejected_twice > WORLDS / 10
+
+
+async def test_explain_agrees_with_the_oracle_on_pods(seed: int) -> None:
+    """The whole answer: every rejection, every score, the counts, and the most frequent reason as the dominant one."""
+    seen: Counter[bool] = Counter()
+    for number in range(100):
+        rng = Random(f"{seed}/explain/{number}")
+        world = worlds.world(rng)
+        pods = [random_pods.pod(rng, f"new-{index}", world.claims) for index in range(3)]
+        for pod in pods:
+            pod["spec"]["schedulerName"] = "berth"
+        harness = await stage(*objects_of(world), *pods)
+        for pod in pods:
+            item = ExistingItem("Pod", pod["metadata"]["namespace"], pod["metadata"]["name"])
+            told, want = (
+                await harness.service.inspector.explain(ExplainQuestion(item, matrix_rows=ALL)),
+                rules.judge(world, pod),
+            )
+            assert told.matrix is not None
+            rows = {row.scored.candidate.name: row for row in told.matrix.rows}
+            for node in world.nodes:
+                row = rows[name := node["metadata"]["name"]]
+                want_reasons = [each.reason for each in filters.rejections(world, pod, node)]
+                assert [each.reason for each in row.rejections] == want_reasons, f"world {number}"
+                assert {each.plugin: each.normalized for each in row.scored.scores} == want.scores.get(name, {})
+            counts = Counter(each.reason for each in want.rejections.values())
+            assert {each.reason: each.count for each in told.plan.diagnosis.reasons} == counts
+            assert want.feasible or counts[told.reason] == max(counts.values())
+            seen[bool(want.feasible)] += 1
+    assert min(seen[True], seen[False]) > 10

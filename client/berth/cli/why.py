@@ -68,6 +68,10 @@ def paragraph(told: "inspection_pb.ExplainResponse") -> Iterator[str]:
     if told.would_fit_if:
         yield f"Would fit if: {' | '.join(told.would_fit_if)}"
         yield "Preemption: not done by this server"
+    if told.HasField("expected_start"):
+        start = told.expected_start
+        ends = dict.fromkeys(span(each.seconds - told.now.seconds) for each in (start.earliest, start.latest))
+        yield f"Expected start: in {' to '.join(ends)}, if {start.assumption}"
     if isinstance(came_to, outcomes.Unschedulable) and came_to.group:
         yield f"It is a member of group {came_to.group}, and placed with it only"
     for caveat in diagnosis.caveats:

@@ -1010,6 +1010,7 @@ class ExplainResponse(_message.Message):
     QUEUE_FIELD_NUMBER: _builtins.int
     WOULD_FIT_IF_FIELD_NUMBER: _builtins.int
     MATRIX_FIELD_NUMBER: _builtins.int
+    EXPECTED_START_FIELD_NUMBER: _builtins.int
     reason: _builtins.str
     """Exactly one word, by the order of precedence in docs/api.md."""
     message: _builtins.str
@@ -1038,6 +1039,10 @@ class ExplainResponse(_message.Message):
     def matrix(self) -> Global___Matrix:
         """Only if rows of it were asked for, and the candidates were asked at all."""
 
+    @_builtins.property
+    def expected_start(self) -> Global___ExpectedStart:
+        """Only for an item that waits for capacity, and only where declared maximum run times bound that wait."""
+
     def __init__(
         self,
         *,
@@ -1050,14 +1055,49 @@ class ExplainResponse(_message.Message):
         queue: Global___QueuePlace | None = ...,
         would_fit_if: _abc.Iterable[_builtins.str] | None = ...,
         matrix: Global___Matrix | None = ...,
+        expected_start: Global___ExpectedStart | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["created_at", b"created_at", "matrix", b"matrix", "now", b"now", "plan", b"plan", "queue", b"queue"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["created_at", b"created_at", "expected_start", b"expected_start", "matrix", b"matrix", "now", b"now", "plan", b"plan", "queue", b"queue"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["created_at", b"created_at", "matrix", b"matrix", "message", b"message", "now", b"now", "phase", b"phase", "plan", b"plan", "queue", b"queue", "reason", b"reason", "would_fit_if", b"would_fit_if"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["created_at", b"created_at", "expected_start", b"expected_start", "matrix", b"matrix", "message", b"message", "now", b"now", "phase", b"phase", "plan", b"plan", "queue", b"queue", "reason", b"reason", "would_fit_if", b"would_fit_if"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ExplainResponse: _TypeAlias = ExplainResponse  # noqa: Y015
+
+@_typing.final
+class ExpectedStart(_message.Message):
+    """When a waiting item gets room. Items that end before their limit can make it sooner."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    EARLIEST_FIELD_NUMBER: _builtins.int
+    LATEST_FIELD_NUMBER: _builtins.int
+    ASSUMPTION_FIELD_NUMBER: _builtins.int
+    assumption: _builtins.str
+    """What the range rests on, for people."""
+    @_builtins.property
+    def earliest(self) -> _timestamp_pb2.Timestamp:
+        """If no other waiting item goes first."""
+
+    @_builtins.property
+    def latest(self) -> _timestamp_pb2.Timestamp:
+        """If every waiting item that can go first does."""
+
+    def __init__(
+        self,
+        *,
+        earliest: _timestamp_pb2.Timestamp | None = ...,
+        latest: _timestamp_pb2.Timestamp | None = ...,
+        assumption: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["earliest", b"earliest", "latest", b"latest"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assumption", b"assumption", "earliest", b"earliest", "latest", b"latest"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ExpectedStart: _TypeAlias = ExpectedStart  # noqa: Y015
 
 @_typing.final
 class GetServerInfoRequest(_message.Message):

@@ -156,7 +156,8 @@ class Play:
 
 
 def _running(status: JSON, now: datetime) -> JSON:
-    return {"phase": _RUNNING, "conditions": _with_own(status, now, OwnCondition("Running", "True", "Started"))}
+    own = OwnCondition("Running", "True", "Started")
+    return {"phase": _RUNNING, "startTime": format_time(now), "conditions": _with_own(status, now, own)}
 
 
 def _succeeded(status: JSON, now: datetime) -> JSON:

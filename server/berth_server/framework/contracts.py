@@ -33,7 +33,7 @@ class Lack:
 
 @dataclass(frozen=True, slots=True)
 class Nearest:
-    """The row that comes nearest to fitting, what it lacks in words for people, and the same in numbers."""
+    """The row that comes nearest to fitting (-1: all alike), what it lacks in words, and the same in numbers."""
 
     row: int
     says: str

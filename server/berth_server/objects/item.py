@@ -36,7 +36,8 @@ class Item:
     that are summed up where it is, as its requests are, and that no capacity limits. `nominated`: the name of the
     candidate on which somebody made room for it, empty if none. `message`: what its status says.
     `conditions`: raw JSON, to be written back whole; empty if its kind needs none. `generation`: of its spec, None if
-    not told.
+    not told. `max_run_time`: the seconds after which it is stopped, None if it declares no limit. `started`: since when
+    that limit runs, in wall microseconds; None if it does not yet.
     """
 
     uid: str
@@ -65,6 +66,8 @@ class Item:
     message: str = ""
     conditions: bytes = field(default=b"", repr=False)
     generation: int | None = None
+    max_run_time: float | None = None
+    started: int | None = None
 
     @property
     def title(self) -> str:

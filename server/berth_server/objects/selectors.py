@@ -46,6 +46,14 @@ class Requirement:
             return labels.get(self.key) not in self.values
         return (self.key in labels) is (operator is _EXISTS)
 
+    def __str__(self) -> str:
+        """As `kubectl --selector` takes it."""
+        if self.operator not in (_IN, _NOT_IN):
+            return self.key if self.operator is _EXISTS else f"!{self.key}"
+        one, many = ("=", "in") if self.operator is _IN else ("!=", "notin")
+        values = ",".join(sorted(self.values))
+        return f"{self.key}{one}{values}" if len(self.values) == 1 else f"{self.key} {many} ({values})"
+
 
 @dataclass(frozen=True, slots=True)
 class Selector:
@@ -61,6 +69,9 @@ class Selector:
             if not requirement.matches(labels):
                 return False
         return True
+
+    def __str__(self) -> str:
+        return "<nothing>" if self.requirements is None else ",".join(map(str, self.requirements)) or "<any>"
 
 
 NOTHING: Final = Selector(None)

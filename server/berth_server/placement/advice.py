@@ -27,6 +27,15 @@ class QueuePlace:
 
 
 @dataclass(frozen=True, slots=True)
+class ExpectedStart:
+    """When a waiting item gets room, if `assumption` holds."""
+
+    earliest: datetime
+    latest: datetime
+    assumption: str
+
+
+@dataclass(frozen=True, slots=True)
 class MatrixRow:
     """One candidate: what every filter says against it; if that is nothing, what every score says."""
 
@@ -60,3 +69,4 @@ class ExplainAnswer:
     queue: QueuePlace | None = None
     would_fit_if: Sequence[str] = ()
     matrix: Matrix | None = None
+    expected_start: ExpectedStart | None = None

@@ -78,6 +78,7 @@ spec:
                 assignedPodUID: {type: string}
                 attempt: {type: integer, minimum: 1}
                 message: {type: string, maxLength: 4096}
+                startTime: {type: string, format: date-time}
                 completionTime: {type: string, format: date-time}
                 conditions:
                   type: array

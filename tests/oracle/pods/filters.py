@@ -1,5 +1,6 @@
 """The filters of kube-scheduler's default profile, one Node after another: slow, and from manifests alone."""
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 from tests.oracle.pods.requests import allocatable, asked
@@ -39,19 +40,24 @@ class Rejection:
 
 
 def first_rejection(world: World, pod: Json, node: Json) -> Rejection | None:
+    """Give the rejection that kube-scheduler reports."""
+    return next(rejections(world, pod, node), None)
+
+
+def rejections(world: World, pod: Json, node: Json) -> Iterator[Rejection]:
     """Ask the filters in kube-scheduler's order."""
     cordon = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}
     if node["spec"].get("unschedulable") and not tolerates(pod, cordon):
-        return Rejection("NodeUnschedulable", "NodeUnschedulable", ("node(s) were unschedulable",))
+        yield Rejection("NodeUnschedulable", "NodeUnschedulable", ("node(s) were unschedulable",))
     if untolerated(pod, node):
-        return Rejection("TaintToleration", "UntoleratedTaint", ("node(s) had untolerated taint(s)",))
+        yield Rejection("TaintToleration", "UntoleratedTaint", ("node(s) had untolerated taint(s)",))
     if not selected(pod, node):
-        return Rejection("NodeAffinity", "NodeAffinity", ("node(s) didn't match Pod's node affinity/selector",))
+        yield Rejection("NodeAffinity", "NodeAffinity", ("node(s) didn't match Pod's node affinity/selector",))
     if ports_taken(world, pod, node):
-        return Rejection("NodePorts", "PortsTaken", ("node(s) didn't have free ports for the requested pod ports",))
+        yield Rejection("NodePorts", "PortsTaken", ("node(s) didn't have free ports for the requested pod ports",))
     short = lacks(world, pod, node)
     if short:
-        return Rejection("NodeResourcesFit", LACKS.get(short[0], "InsufficientResource"), tuple(map(said, short)))
+        yield Rejection("NodeResourcesFit", LACKS.get(short[0], "InsufficientResource"), tuple(map(said, short)))
     for plugin, problem, known in (
         ("NodeVolumes", volume_problem, VOLUMES),
         ("PodTopologySpread", spread_problem, SPREAD),
@@ -59,8 +65,7 @@ def first_rejection(world: World, pod: Json, node: Json) -> Rejection | None:
     ):
         reason = problem(world, pod, node)
         if reason:
-            return Rejection(plugin, reason, (known[reason],))
-    return None
+            yield Rejection(plugin, reason, (known[reason],))
 
 
 def host_ports(pod: Json) -> list[tuple[str, str, int]]:

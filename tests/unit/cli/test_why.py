@@ -12,7 +12,10 @@ import berth
 from berth.cli.why import paragraph
 from berth.embedded import serving
 from berth.v1.inspection_service_pb2 import PENDING_STATE_UNSCHEDULABLE, ExplainResponse
+from berth_server.placement.advice import ExplainQuestion
+from berth_server.rpc.codec.encode_advice import explain_response
 from tests.builders import ago, pod, run
+from tests.harness import Harness
 from tests.pods import node_json, pod_json
 from tests.unit.cli.asking import QUICKSTART, Cluster
 
@@ -73,11 +76,62 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             [
                 waiting(),
                 "No runtime pod fits: 2 considered",
-                "  2  UnsatisfiedRunAffinity",
+                "  2  UnsatisfiedRunAffinity  target app=loader is on none of the runtime pods",
                 "Would fit if: a Run that it must be with runs on a Runtime Pod that can take it",
                 NOT_DONE,
             ],
             id="affinity",
+        ),
+        pytest.param(
+            [
+                run("train", requests={"gpu": 2}, affinity=FAR),
+                FREE,
+                FULL,
+                BUSY,
+                run("l", on=FULL, labels={"app": "loader"}),
+            ],
+            "train",
+            [
+                waiting(),
+                "No runtime pod fits: 2 considered",
+                "  1  InsufficientCapacity    gpu: needs 2, free 1 (p1)",
+                "  1  UnsatisfiedRunAffinity  target app=loader is on p1 only",
+                (
+                    "Would fit if: one Run with gpu>=1 on p1 ends"
+                    " | a Run that it must be with runs on a Runtime Pod that can take it"
+                ),
+                NOT_DONE,
+            ],
+            id="affinity-to-a-full-pod",
+        ),
+        pytest.param(
+            [run("train", affinity=FAR), pod("p1", ready="False", capacity={"runs": 0})],
+            "train",
+            [waiting(), "No runtime pod fits: 1 considered", "  1  RuntimePodNotReady"],
+            id="no-remedy-is-enough",
+        ),
+        pytest.param(
+            [
+                TRAIN,
+                FULL,
+                BUSY,
+                FREE,
+                run("x", on=FREE, requests={"gpu": 3}, timeout="10m"),
+                run("a", requests={"gpu": 4}, timeout="1h"),
+            ],
+            "train",
+            [
+                waiting("position 2 of 2 in the queue"),
+                "No runtime pod fits: 2 considered",
+                "  2  InsufficientCapacity  gpu: needs 2, free 1 on 2 runtime pods (p1)",
+                "Would fit if: one Run with gpu>=1 on p1 ends | there is 1 more Runtime Pod of runtime py like p1",
+                NOT_DONE,
+                (
+                    "Expected start: in 10m to 1h10m, if every Run runs once, for its declared maximum time,"
+                    " and nothing else changes"
+                ),
+            ],
+            id="expected-start",
         ),
         pytest.param(
             [run("train"), pod("p1", stamp=ago(60), capacity=ROOM), pod("other", runtime="js")],
@@ -85,7 +139,7 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             [
                 waiting(),
                 "No runtime pod fits: 1 considered",
-                "  1  StaleHeartbeat",
+                "  1  StaleHeartbeat  oldest 59 s (p1)",
                 "Would fit if: a Runtime Pod that is silent sends a heartbeat (look at its runtimed)",
                 NOT_DONE,
             ],
@@ -263,6 +317,19 @@ def test_says_where_it_stands_in_the_queue(queue: dict[str, Any], want: str) -> 
 def test_says_what_stands_in_the_way(plan: dict[str, Any], want: list[str]) -> None:
     """What a dry run can come to otherwise; a newer server has words for what this program does not know."""
     assert list(paragraph(explained(plan=plan)))[1:] == want
+
+
+async def test_of_a_run_in_backoff() -> None:
+    """Room appears right after a failed attempt. The clock is virtual, so the backoff does not end meanwhile."""
+    harness = await Harness(TRAIN, FULL, BUSY).start()
+    await harness.drive()
+    harness.put(FREE)
+    harness.pump()
+    told = explain_response(await harness.service.inspector.explain(ExplainQuestion(harness.run("train"))))
+    assert _masked("\n".join(paragraph(told))) == [
+        "Pending 1m, attempt 1, backs off for 1s more (evaluated now, generation N)",
+        "BackingOff: Run ns/train fits on p2, and backs off for 1 s more after 1 attempt.",
+    ]
 
 
 async def test_of_what_was_tried() -> None:

@@ -247,3 +247,18 @@ def test_the_two_ends() -> None:
 def test_as_long_as_kubernetes_takes(raw: object) -> None:
     """63 characters of a name or a value, 253 of a prefix."""
     assert compiled(raw).requirements
+
+
+def test_is_written_as_kubectl_takes_it() -> None:
+    """Every operator, with one value and with several."""
+    terms = [
+        ("a", "In", ["x"]),
+        ("b", "In", ["y", "x"]),
+        ("c", "NotIn", ["x"]),
+        ("d", "Exists", []),
+        ("e", "DoesNotExist", []),
+    ]
+    raw = {
+        "matchExpressions": [{"key": key, "operator": operator, "values": values} for key, operator, values in terms]
+    }
+    assert str(compile_selector(raw, "", Faults())) == "a=x,b in (x,y),c!=x,d,!e"

@@ -45,6 +45,7 @@ def item_of(pod: Pod, *, before: Item | None = None) -> Item:
     stage = _stage(phase, assigned=bool(node))
     waits = stage is Stage.PENDING
     scheduled = pod_scheduled(status) if waits else None
+    limit = _max_run_time(spec)
     return Item(
         uid=metadata.uid,
         kind=POD,
@@ -69,12 +70,20 @@ def item_of(pod: Pod, *, before: Item | None = None) -> Item:
         message=(scheduled.message or "") if scheduled is not None and scheduled.status == "False" else "",
         conditions=b"" if scheduled is None else pod.raw_conditions(),
         generation=metadata.generation,
+        max_run_time=limit,
+        started=micros(status.start_time) if limit else None,
     )
 
 
 def _stage(phase: str, *, assigned: bool) -> Stage:
     stage = _STAGE_OF_PHASE.get(phase, Stage.ACTIVE if assigned else Stage.UNKNOWN)
     return Stage.ACTIVE if assigned and stage is Stage.PENDING else stage
+
+
+def _max_run_time(spec: PodSpec) -> int | None:
+    """Return activeDeadlineSeconds if it is in the range that an API server accepts."""
+    seconds = spec.active_deadline_seconds
+    return seconds if type(seconds) is int and 0 < seconds < 2**31 else None
 
 
 def _ways(needs: PodNeeds, metadata: ObjectMeta) -> Ways:

@@ -59,6 +59,7 @@ class PodSpec(resources.PodSpec, frozen=True, rename="camel"):
     scheduling_gates: Any = None
     scheduling_group: Any = None
     priority: int | None = None
+    active_deadline_seconds: Any = None
     node_selector: Any = None
     affinity: Any = None
     tolerations: Any = None
@@ -90,6 +91,7 @@ class PodStatus(resources.PodStatus, frozen=True, rename="camel"):
 
     conditions: list[PodCondition] | None = None  # type: ignore[assignment]  # each is what the core struct has
     nominated_node_name: str | None = None
+    start_time: str | None = None
     container_statuses: list[ContainerStatus] | None = None
     init_container_statuses: list[ContainerStatus] | None = None
     resources: Any = None

@@ -84,6 +84,9 @@ def item_of(run: Run, *, monotonic: float, before: Item | None = None) -> Item:
         message=status.message or "",
         conditions=conditions,
         generation=metadata.generation,
+        max_run_time=spec.timeout_seconds,
+        # Until runtimed claims the Run, a startTime is that of an earlier attempt.
+        started=micros(status.start_time) if spec.timeout_seconds and phase in ("Running", "Ready") else None,
     )
 
 

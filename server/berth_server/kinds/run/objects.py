@@ -40,6 +40,7 @@ class RunStatus(msgspec.Struct, frozen=True, rename="camel"):
     assigned_pod_uid: str | None = msgspec.field(default=None, name="assignedPodUID")
     attempt: int | None = None
     message: str | None = None
+    start_time: str | None = None
     conditions: msgspec.Raw = msgspec.Raw()
 
 

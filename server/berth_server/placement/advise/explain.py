@@ -4,11 +4,14 @@ What is said of where it would go is the dry run of Plan itself, so the two neve
 """
 
 import asyncio
+from dataclasses import replace
 from datetime import datetime
 
 from berth_server.objects.item import Item
-from berth_server.objects.timestamps import instant
+from berth_server.objects.timestamps import format_time, instant, micros
 from berth_server.placement.advice import ExplainAnswer, ExplainQuestion, QueuePlace
+from berth_server.placement.advise.details import with_details
+from berth_server.placement.advise.expected_start import expected_start
 from berth_server.placement.advise.matrix import matrix
 from berth_server.placement.advise.reason import reason_of
 from berth_server.placement.advise.remedies import remedies
@@ -25,7 +28,7 @@ class Explainer:
     def __init__(self, core: Core, as_of: datetime | None) -> None:
         """`as_of`: where the clock of a cluster from files stands still."""
         self._core = core
-        self._as_of = as_of
+        self._as_of = None if as_of is None else micros(format_time(as_of))
 
     async def explain(self, question: ExplainQuestion) -> ExplainAnswer:
         """See ports.Inspection."""
@@ -37,21 +40,26 @@ class Explainer:
             # That took its time: from here on everything is of one moment.
             item = core.reader.find(question.item)
         cycle, kind = core.reader.look(item, read.profile), core.kind(item)
-        plan = dry_run(core, cycle)
+        plan, now = dry_run(core, cycle), self._as_of or core.clock.wall()
+        if isinstance(plan.result, Unschedulable):
+            plan = replace(plan, diagnosis=with_details(core.state, kind.WORDS, cycle, plan.diagnosis, now))
         standing, brake = (core.standing(item), core.brakes.reason(item.kind)) if is_known else (None, None)
         reason, message = reason_of(kind, item, plan, standing, place, brake)
         is_judged = isinstance(plan.result, Fits | Unschedulable)
-        return ExplainAnswer(
+        answer = ExplainAnswer(
             reason=reason,
             message=message,
             plan=plan,
-            now=self._as_of or instant(core.clock.wall()),
+            now=instant(now),
             phase=(item.phase or "Pending") if is_known else "",
             created_at=instant(item.arrival) if is_known and item.arrival else None,
             queue=place,
             would_fit_if=remedies(core.state, kind, cycle) if isinstance(plan.result, Unschedulable) else (),
             matrix=matrix(cycle, question.matrix_rows) if is_judged and question.matrix_rows else None,
         )
+        if plan.result != Unschedulable() or standing is not None or plan.diagnosis.caveats:
+            return answer
+        return replace(answer, expected_start=await expected_start(core, cycle, now, queued=is_known))
 
     async def _place(self, item: Item) -> QueuePlace | None:
         """Return its place in the queue, as far as this replica has one."""

@@ -68,9 +68,8 @@ def _nowhere(kind: Kind, item: Item, diagnosis: Diagnosis) -> tuple[str, str]:
     if not diagnosis.reasons:
         return words.none, f"{item.title} waits for {kind.describe_member(item.pool)}: there is none."
     listed = ", ".join(f"{each.count} {each.reason}" for each in diagnosis.reasons)
-    return diagnosis.reasons[
-        0
-    ].reason, f"None of {diagnosis.considered} {words.candidates} takes {item.title}: {listed}."
+    sentence = f"None of {diagnosis.considered} {words.candidates} takes {item.title}: {listed}."
+    return diagnosis.reasons[0].reason, sentence
 
 
 def _in_turn(fits: str, place: QueuePlace | None) -> tuple[str, str]:

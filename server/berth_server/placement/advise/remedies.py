@@ -28,7 +28,7 @@ def remedies(state: ClusterState, kind: Kind, cycle: Cycle) -> list[str]:
         # What is in the way of the candidate that has the fewest reasons must go together.
         row = int(against.argmin())
         found = [next(_of(state, kind, cycle, np.array([row]), int(code)), "") for code in verdicts[:, row] if code]
-        return [" and ".join(dict.fromkeys(each for each in found if each))]
+        return [" and ".join(dict.fromkeys(found))] if all(found) else []
     alone = np.flatnonzero(against == 1)
     codes = verdicts[:, alone].max(axis=0)
     counts = np.bincount(codes)

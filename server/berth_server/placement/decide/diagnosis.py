@@ -72,5 +72,5 @@ def _reason(cycle: Cycle, rows: Rows | None, code: int, count: int) -> ReasonCou
     if found is None:
         return ReasonCount(plugin, reason, count)
     columns = cycle.view.columns
-    nearest = CandidateRef(columns.names[found.row], columns.uids[found.row])
+    nearest = CandidateRef(columns.names[found.row], columns.uids[found.row]) if found.row >= 0 else None
     return ReasonCount(plugin, reason, count, found.says, nearest, found.lacks)

@@ -1,10 +1,12 @@
 """Long work in short steps: whoever computes for longer than a moment lets the rest of the loop run in between."""
 
 import asyncio
-from typing import Final
+from collections.abc import AsyncIterator, Iterable
+from typing import Final, TypeVar
 
 from berth_server.objects.clock import Clock
 
+T = TypeVar("T")
 STEP_SECONDS: Final = 0.01
 """Of one step at most, but for the shortest piece of work that is not divided."""
 
@@ -25,3 +27,10 @@ class ShortSteps:
         await asyncio.sleep(0)
         self._until = self._clock.monotonic() + STEP_SECONDS
         return True
+
+    async def each(self, values: Iterable[T]) -> AsyncIterator[T]:
+        """Yield values that take microseconds each, with pauses. Nobody else may change `values` meanwhile."""
+        for number, value in enumerate(values):
+            if not number % 64:
+                await self()
+            yield value

@@ -22,6 +22,10 @@ def explain_response(answer: ExplainAnswer) -> pb.ExplainResponse:
         response.queue.pool_of = int32(place.pool_of)
     if answer.matrix is not None:
         _put_matrix(response.matrix, answer.matrix)
+    if (start := answer.expected_start) is not None:
+        put_instant(response.expected_start.earliest, start.earliest)
+        put_instant(response.expected_start.latest, start.latest)
+        response.expected_start.assumption = start.assumption
     return response
 
 

@@ -29,8 +29,8 @@ class _Terms:
 
     attracted: NDArray[np.bool_]
     repelled: NDArray[np.bool_]
-    absent: tuple[Selector, ...]
-    """Affinity terms that no target of the pool meets and that this Run may not seed."""
+    targets: tuple[tuple[Selector, Rows], ...]
+    """The affinity terms that this Run may not seed, each with the rows that meet it."""
 
 
 class RunAffinity:
@@ -61,7 +61,7 @@ class RunAffinity:
         if not spec.required_affinity and not spec.required_anti:
             return None
         attracted = np.ones(len(view.columns), np.bool_)
-        absent = []
+        targets = []
         for selector in spec.required_affinity:
             found = view.targets(selector)
             if not found.anywhere and selector.matches(item.labels):
@@ -69,12 +69,11 @@ class RunAffinity:
             here = np.zeros(len(view.columns), np.bool_)
             here[found.rows] = True
             attracted &= here
-            if not len(found.rows):
-                absent.append(selector)
+            targets.append((selector, found.rows))
         repelled = np.zeros(len(view.columns), np.bool_)
         for selector in spec.required_anti:
             repelled[view.targets(selector).rows] = True
-        return _Terms(attracted, repelled, tuple(absent))
+        return _Terms(attracted, repelled, tuple(targets))
 
     def class_key(self, item: Item) -> Hashable:
         """The terms, and where there are any the labels, which decide whether the Run may seed."""
@@ -93,9 +92,16 @@ class RunAffinity:
         del view, row
         if code == _ANTI_AFFINITY:
             return "a Run that it must not share with is here"
-        return "no target is in this pool, and the Run can't seed it" if prepared.absent else "its target is elsewhere"
+        absent = any(not len(rows) for _, rows in prepared.targets)
+        return "no target is in this pool, and the Run can't seed it" if absent else "its target is elsewhere"
 
     def nearest(self, prepared: _Terms, view: View, rows: Rows, code: int) -> Nearest | None:
-        """No Pod is nearer than another."""
-        del prepared, view, rows, code
-        return None
+        """No Pod is nearer than another: say where the rarest target is."""
+        del rows
+        if code == _ANTI_AFFINITY:
+            return None
+        selector, found = min(prepared.targets, key=lambda each: len(each[1]))
+        where = (
+            f"{view.columns.names[found[0]]} only" if len(found) == 1 else f"{len(found) or 'none'} of the runtime pods"
+        )
+        return Nearest(-1, f"target {selector!s:.200} is on {where}")

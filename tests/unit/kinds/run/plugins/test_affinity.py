@@ -237,7 +237,8 @@ def test_details(others: list[Item], affinity: Json | None, want: str) -> None:
     cycle = cycle_with(*others, labels=WEB, affinity=affinity)
     code = int(cycle.filter()[0])
     assert cycle.detail(0, code) == want
-    assert cycle.nearest(np.array([0]), code) is None
+    nearest = cycle.nearest(np.array([0]), code)
+    assert nearest is None or nearest.row == -1
 
 
 @pytest.mark.parametrize("plugin", ["RunAffinity", "ExistingRunAntiAffinity", "PreferredRunAffinity"])

@@ -1,0 +1,74 @@
+"""`berth explain`: the paragraph of `berth why`, and what every plugin says about every candidate."""
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+import click
+
+from berth.cli import options
+from berth.cli.explain_page import page
+from berth.cli.failures import UNSCHEDULABLE
+from berth.cli.manifests import one_item
+from berth.cli.matrices import left_out, matrices
+from berth.cli.printing import fields_of, print_data, print_lines
+from berth.cli.session import Session
+from berth.cli.table import Table
+from berth.cli.why import paragraph
+
+if TYPE_CHECKING:
+    from berth.v1 import inspection_service_pb2 as inspection_pb
+
+_EXAMPLES = """\b
+Examples:
+  berth explain train-7 -n team-a              every filter's verdict, and the scores
+  berth explain -f pod.yaml -o wide            also the plugins that have nothing to say
+  berth explain pod/web-1 --html > web-1.html  as a page to open or to send
+"""
+
+
+@click.command(epilog=_EXAMPLES)
+@options.optional_item
+@options.file_option
+@options.namespaced
+@click.option("--limit", type=click.IntRange(1, 1000), default=20, show_default=True, metavar="N", help="Candidates.")
+@click.option("--html", is_flag=True, help="Print one self-contained HTML page.")
+@options.profile_option
+@options.output("table", "wide", "json", "yaml", default="table")
+@options.exit_code_option
+@options.reads
+def explain(
+    session: Session,
+    item: tuple[str, str] | None,
+    filename: str | None,
+    limit: int,
+    profile: str,
+    form: str,
+    *,
+    html: bool,
+    exit_code: bool,
+) -> None:
+    """Show what every plugin says about every candidate, the best candidates first."""
+    if html and form != "table":
+        raise click.UsageError("--html and -o both choose the output; give one of them")
+    asked = one_item(session, item, filename)
+    told = session.call(lambda client: client.explain(asked, matrix_rows=limit, profile=profile))
+    if html:
+        click.echo(page(told, map(click.unstyle, paragraph(told))).encode())
+    elif form in ("json", "yaml"):
+        print_data(fields_of(told), form)
+    else:
+        print_lines([*paragraph(told), *_tables(told.matrix, wide=form == "wide")])
+    if not told.HasField("matrix") and told.plan.diagnosis.considered:
+        click.echo("The matrices are hidden: they need the right to list candidates.", err=True)
+    if exit_code and told.plan.HasField("unschedulable"):
+        raise click.exceptions.Exit(UNSCHEDULABLE)
+
+
+def _tables(matrix: "inspection_pb.Matrix", *, wide: bool) -> Iterator[str]:
+    for each in matrices(matrix, wide=wide):
+        yield from ("", f"{each.title} ({each.neutral})" if each.neutral else each.title)
+        if each.columns:
+            rows = [[name, *(cell.text for cell in cells)] for name, cells in each.rows()]
+            yield from Table(["CANDIDATE", *each.columns], rows).lines()
+    if matrix.left_out:
+        yield from ("", left_out(matrix))

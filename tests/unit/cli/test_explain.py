@@ -1,0 +1,69 @@
+"""`berth explain`: the three matrices as tables, and as a page."""
+
+import json
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.builders import pod, run
+from tests.unit.cli.asking import Cluster
+
+ROOM = {"runs": 4, "gpu": 4}
+HALF = pod("p1", capacity=ROOM)
+HOSTILE = "<script>x</script>"
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Cluster:
+    """One Runtime Pod that is half full, one that is empty, one that is too small."""
+    others = pod("p2", capacity=ROOM), pod("p3", capacity={"gpu": 1}), run("busy", on=HALF, requests={"gpu": 2})
+    return Cluster(tmp_path, run("train", requests={"gpu": 2}), HALF, *others)
+
+
+def test_tables(cluster: Cluster) -> None:
+    """The best candidate is first, and plugins with nothing to say are named in the heading."""
+    assert cluster.ask("explain", "train").stdout.splitlines()[3:] == [
+        "Filters (ok for all: WorkspacePlacement, RunAffinity, ExistingRunAntiAffinity)",
+        "CANDIDATE   RuntimePodAvailability",
+        "p2          ok",
+        "p1          ok",
+        "p3          InsufficientCapacity",
+        "",
+        "Raw scores (0 for all: PreferredRunAffinity)",
+        "CANDIDATE   LeastLoaded",
+        "p2          500000",
+        "p1          1000000",
+        "",
+        "Weighted scores (0 for all: PreferredRunAffinity)",
+        "CANDIDATE   LeastLoaded   TOTAL",
+        "p2          100           100",
+        "p1          0             0",
+    ]
+
+
+def test_wide_and_limited(cluster: Cluster) -> None:
+    """Every plugin has a column, and what is left out is said."""
+    lines = cluster.ask("explain", "train", "-o", "wide", "--limit", "1").stdout.splitlines()
+    assert (lines[5].split(), lines[-1]) == (["p2", *["ok"] * 4], "Showing 1 of 3 candidates; see --limit.")
+
+
+def test_an_assigned_item_has_no_matrices(cluster: Cluster) -> None:
+    """No plugin is asked about it."""
+    assert cluster.ask("explain", "busy").output == cluster.ask("why", "busy").output
+
+
+def test_the_page_is_self_contained(cluster: Cluster) -> None:
+    """It has every cell, with the details of rejections, and refers to nothing."""
+    page = cluster.ask("explain", "train", "--html").stdout
+    assert page.count("<td") == 3 * 4 + 2 * 2 + 2 * 3
+    assert "InsufficientCapacity<small>gpu: needs 2, free 1</small>" in page
+    assert "p2 <mark>chosen</mark>" in page
+    assert not re.search(r"src=|href=|url\(|@import|<script", page)
+
+
+def test_the_page_escapes_what_users_wrote(cluster: Cluster) -> None:
+    """Names of items and of resources reach it as text."""
+    manifest = json.dumps(run(HOSTILE, requests={HOSTILE: 1}))
+    result = cluster.ask("explain", "-f", "-", "--html", "--exit-code", text=manifest)
+    assert ("<script" in result.stdout, "&lt;script&gt;" in result.stdout, result.exit_code) == (False, True, 3)
