@@ -3,12 +3,12 @@
 `BERTH_KILLS` sets how many are killed; `make soak-drivers` kills a hundred.
 """
 
-import asyncio
 import os
 import random
 import re
 import signal
 import socket
+import sys
 from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import ExitStack
@@ -19,19 +19,23 @@ import pytest
 
 import berth
 from berth.v1.inspection_service_pb2 import RunSummary
+from berth_server.driver.loop import BATCH, MAX_BINDS
 from tests.conftest import base_seed
 from tests.e2e.load import write_cluster
 from tests.e2e.process import ANY_PORT, DEADLINE, Process, process
 
 KILLS = int(os.environ.get("BERTH_KILLS", "10"))
-RUNS_A_KILL, RUNS_A_POD = 60, 64
-LEASE = "1"
-MOST_MILLISECONDS = 250
+MOST_CALLS = 24
+RUNS_A_KILL = MOST_CALLS + MAX_BINDS + BATCH
+"""The most that a driver can place before it dies, so every driver finds work."""
+RUNS_A_POD = 60
+"""A divisor of RUNS_A_KILL: no slot is spare, so a reservation that leaks leaves a Run waiting."""
 
 
-def start_driver(stack: ExitStack, address: str) -> Process:
-    """Start one; it does not drive yet."""
-    return stack.enter_context(process("--target", address, "--lease", LEASE, "--log-format", "json", verb="drive"))
+def start_driver(stack: ExitStack, address: str, *, dies_after: tuple[str, int] | None = None) -> Process:
+    """Start a driver. `dies_after`: a verb, and how many of its calls are answered before the SIGKILL."""
+    wrapper = [sys.executable, "-m", "tests.e2e.doomed_driver", *map(str, dies_after)] if dies_after else []
+    return stack.enter_context(process("--target", address, "--log-format", "json", verb="drive", wrapper=wrapper))
 
 
 def scheduled(metrics: str) -> float:
@@ -72,29 +76,27 @@ async def everything(client: berth.Client) -> AsyncIterator[RunSummary]:
 
 @pytest.mark.timeout(120 + 10 * KILLS)
 async def test_killed_drivers(tmp_path: Path) -> None:
-    """Each is killed at a random moment while it and the next one drive; ONE and CAP hold, and everything is placed."""
+    """Two drive at once and die, between Plan and Bind and between Bind and Done; each Run is placed exactly once."""
     rng = random.Random(base_seed())
     count = KILLS * RUNS_A_KILL
     cluster, metrics = tmp_path / "cluster.json", f"127.0.0.1:{free_port()}"
-    write_cluster(cluster, run_count=count, pod_count=count // RUNS_A_POD + 1, runs_a_pod=RUNS_A_POD)
+    write_cluster(cluster, run_count=count, pod_count=count // RUNS_A_POD, runs_a_pod=RUNS_A_POD)
     with ExitStack() as stack:
         server = stack.enter_context(
             process("--cluster", str(cluster), "--listen", ANY_PORT, "--metrics-listen", metrics, "--driver", "off")
         )
         address = server.until_serving()
-        current = start_driver(stack, address)
-        current.until("driving")
-        for _ in range(KILLS):
-            following = start_driver(stack, address)
-            following.until("driving")
-            await asyncio.sleep(rng.random() * MOST_MILLISECONDS / 1000)
-            current.signal(signal.SIGKILL)
-            current = following
+        for _ in range(KILLS // 2):
+            moments = [(verb, rng.randint(1, MOST_CALLS)) for verb in ("plan", "bind")]
+            doomed = [start_driver(stack, address, dies_after=moment) for moment in moments]
+            assert [driver.exit_code() for driver in doomed] == [-signal.SIGKILL] * 2
+        assert 0 < scheduled(metrics) < count
+        survivor = start_driver(stack, address)
         async with berth.Client(address) as client:
             await until_placed(client, count)
             page = await client.list_candidates(page_size=1000)
             assert not [each for each in page.candidates if each.overcommitted]
             assert sum(each.resources["runs"].used for each in page.candidates) == count
         assert scheduled(metrics) == count
-        current.signal(signal.SIGTERM)
-        assert current.exit_code() == 0
+        survivor.signal(signal.SIGTERM)
+        assert survivor.exit_code() == 0
