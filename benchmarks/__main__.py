@@ -14,11 +14,13 @@ from benchmarks.decisions import decisions
 from benchmarks.driving import driving
 from benchmarks.freeing import freeing
 from benchmarks.gangs import gangs
+from benchmarks.latency import latency
 from benchmarks.linting import linting
 from benchmarks.lists import lists
 from benchmarks.measure import Figure, yardstick
 from benchmarks.memory import memory
 from benchmarks.pod_driving import pod_driving
+from benchmarks.remote_driving import remote_driving
 from benchmarks.serving import serving
 from benchmarks.starting import starting
 from benchmarks.streaming import streaming
@@ -36,6 +38,8 @@ SUITES: dict[str, Callable[[], Iterable[Figure]]] = {
     "lists": lists,
     "watching": watching,
     "cluster": cluster,
+    "remote": remote_driving,
+    "latency": latency,
     "crowding": crowding,
     "pods": pod_driving,
     "linting": linting,

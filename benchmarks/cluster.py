@@ -4,42 +4,37 @@ As the tests place 2,000 Runs: under heartbeats, with a witness that follows all
 this machine's cores, so whatever Berth spends is taken from the writes. The machine drifts: the median round counts.
 """
 
-import sys
-import tempfile
 from collections.abc import Iterator
-from pathlib import Path
 from statistics import median
 from typing import Final
 
-import uvloop
-
+from benchmarks.live import on_api_server
 from benchmarks.measure import Figure
 from tests.cluster.api import admin
 from tests.cluster.berth import serving
-from tests.cluster.binaries import MISSING, find
 from tests.cluster.kruntimes import beating
 from tests.cluster.observer import observing
-from tests.cluster.processes import Cluster, running
+from tests.cluster.processes import Cluster
 from tests.cluster.rate import RUNS, TENANTS, bare_rate, create_pods, create_runs, placing_rate
 
-CRDS: Final = Path("tests/cluster/crds")
 ROUNDS: Final = 5
 SLICE: Final = RUNS // 2
 
 
 def cluster() -> Iterator[Figure]:
     """Yield all figures of this module; none without an API server."""
-    binaries = find()
-    if binaries is None:
-        print(MISSING, file=sys.stderr)
-        return
-    with tempfile.TemporaryDirectory() as folder, running(binaries, Path(folder), CRDS) as apiserver:
-        rounds = uvloop.run(_measure(apiserver))
+    yield from on_api_server(_figures)
+
+
+async def _figures(apiserver: Cluster) -> list[Figure]:
+    rounds = await _measure(apiserver)
     bare, placed = median(bare for bare, _ in rounds), median(placed for _, placed in rounds)
     share = median(placed / bare for bare, placed in rounds)
-    yield Figure("status writes alone, real API server", bare, f"{bare:,.0f}/s")
-    yield Figure("driver on a real API server, placements", placed, f"{placed:,.0f}/s")
-    yield Figure("share of the status writes alone", share, f"{share:.0%}")
+    return [
+        Figure("status writes alone, real API server", bare, f"{bare:,.0f}/s"),
+        Figure("driver on a real API server, placements", placed, f"{placed:,.0f}/s"),
+        Figure("share of the status writes alone", share, f"{share:.0%}"),
+    ]
 
 
 async def _measure(apiserver: Cluster) -> list[tuple[float, float]]:

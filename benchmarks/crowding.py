@@ -18,7 +18,7 @@ import grpc.aio
 import uvloop
 from google.protobuf import json_format, struct_pb2
 
-from benchmarks.cluster import CRDS
+from benchmarks.live import CRDS
 from benchmarks.measure import Figure
 from berth.v1 import placement_service_pb2 as pb
 from berth.v1 import resources_pb2 as resources

@@ -25,7 +25,9 @@
   limit: {at_least: 5, of: "Pod decision, cold, 5,000 Nodes"}
 - name: Pod decision and reservation, class seen, 5,000 Nodes
 - name: Pod decision, spread over zones, 5,000 Nodes
+  limit: {at_least: 0.2, of: "Pod decision, cold, 5,000 Nodes"}
 - name: Pod decision, preferred anti-affinity, 5,000 Nodes
+  limit: {at_least: 0.2, of: "Pod decision, cold, 5,000 Nodes"}
 - name: gang of 1,000, 50 racks that all take it
   goal: "<= 10 ms"
   limit: {at_least: 0.002, of: yardstick}
@@ -96,6 +98,18 @@
   limit: {at_least: 0.6, of: "status writes alone, real API server"}
 - name: share of the status writes alone
   goal: ">= 90 %"
+- name: driver inside the server, real API server
+- name: remote driver on the stream, real API server
+- name: remote driver, share of the driver inside
+  goal: ">= 70 %"
+  limit: {at_least: 0.7}
+- name: one Run until assigned, bare loop, p50
+- name: one Run until assigned, bare loop, p99
+- name: one Run until assigned, Berth, p50
+  limit: {at_most: 1.25, of: "one Run until assigned, bare loop, p50"}
+- name: one Run until assigned, Berth, p99
+- name: one Run until assigned, added by Berth, p50
+  goal: "<= 2 ms"
 - name: driver behind a server that nobody calls, placements
 - name: driver beside 32 callers of Score, placements
   limit: {at_least: 0.55, of: "driver behind a server that nobody calls, placements"}

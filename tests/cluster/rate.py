@@ -20,31 +20,31 @@ CAPACITY = {"runs": 21, "gpu": 40}
 AT_ONCE = 64
 
 
+async def assign(api: Api, run: JSON) -> None:
+    """Write what Berth writes to assign a Run, for a Runtime Pod that does not exist."""
+    metadata = run["metadata"]
+    condition = {"type": "Scheduled", "status": "True", "reason": "Assigned", "message": "assigned to p"}
+    status = {
+        "phase": "Scheduled",
+        "assignedPod": "p",
+        "assignedPodUID": metadata["uid"],
+        "message": "",
+        "conditions": [{**condition, "lastTransitionTime": now()}],
+    }
+    body = {"metadata": {"resourceVersion": metadata["resourceVersion"]}, "status": status}
+    await api.patch("Run", metadata["namespace"], metadata["name"], body)
+
+
 async def bare_rate(cluster: Cluster, runs: Sequence[JSON]) -> float:
     """Return how many assignments a second a loop writes that decides nothing.
 
     On new connections, and with the rest of the process out of the collector's way, as Berth does.
     """
-    condition = {"type": "Scheduled", "status": "True", "reason": "Assigned", "message": "assigned to p"}
-
-    def body(run: JSON) -> JSON:
-        status = {
-            "phase": "Scheduled",
-            "assignedPod": "p",
-            "assignedPodUID": run["metadata"]["uid"],
-            "message": "",
-            "conditions": [{**condition, "lastTransitionTime": now()}],
-        }
-        return {"metadata": {"resourceVersion": run["metadata"]["resourceVersion"]}, "status": status}
-
     async with admin(cluster) as api:
         with reading_much():
             gc.collect()
         started = time.monotonic()
-        await in_parallel(
-            (api.patch("Run", run["metadata"]["namespace"], run["metadata"]["name"], body(run)) for run in runs),
-            AT_ONCE,
-        )
+        await in_parallel((assign(api, run) for run in runs), AT_ONCE)
         took = time.monotonic() - started
     gc.unfreeze()
     return len(runs) / took

@@ -1,0 +1,85 @@
+"""One Run at a time on an idle cluster: from the call that creates it until a watch shows its assignment.
+
+Berth and a bare watch-and-patch loop take turns on one real API server, each as a process of its own. The machine
+drifts, so what Berth adds is the median over rounds of the difference within a round.
+"""
+
+import asyncio
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from statistics import median, quantiles
+from typing import Final
+
+from benchmarks.bare_scheduler import run_events
+from benchmarks.live import berth_server, on_api_server
+from benchmarks.measure import Figure
+from tests.cluster.api import Api, admin
+from tests.cluster.kruntimes import add_pod, beating, run_manifest
+from tests.cluster.processes import Cluster
+
+ROUNDS: Final = 5
+WARM_UP, SAMPLES = 10, 60
+PODS: Final = 4
+IDLE_SECONDS: Final = 0.1
+"""Between two Runs: long enough for the Event of the first to be written."""
+Scheduler = Callable[[str], AbstractContextManager[object]]
+"""Assigns the Runs of a namespace while the context is open."""
+
+
+def latency() -> Iterator[Figure]:
+    """Yield all figures of this module; none without an API server."""
+    yield from on_api_server(_measure)
+
+
+async def _measure(cluster: Cluster) -> list[Figure]:
+    bare, ours = [], []
+    async with admin(cluster) as api:
+        for _ in range(ROUNDS):
+            bare.append(await _round(api, lambda namespace: _bare_loop(cluster, namespace)))
+            ours.append(await _round(api, lambda _: berth_server(cluster)))
+    added = median(median(berth) - median(loop) for berth, loop in zip(ours, bare, strict=True))
+    return [
+        *_percentiles("bare loop", bare),
+        *_percentiles("Berth", ours),
+        _figure("one Run until assigned, added by Berth, p50", added),
+    ]
+
+
+async def _round(api: Api, scheduler: Scheduler) -> list[float]:
+    """Return the seconds that each Run took."""
+    namespace, took = await api.new_namespace(), []
+    pods = [await add_pod(api, namespace, f"p{number}", {"runs": WARM_UP + SAMPLES}) for number in range(PODS)]
+    with scheduler(namespace):
+        async with beating(api, pods), run_events(api, namespace) as events:
+            for number in range(WARM_UP + SAMPLES):
+                await asyncio.sleep(IDLE_SECONDS)
+                started = time.perf_counter()
+                await api.create(run_manifest(namespace, f"r{number}"))
+                while not (await anext(events))["object"].get("status", {}).get("assignedPod"):
+                    pass
+                took.append(time.perf_counter() - started)
+    await api.clear(namespace)
+    return took[WARM_UP:]
+
+
+@contextmanager
+def _bare_loop(cluster: Cluster, namespace: str) -> Iterator[None]:
+    command = [sys.executable, "-m", "benchmarks.bare_scheduler", str(cluster.kubeconfig()), namespace]
+    with subprocess.Popen(command) as loop:  # noqa: S603 -- our own module
+        try:
+            yield
+        finally:
+            loop.kill()
+
+
+def _percentiles(scheduler: str, rounds: list[list[float]]) -> Iterator[Figure]:
+    cuts = quantiles([seconds for each in rounds for seconds in each], n=100)
+    for percent in (50, 99):
+        yield _figure(f"one Run until assigned, {scheduler}, p{percent}", cuts[percent - 1])
+
+
+def _figure(name: str, seconds: float) -> Figure:
+    return Figure(name, seconds, f"{seconds * 1e3:.1f} ms")

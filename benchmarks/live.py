@@ -1,0 +1,35 @@
+"""What the cases on a real API server share: the server, and Berth as a process that follows it."""
+
+import sys
+import tempfile
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Final
+
+import uvloop
+
+from benchmarks.measure import Figure
+from tests.cluster.binaries import MISSING, find
+from tests.cluster.processes import Cluster, running
+from tests.e2e.process import ANY_PORT, process
+
+CRDS: Final = Path("tests/cluster/crds")
+
+
+def on_api_server(measure: Callable[[Cluster], Coroutine[Any, Any, list[Figure]]]) -> list[Figure]:
+    """Measure on a new API server. Without its binaries, say so and return no figures."""
+    binaries = find()
+    if binaries is None:
+        print(MISSING, file=sys.stderr)
+        return []
+    with tempfile.TemporaryDirectory() as folder, running(binaries, Path(folder), CRDS) as cluster:
+        return uvloop.run(measure(cluster))
+
+
+@contextmanager
+def berth_server(cluster: Cluster, *flags: str) -> Iterator[str]:
+    """Run `berth-server serve` as the only replica, and yield its address once it serves."""
+    source = ("--cluster", "kubernetes", "--kubeconfig", str(cluster.kubeconfig()), "--leader-elect", "off")
+    with process(*source, "--listen", ANY_PORT, "--metrics-listen", "off", *flags) as server:
+        yield server.until_serving()

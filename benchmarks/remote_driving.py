@@ -1,0 +1,66 @@
+"""`berth-server drive` over the stream against the driver inside the server: 2,000 Runs on a real API server.
+
+API server, etcd, Berth and the remote driver share this machine's cores, so whatever the stream costs is taken from the
+writes. The machine drifts: the two take turns, and the median round counts.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from statistics import median
+from typing import Final
+
+from benchmarks.live import berth_server, on_api_server
+from benchmarks.measure import Figure
+from tests.cluster.api import admin
+from tests.cluster.kruntimes import beating
+from tests.cluster.observer import observing, until_phase
+from tests.cluster.processes import Cluster
+from tests.cluster.rate import RUNS, TENANTS, create_pods, create_runs
+from tests.e2e.process import process
+
+ROUNDS: Final = 3
+
+
+def remote_driving() -> Iterator[Figure]:
+    """Yield all figures of this module; none without an API server."""
+    yield from on_api_server(_measure)
+
+
+async def _measure(cluster: Cluster) -> list[Figure]:
+    rounds = [(await _rate(cluster, berth_server), await _rate(cluster, _remote)) for _ in range(ROUNDS)]
+    inside, remote = map(median, zip(*rounds, strict=True))
+    share = median(remote / inside for inside, remote in rounds)
+    return [
+        Figure("driver inside the server, real API server", inside, f"{inside:,.0f}/s"),
+        Figure("remote driver on the stream, real API server", remote, f"{remote:,.0f}/s"),
+        Figure("remote driver, share of the driver inside", share, f"{share:.0%}"),
+    ]
+
+
+async def _rate(cluster: Cluster, driver: Callable[[Cluster], AbstractContextManager[object]]) -> float:
+    """Return assignments a second, from the first that a witness sees to the last."""
+    async with admin(cluster) as api:
+        namespaces = [await api.new_namespace() for _ in range(TENANTS)]
+        await create_runs(api, namespaces, RUNS)
+        pods = await create_pods(api, namespaces)
+        async with beating(api, pods), observing(cluster) as witness:
+            witness.knows(*pods)
+            with ExitStack() as stack:
+                # In a thread, so that heartbeats go on while the processes start.
+                await asyncio.to_thread(stack.enter_context, driver(cluster))
+                await until_phase(witness, "Scheduled", 1)
+                before, started = witness.count("Scheduled"), time.monotonic()
+                await until_phase(witness, "Scheduled", RUNS)
+                rate = (RUNS - before) / (time.monotonic() - started)
+        assert witness.judge().total() == RUNS
+        for namespace in namespaces:
+            await api.clear(namespace)
+    return rate
+
+
+@contextmanager
+def _remote(cluster: Cluster) -> Iterator[None]:
+    with berth_server(cluster, "--driver", "off") as address, process("--target", address, verb="drive"):
+        yield
