@@ -43,7 +43,9 @@ def workload() -> None:
 
 @workload.command(epilog=_EXAMPLES, no_args_is_help=False)
 @click.argument("paths", nargs=-1, metavar="[FILE|DIR|-]...")
-@click.option("-f", "--filename", "more", multiple=True, metavar="FILE|DIR|-", help="The same. Repeatable.")
+@click.option(
+    "-f", "--filename", "more", multiple=True, metavar="FILE|DIR|-", help="A path to read, as with kubectl. Repeatable."
+)
 @click.option("-R", "-r", "--recursive", is_flag=True, help="Read folders with all below them.")
 @click.option(
     "-o",
