@@ -37,8 +37,8 @@ def node_decisions() -> Iterator[Figure]:
     yield _figure("Pod decision, cold, 5,000 Nodes", _cold(state))
     yield _figure("Pod decision, class seen, 5,000 Nodes", _seen(state))
     yield _figure("Pod decision and reservation, class seen, 5,000 Nodes", _reserved(state))
-    yield _figure("Pod decision, spread over zones, 5,000 Nodes", _cold(state, topologySpreadConstraints=SPREAD))
-    yield _figure("Pod decision, preferred anti-affinity, 5,000 Nodes", _cold(state, affinity=AWAY))
+    yield _figure("Pod decision, spread over zones, 5,000 Nodes", _reserved(state, topologySpreadConstraints=SPREAD))
+    yield _figure("Pod decision, preferred anti-affinity, 5,000 Nodes", _reserved(state, affinity=AWAY))
 
 
 def _figure(name: str, work: Callable[[], object]) -> Figure:
@@ -55,7 +55,10 @@ def _state() -> ClusterState:
     for number in range(SIZE):
         state.put_candidate(_seen_as(Candidate, "Node", node(number)), monotonic=0.0, wall=0)
     for number in range(SIZE * PODS_PER_NODE):
-        state.put_item(_pod(f"pod-{number}", on=f"node-{number % SIZE:05}", cpu=f"{100 + number % 7 * 100}m"))
+        running = pod(f"pod-{number}", on=f"node-{number % SIZE:05}", cpu=f"{100 + number % 7 * 100}m")
+        # As in a StatefulSet, no two have the same labels: the worst case for counting matches.
+        running["metadata"]["labels"]["apps.kubernetes.io/pod-index"] = str(number)
+        state.put_item(_seen_as(Item, "Pod", running))
     state.take_facts()
     return state
 
@@ -70,8 +73,8 @@ def _engine() -> Engine:
     return Engine(build("default", (), PLUGINS))
 
 
-def _cold(state: ClusterState, **spec: Any) -> Callable[[], int]:
-    return cold(_engine(), state, _pod("asked", **spec))
+def _cold(state: ClusterState) -> Callable[[], int]:
+    return cold(_engine(), state, _pod("asked"))
 
 
 def _seen(state: ClusterState) -> Callable[[], int]:
@@ -84,5 +87,7 @@ def _seen(state: ClusterState) -> Callable[[], int]:
     return seen(_engine(), state, _pod("asked"), cycle(state.pools[NODES].columns().names[:97]), uses)
 
 
-def _reserved(state: ClusterState) -> Callable[[], int]:
-    return reserved(_engine(), state, _pod("asked"), cycle([_pod(f"held-{number}") for number in range(8)]))
+def _reserved(state: ClusterState, **spec: Any) -> Callable[[], int]:
+    return reserved(
+        _engine(), state, _pod("asked", **spec), cycle([_pod(f"held-{number}", **spec) for number in range(8)])
+    )

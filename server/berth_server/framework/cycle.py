@@ -63,7 +63,7 @@ class Cycle:
         left: Rows | slice = rows
         for plugin, offset, prepared in self.speakers.filters:
             verdict = guarded(plugin.NAME, plugin.filter, prepared, self.view, left)
-            if not verdict.any():
+            if not np.count_nonzero(verdict):
                 continue
             if left is rows:
                 codes = np.where(verdict, verdict + np.uint8(offset), np.uint8(0))
@@ -131,7 +131,7 @@ class Cycle:
 
     def _best(self, codes: Codes) -> int:
         """Return the best row where several plugins score, without ranking all if one of them can do without."""
-        rows = np.flatnonzero(codes == 0) if codes.any() else np.arange(len(codes))
+        rows = np.flatnonzero(codes == 0) if np.count_nonzero(codes) else np.arange(len(codes))
         beside = self.speakers.beside
         if beside is None or not len(rows):
             return self.score(rows).best()

@@ -54,7 +54,7 @@ class Engine:
         if found is not None:
             return Decision(*found)
         codes = cycle.filter()
-        counts = np.bincount(codes).tolist() if codes.any() else [len(codes)]
+        counts = np.bincount(codes).tolist() if np.count_nonzero(codes) else [len(codes)]
         return Decision(cycle.choose(codes), counts)
 
 

@@ -126,7 +126,8 @@ class Scored:
     def scale(self, codes: Codes) -> None:
         """Scale all keys by their ends among feasible rows, and sum up."""
         feasible = codes == 0
-        everywhere, anywhere = bool(feasible.all()), bool(feasible.any())
+        count = int(np.count_nonzero(feasible))
+        everywhere, anywhere = count == len(codes), count > 0
         self.ends = [
             _ends(keys, feasible, everywhere=everywhere) if plugin.SCALED and anywhere else (0, 0)
             for (plugin, _, _), keys in zip(
@@ -176,7 +177,7 @@ def scored(profile: Profile, speakers: Speakers, view: View) -> tuple[Scored, Co
         moving=moving,
         fixed_codes=fixed_codes,
         fixed_keys=_keys(fixed, view),
-        moving_keys=_keys(moving, view),
+        moving_keys=[keys.copy() for keys in _keys(moving, view)],
         ends=[],
         base=np.zeros(size, np.int64),
         base_ends=None,
@@ -192,17 +193,17 @@ def scored(profile: Profile, speakers: Speakers, view: View) -> tuple[Scored, Co
 def _keys(scores: Sequence[SpeakingScore], view: View) -> list[Int64s]:
     if not len(view.columns):
         return [np.zeros(0, np.int64) for _ in scores]
-    return [np.array(guarded(plugin.NAME, plugin.score, prepared, view, _ALL)) for plugin, _, prepared in scores]
+    return [guarded(plugin.NAME, plugin.score, prepared, view, _ALL) for plugin, _, prepared in scores]
 
 
 def _judge(filters: Sequence[SpeakingFilter], view: View, rows: Rows | slice, codes: Codes) -> Codes:
     """Return the code of each row's first rejection in the order of the profile: that is the least one but 0."""
     for plugin, offset, prepared in filters:
         verdict: Codes = guarded(plugin.NAME, plugin.filter, prepared, view, rows)
-        if not verdict.any():
+        if not np.count_nonzero(verdict):
             continue
         own = np.where(verdict, verdict + np.uint8(offset), _NONE) if offset else verdict
-        if not codes.any():
+        if not np.count_nonzero(codes):
             codes = own
             continue
         # One less wraps 0 to the largest, so that the least is the first rejection.

@@ -73,6 +73,12 @@ class Selector:
     def __str__(self) -> str:
         return "<nothing>" if self.requirements is None else ",".join(map(str, self.requirements)) or "<any>"
 
+    def __and__(self, other: "Selector") -> "Selector":
+        """Return the selector of what both match."""
+        if self.requirements is None or other.requirements is None:
+            return NOTHING
+        return Selector(tuple(sorted({*self.requirements, *other.requirements}, key=_order)))
+
 
 NOTHING: Final = Selector(None)
 EVERYTHING: Final = Selector(())

@@ -65,7 +65,7 @@ class Pool:
     capacity_generation: int = 0
     """Rises whenever any capacity or the layout changes."""
     derived: dict[str, Any] = field(default_factory=dict)
-    """What others computed from the capacities alone; emptied when any of them changes."""
+    """What others computed by row; emptied when any capacity or the layout changes."""
     facet_generation: int = 0
     """Rises whenever the labels or the status of any candidate, or the layout, change."""
     facets: dict[Hashable, Any] = field(default_factory=dict)

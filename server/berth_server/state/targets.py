@@ -5,13 +5,16 @@ set, so a query costs with the variety of labels, not with the number of items. 
 caller's to say. Written by `ClusterState` alone.
 """
 
+from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any
+from itertools import islice
+from typing import Any, Final
 
 from berth_server.objects.selectors import Operator, Selector
 
 LabelSet = frozenset[tuple[str, str]]
+LOG_LENGTH: Final = 64
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,6 +27,10 @@ class Target:
     labels: LabelSet
     terms: tuple[Hashable, ...]
     leaving: bool = False
+
+
+Change = tuple[Target, str, int]
+"""An item, the UID of a candidate, and 1 if it came there or -1 if it left."""
 
 
 class Counts(dict[str, int]):
@@ -41,19 +48,21 @@ class Counts(dict[str, int]):
 class Targets:
     """The targets of one namespace."""
 
-    __slots__ = ("_by_labels", "_by_pair", "_by_term", "_leaving", "generation")
+    __slots__ = ("_by_labels", "_by_pair", "_by_term", "_leaving", "_log", "generation")
 
     def __init__(self) -> None:
         self._by_labels: dict[LabelSet, Counts] = {}
         self._by_pair: dict[tuple[str, str], set[LabelSet]] = {}
         self._by_term: dict[Hashable, Counts] = {}
         self._leaving: dict[LabelSet, Counts] = {}
+        self._log: deque[Change] = deque(maxlen=LOG_LENGTH)
         self.generation = 0
-        """Rises with every change."""
+        """Rises by one with every change."""
 
     def add(self, target: Target, candidate: str) -> bool:
         """An item with these labels and terms is on `candidate`. Return whether any of the terms is new here."""
         self.generation += 1
+        self._log.append((target, candidate, 1))
         counts = self._by_labels.get(target.labels)
         if counts is None:
             counts = self._by_labels[target.labels] = Counts()
@@ -70,6 +79,7 @@ class Targets:
     def remove(self, target: Target, candidate: str) -> bool:
         """Undo one `add` with the same arguments. Return whether any of the terms is gone from here."""
         self.generation += 1
+        self._log.append((target, candidate, -1))
         counts = self._by_labels[target.labels]
         counts.add(candidate, -1)
         if target.leaving:
@@ -117,16 +127,18 @@ class Targets:
                 )
         return found
 
-    def counts(self, matches: Callable[[Mapping[str, str]], bool], *, leaving: bool) -> Iterator[tuple[Counts, int]]:
-        """Yield what to add up, and with which sign, to count the items whose labels match.
+    def selected(self, selector: Selector) -> Iterator[Counts]:
+        """Yield where the items are that `selector` matches, one entry for each distinct set of labels."""
+        return (self._by_labels[labels] for labels in self._label_sets(selector) if selector.matches(dict(labels)))
 
-        Without `leaving`, those that are being deleted are taken off again.
-        """
-        for labels, counts in self._by_labels.items():
-            if matches(dict(labels)):
-                yield counts, 1
-                if not leaving and labels in self._leaving:
-                    yield self._leaving[labels], -1
+    def leaving(self, selector: Selector) -> Iterator[Counts]:
+        """Yield the part of `selected` that is being deleted."""
+        return (counts for labels, counts in self._leaving.items() if selector.matches(dict(labels)))
+
+    def changes_since(self, generation: int) -> Iterable[Change] | None:
+        """Return the changes after `generation`, newest first; None if the log no longer has all of them."""
+        missed = self.generation - generation
+        return islice(reversed(self._log), missed) if missed <= len(self._log) else None
 
     def terms(self) -> Iterator[Any]:
         """Yield every term."""

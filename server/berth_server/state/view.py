@@ -7,7 +7,6 @@ view holds until the next await; it must not be kept, and nothing can be changed
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
-from itertools import repeat
 from types import MappingProxyType
 from typing import Any, TypeVar
 
@@ -23,6 +22,7 @@ from berth_server.state.domains import Domains, domains_by, domains_of, topology
 from berth_server.state.nominations import Nominations
 from berth_server.state.occupancy import Named, Occupancy, Place
 from berth_server.state.pool import Columns, Int64s, Pool
+from berth_server.state.row_counts import Having, Query, Selected, row_counts
 from berth_server.state.targets import Target, Targets
 
 Rows = NDArray[np.intp]
@@ -127,21 +127,12 @@ class View:
             found |= overlay.targets.bearing(bears, overlay.besides)
         return self._found(found)
 
-    def counts(self, matches: Callable[[Mapping[str, str]], bool], namespace: str, *, leaving: bool = True) -> Int64s:
-        """Count, per row, the items of a namespace whose labels match, assigned or reserved.
+    def counts(self, selector: Selector, namespace: str, *, leaving: bool = True) -> Int64s:
+        """Count, per row, the items of a namespace that `selector` matches, assigned or reserved.
 
         `leaving`: those that are being deleted count as well.
         """
-        sums = np.zeros(len(self.columns), np.int64)
-        place = (self.pool.key.kind, namespace)
-        for targets, besides in self._layers(place):
-            for found, sign in targets.counts(matches, leaving=leaving):
-                self._add(sums, found, sign)
-            for uid, target in besides.items():
-                row = self.columns.row_of_uid.get(uid)
-                if row is not None and (leaving or not target.leaving) and matches(dict(target.labels)):
-                    sums[row] -= 1
-        return sums
+        return self._count(Selected(selector, leaving), namespace)
 
     def namespaces(self) -> list[str]:
         """Return the namespaces that have any item of the kind somewhere."""
@@ -160,14 +151,8 @@ class View:
         wanted = self._matched(bears, (kind, asker))
         if self._overlay is not None:
             wanted = [*wanted, *self._added(bears, set(wanted))]
-        found = []
-        for namespace, term in wanted:
-            sums = np.zeros(len(self.columns), np.int64)
-            for targets, besides in self._layers((kind, namespace)):
-                sums += self._sums(term, targets.having(term), besides)
-            if sums.any():
-                found.append((term, sums))
-        return found
+        counted = ((term, self._count(Having(term), namespace)) for namespace, term in wanted)
+        return [(term, counts) for term, counts in counted if counts.any()]
 
     @property
     def bears_anywhere(self) -> bool:
@@ -256,22 +241,15 @@ class View:
         if overlay is not None and added is not None:
             yield added, overlay.besides if is_own else _NOWHERE
 
-    def _sums(self, term: Any, counts: Mapping[str, int], besides: Mapping[str, Target]) -> Int64s:
-        sums = np.zeros(len(self.columns), np.int64)
-        self._add(sums, counts, 1)
-        for uid, target in besides.items():
-            row = self.columns.row_of_uid.get(uid)
-            if row is not None:
-                sums[row] -= target.terms.count(term)
-        return sums
-
-    def _add(self, sums: Int64s, counts: Mapping[str, int], sign: int) -> None:
-        row_of = self.columns.row_of_uid
-        size = len(counts)
-        rows = np.fromiter(map(row_of.get, counts, repeat(-1)), np.intp, size)
-        amounts = np.fromiter(counts.values(), np.int64, size)
-        here = rows >= 0
-        sums[rows[here]] += sign * amounts[here]
+    def _count(self, query: Query, namespace: str) -> Int64s:
+        counts = np.zeros(len(self.columns), np.int64)
+        for layer, (targets, besides) in enumerate(self._layers((self.pool.key.kind, namespace))):
+            counts += row_counts(self.pool, targets, query, (namespace, layer))
+            for uid, target in besides.items():
+                row = self.columns.row_of_uid.get(uid)
+                if row is not None:
+                    counts[row] -= query.weight(target)
+        return counts
 
     def _found(self, uids: set[str]) -> Found:
         # A target whose candidate is not in view can neither be joined nor does it forbid seeding.

@@ -67,9 +67,10 @@ class Spread:
     honors_affinity: bool = True
     honors_taints: bool = False
 
-    def counts(self, labels: Mapping[str, str]) -> bool:
-        """Whether a Pod of the namespace is counted. An empty selector counts none (kube-scheduler's rule)."""
-        return self.selector != EVERYTHING and self.selector.matches(labels)
+    @property
+    def counted(self) -> Selector:
+        """The Pods of the namespace that are counted. An empty selector counts none (kube-scheduler's rule)."""
+        return NOTHING if self.selector == EVERYTHING else self.selector
 
 
 @dataclass(frozen=True, slots=True)

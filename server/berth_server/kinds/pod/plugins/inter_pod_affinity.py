@@ -4,8 +4,10 @@ Rules of kube-scheduler's InterPodAffinity: one Pod must match all required term
 would match itself may go anywhere; anti-affinity of Pods that are there counts as the Pod's own.
 """
 
-from collections.abc import Callable, Hashable, Iterable, Mapping
+from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import dataclass
+from functools import reduce
+from operator import and_
 from typing import Any, ClassVar
 
 import numpy as np
@@ -153,15 +155,11 @@ def _near(terms: tuple[Term, ...], item: Item, view: View) -> np.ndarray[tuple[i
 def _count(terms: tuple[Term, ...], view: View) -> Int64s:
     """Count by row the Pods that match all of the terms."""
     total = np.zeros(len(view.columns), np.int64)
-    matches = _all_of(terms)
+    selector = reduce(and_, (term.selector for term in terms))
     for namespace in view.namespaces():
         if all(_looks_at(term, namespace, view) for term in terms):
-            total += view.counts(matches, namespace)
+            total += view.counts(selector, namespace)
     return total
-
-
-def _all_of(terms: tuple[Term, ...]) -> Callable[[Mapping[str, str]], bool]:
-    return lambda labels: all(term.selector.matches(labels) for term in terms)
 
 
 def _looks_at(term: Term, namespace: str, view: View) -> bool:

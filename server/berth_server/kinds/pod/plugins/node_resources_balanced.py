@@ -6,7 +6,7 @@ from typing import ClassVar
 import numpy as np
 
 from berth_server.framework.contracts import MAX_NODE_SCORE
-from berth_server.kinds.pod.plugins.shares import Capacities, Float64s, by_use, capacities, used, used_of
+from berth_server.kinds.pod.plugins.shares import Capacities, Float64s, by_use, capacities, of_rows, used, used_of
 from berth_server.kinds.pod.requests import CPU, MEMORY
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
@@ -41,7 +41,7 @@ class NodeResourcesBalancedAllocation:
         # Where float64 is exact for what a Node has, more than that is a share of 1 however it is rounded.
         now = by_use(view, "used", _used_now, rows) if have.exact else used(view, have.indexes, rows)
         # Half of 50 more than the gain, and 50: as one half of 150 more than it.
-        score = _balance(now + prepared, have, rows)
+        score = _balance(now + prepared.astype(now.dtype), have, rows)
         score += by_use(view, "balance", _owed_now, rows)
         score >>= 1
         return score
@@ -88,12 +88,12 @@ def _owed_now(view: View, rows: Rows | slice) -> Int64s:
 
 def _balance(taken: Int64s | Float64s, have: Capacities, rows: Rows | slice) -> Int64s:
     """Return 100 less the deviation of both shares, in the float64 steps that kube-scheduler takes."""
-    amounts = have.amounts[:, rows]
+    amounts = of_rows(have.amounts, rows)
     if have.complete:
         shares: Float64s = taken / amounts
         np.minimum(shares, 1.0, out=shares)
         deviation = shares[0] - shares[1]
-        deviation /= 2
+        deviation *= 0.5
         np.abs(deviation, out=deviation)
     else:
         shares = np.minimum(np.divide(taken, amounts, out=np.zeros(taken.shape), where=amounts > 0), 1.0)

@@ -9,7 +9,16 @@ import numpy as np
 from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Lack, Nearest
 from berth_server.kinds.pod.plugins.cures import ROOM
 from berth_server.kinds.pod.plugins.flat import Flat
-from berth_server.kinds.pod.plugins.shares import Float64s, by_use, capacities, mean_score, quotient, used, used_of
+from berth_server.kinds.pod.plugins.shares import (
+    Float64s,
+    by_use,
+    capacities,
+    mean_score,
+    of_rows,
+    quotient,
+    used,
+    used_of,
+)
 from berth_server.kinds.pod.requests import CPU, EPHEMERAL_STORAGE, MEMORY, PODS, written
 from berth_server.kinds.pod.spec import needs_of
 from berth_server.objects.item import Item, Requests
@@ -90,7 +99,7 @@ class NodeResourcesFit(Flat):
                 codes[:] = code
             else:
                 short = free[index] < needs
-                if short.any():
+                if np.count_nonzero(short):
                     np.putmask(codes, short, code)
         return codes
 
@@ -129,9 +138,9 @@ class NodeResourcesFit(Flat):
         """Return the mean of both resources' scores, 0 to 100."""
         have = capacities(view)
         if self._strategy == LEAST and have.exact and have.complete:
-            amounts = have.amounts[:, rows]
+            amounts = of_rows(have.amounts, rows)
             # A row that would be more than full scores 0, not less.
-            scores = by_use(view, "left as assumed", _left_now, rows) - prepared.assumed
+            scores = by_use(view, "left as assumed", _left_now, rows) - prepared.assumed.astype(np.float64)
             np.maximum(scores, 0.0, out=scores)
             scores *= MAX_NODE_SCORE
             scores /= amounts

@@ -74,7 +74,12 @@ def by_use(view: View, name: str, compute: Callable[[View, Rows | slice], NDArra
         some = np.array(sorted(set(changed)), np.intp)
         kept.values[..., some] = compute(view, some)
         kept.position = pool.position()
-    return kept.values[..., rows]
+    return of_rows(kept.values, rows)
+
+
+def of_rows(values: NDArray[Any], rows: Rows | slice) -> NDArray[Any]:
+    """Return `values[..., rows]`. `take` is several times faster than an index array, and keeps rows contiguous."""
+    return values[..., rows] if isinstance(rows, slice) else values.take(rows, axis=-1)
 
 
 def used(view: View, indexes: tuple[int, int], rows: Rows | slice) -> Int64s:

@@ -1,7 +1,7 @@
 """Preferred affinity and anti-affinity: the weights of the terms that hold on a Pod, as a share of the best sum."""
 
 from collections.abc import Hashable, Mapping, Sequence
-from typing import ClassVar, Final
+from typing import ClassVar
 
 import numpy as np
 
@@ -10,8 +10,6 @@ from berth_server.kinds.run.spec import parsed
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
-
-_MOST_LOOKED_UP: Final = 1000
 
 
 class PreferredRunAffinity:
@@ -28,10 +26,9 @@ class PreferredRunAffinity:
             return None
         sums = np.zeros(len(view.columns), np.int64)
         for weight, selector in spec.preferred_affinity:
-            sums[view.targets(selector).rows] += weight
+            sums += np.sign(view.counts(selector, item.namespace)) * weight
         for weight, selector in spec.preferred_anti:
-            sums += weight
-            sums[view.targets(selector).rows] -= weight
+            sums += (view.counts(selector, item.namespace) == 0) * weight
         return sums
 
     def class_key(self, item: Item) -> Hashable:
@@ -50,9 +47,6 @@ class PreferredRunAffinity:
         largest = int(keys.max())
         if not largest:
             return keys
-        if largest <= _MOST_LOOKED_UP:
-            # Dividing each of many keys is slower than looking up one of few quotients.
-            return (np.arange(largest + 1) * MAX_NODE_SCORE // largest)[keys]
         return keys * MAX_NODE_SCORE // largest
 
     def raw(self, prepared: Int64s, view: View, row: int) -> int:

@@ -15,28 +15,27 @@ from berth_server.state.view import Rows
 
 Loads = tuple[Int64s, Int64s]
 """(largest, total) per row, compared in that order."""
-_MAX_SPAN: Final = 2**17
+_SEEN: Final = -1
 _MAX_GROUPS: Final = 24
 """With more groups a sort is cheaper."""
 
 
 def best_beside(loads: Loads, others: Int64s, weight: int) -> int | None:
-    """Return the first row with the highest total; None: sort instead."""
-    count, low = len(others), int(others.min())
-    span = int(others.max()) - low
+    """Return the first row with the highest total; None: sort instead. `others` are at least 0."""
+    count = len(others)
     if count == 1:
         return 0
-    if span > _MAX_SPAN:
-        return None
-    values = (np.flatnonzero(np.bincount(others - low if low else others)) + low)[::-1].tolist()
     best = -1
     winners: list[tuple[int, Rows]] = []
-    for number, value in enumerate(values):
-        if value + MAX_NODE_SCORE * weight < best:
+    left = others.copy()
+    for number in range(count):
+        value = left.item(left.argmax())
+        if value == _SEEN or value + MAX_NODE_SCORE * weight < best:
             break
         if number == _MAX_GROUPS:
             return None
-        members = np.flatnonzero(others == value)
+        (members,) = (left == value).nonzero()
+        left[members] = _SEEN
         total = value + weight * _score(_rank_of_least(loads, members), count)
         if total > best:
             best, winners = total, []
@@ -52,11 +51,11 @@ def _score(rank: int, count: int) -> int:
 def _rank_of_least(loads: Loads, group: Rows) -> int:
     """Return how many rows are less loaded than the least loaded of the group."""
     largest, total = loads
-    least = int(largest[group].min())
-    below = largest < least
-    ties = largest == least
-    second = int(total[group[ties[group]]].min())
-    return int(np.count_nonzero(below)) + int(np.count_nonzero(ties & (total < second)))
+    own = largest[group]
+    least = own.item(own.argmin())
+    sums = total[group[own == least]]
+    second = sums.item(sums.argmin())
+    return int(np.count_nonzero(largest < least) + np.count_nonzero((largest == least) & (total < second)))
 
 
 def _first(loads: Loads, group: Rows, score: int) -> int:

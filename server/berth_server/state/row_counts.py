@@ -1,0 +1,95 @@
+"""How many items of some sort are on each row of a pool: the input of affinity and topology spread.
+
+Counting from scratch visits every match, and the Pods of one Deployment all ask the same question. So the latest counts
+are cached and updated from the targets' log of changes. The cache is bounded, and dropping it changes no answer.
+"""
+
+from collections import OrderedDict
+from collections.abc import Hashable, Iterable, Mapping
+from dataclasses import dataclass
+from itertools import chain, repeat
+from typing import Final
+
+import numpy as np
+
+from berth_server.objects.selectors import Selector
+from berth_server.state.pool import Columns, Int64s, Pool
+from berth_server.state.targets import Target, Targets
+
+MAX_CACHED: Final = 256
+"""Per pool: 10 MB at 5,000 rows."""
+
+
+@dataclass(frozen=True, slots=True)
+class Selected:
+    """The items that a selector matches. `leaving`: including those that are being deleted."""
+
+    selector: Selector
+    leaving: bool
+
+    def weight(self, target: Target) -> int:
+        """Return how often one item counts."""
+        return int((self.leaving or not target.leaving) and self.selector.matches(dict(target.labels)))
+
+    def count(self, targets: Targets, columns: Columns) -> Int64s:
+        """Count from scratch."""
+        counts = _by_row(targets.selected(self.selector), columns)
+        return counts if self.leaving else counts - _by_row(targets.leaving(self.selector), columns)
+
+
+@dataclass(frozen=True, slots=True)
+class Having:
+    """The items that have an affinity term."""
+
+    term: Hashable
+
+    def weight(self, target: Target) -> int:
+        """Return how often one item counts."""
+        return target.terms.count(self.term)
+
+    def count(self, targets: Targets, columns: Columns) -> Int64s:
+        """Count from scratch."""
+        return _by_row([targets.having(self.term)], columns)
+
+
+Query = Selected | Having
+
+
+@dataclass(slots=True)
+class _Cached:
+    """`counts` is true of `targets` at that generation."""
+
+    targets: Targets
+    generation: int
+    counts: Int64s
+
+
+def row_counts(pool: Pool, targets: Targets, query: Query, slot: Hashable) -> Int64s:
+    """Return int64[N], which the caller must neither change nor keep.
+
+    `slot` names the targets in the cache: other targets under the same name replace them, as one trial does another.
+    """
+    columns = pool.columns()  # first: a new layout empties `derived`
+    cache: OrderedDict[Hashable, _Cached] = pool.derived.setdefault("row counts", OrderedDict())
+    known = cache.pop((slot, query), None)
+    changes = targets.changes_since(known.generation) if known is not None and known.targets is targets else None
+    if known is None or changes is None:
+        known = _Cached(targets, targets.generation, query.count(targets, columns))
+    else:
+        for target, candidate, sign in changes:
+            row = columns.row_of_uid.get(candidate)
+            if row is not None and (weight := query.weight(target)):
+                known.counts[row] += sign * weight
+        known.generation = targets.generation
+    cache[slot, query] = known
+    if len(cache) > MAX_CACHED:
+        cache.popitem(last=False)
+    return known.counts
+
+
+def _by_row(by_candidate: Iterable[Mapping[str, int]], columns: Columns) -> Int64s:
+    """Sum up counts by candidate UID. Candidates outside the pool go to an extra row, which is cut off."""
+    parts, size = list(by_candidate), len(columns)
+    rows = np.fromiter(map(columns.row_of_uid.get, chain.from_iterable(parts), repeat(size)), np.intp)
+    amounts = np.fromiter(chain.from_iterable(part.values() for part in parts), np.float64)
+    return np.bincount(rows, amounts, size + 1)[:size].astype(np.int64)
