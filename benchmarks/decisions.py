@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from itertools import cycle
+from typing import Any
 
 from benchmarks.choosing import cold, reserved, seen
 from benchmarks.measure import Figure, rate
@@ -36,7 +37,9 @@ def decisions() -> Iterator[Figure]:
     yield _figure("decision, class seen, 50,000 candidates", _seen(large))
     yield _figure("decision and reservation, class seen, 5,000 candidates", _reserved(small))
     yield _figure("decision, cold, 5,000 candidates, no common denominator", _cold(state_of(5_000, odd=True)))
-    yield _figure("decision, preferred affinity, 5,000 candidates", _preferred(small))
+    small.put_item(item("cache", {"runs": 1}, assigned_uid="pod-17", labels={"app": "cache"}))
+    yield _figure("decision, preferred affinity, cold, 5,000 candidates", _cold(small, affinity=PREFERRED))
+    yield _figure("decision, preferred affinity, class seen, 5,000 candidates", _seen(small, affinity=PREFERRED))
     yield from node_decisions()
 
 
@@ -49,23 +52,16 @@ def _engine() -> Engine:
     return Engine(build("default", (), PLUGINS))
 
 
-def _cold(state: ClusterState) -> Callable[[], int]:
-    return cold(_engine(), state, item("asked", REQUESTS))
+def _cold(state: ClusterState, **spec: Any) -> Callable[[], int]:
+    return cold(_engine(), state, item("asked", REQUESTS, **spec))
 
 
-def _seen(state: ClusterState) -> Callable[[], int]:
+def _seen(state: ClusterState, **spec: Any) -> Callable[[], int]:
     uses = cycle([{"runs": amount, "gpu": 3, "memory": 2**33} for amount in range(1, 9)])
     names = cycle(state.pools[POOL].columns().names[:97])
-    return seen(_engine(), state, item("asked", REQUESTS), names, uses)
+    return seen(_engine(), state, item("asked", REQUESTS, **spec), names, uses)
 
 
 def _reserved(state: ClusterState) -> Callable[[], int]:
     takers = cycle([item(f"held-{number}", REQUESTS) for number in range(8)])
     return reserved(_engine(), state, item("asked", REQUESTS), takers)
-
-
-def _preferred(state: ClusterState) -> Callable[[], int]:
-    """Choose with a preferred term: every feasible row is ranked."""
-    engine, run = _engine(), item("asked", REQUESTS, affinity=PREFERRED)
-    state.put_item(item("cache", {"runs": 1}, assigned_uid="pod-17", labels={"app": "cache"}))
-    return lambda: engine.decide(engine.cycle(run, state.view(run))).row

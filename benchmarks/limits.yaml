@@ -14,9 +14,12 @@
 - name: decision and reservation, class seen, 5,000 candidates
 - name: decision, cold, 5,000 candidates, no common denominator
   limit: {at_least: 0.3, of: "decision, cold, 5,000 candidates"}
-- name: decision, preferred affinity, 5,000 candidates
+- name: decision, preferred affinity, cold, 5,000 candidates
   goal: ">= 5,000/s"
   limit: {at_least: 0.35, of: "decision, cold, 5,000 candidates"}
+- name: decision, preferred affinity, class seen, 5,000 candidates
+  goal: ">= 15,000/s"
+  limit: {at_least: 1.1, of: "decision, preferred affinity, cold, 5,000 candidates"}
 - name: Pod decision, cold, 5,000 Nodes
   goal: ">= 3,000/s"
   limit: {at_least: 0.22, of: "decision, cold, 5,000 candidates"}

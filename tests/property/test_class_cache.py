@@ -38,9 +38,10 @@ CLASSES: list[dict[str, Any]] = [
     {"workspace": "absent"},
     {"affinity": joins(term(app="web"))},
     {"affinity": avoids(term(app="web"))},
+    {"affinity": avoids(preferred=[(7, term(app="db"))])},
     {"affinity": joins(preferred=[(5, term(app="web"))])},
 ]
-"""Specs of the items that are decided: the first five are classes that can be kept, the others make plugins speak."""
+"""Specs of the items that are decided: plain requests, then some that make more plugins speak."""
 CAPACITIES: list[dict[str, int]] = [
     {},
     {"runs": 5},

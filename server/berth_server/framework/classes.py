@@ -35,7 +35,7 @@ class _Class:
     speakers: Speakers
     """What they prepared holds for every item of the class on this layout."""
     leading: tuple[Leading, Prepared] | None
-    """Who names the best row; None: `scored` does."""
+    """Who names the best row, alone or beside other scores; None: `scored` does."""
     by_row: tuple[RowChain, RowLeading, Prepared] | None
     """The filters and the one that leads, if all can be asked about one row."""
     scored: Scored | None
@@ -83,6 +83,9 @@ class ClassCache:
                 del self._classes[slot]
                 raise
         self._classes.move_to_end(slot)
+        if known.speakers.beside is not None:
+            # The other scores may depend on where other items are, so the cycle prepares them afresh.
+            return cycle.best(known.codes, known.measures), known.counts
         cycle.speakers = known.speakers
         if known.scored is not None:
             return known.scored.best(), known.counts
@@ -136,10 +139,11 @@ def _compute(cycle: Cycle) -> _Class | None:
     measures: list[NDArray[Any]] = []
     totals: Scored | None = None
     by_row: tuple[RowChain, RowLeading, Prepared] | None = None
-    if speakers.leading is not None and speakers.row_local:
+    leader = speakers.leader
+    if leader is not None and speakers.row_local:
         codes = _chain(view, speakers.filters, slice(None), len(view.columns))
-        measures = _measure(view, speakers.leading, slice(None), codes)
-        chain, leading = row_chain(cycle.profile, speakers.filters), row_leading(cycle.profile, speakers.leading)
+        measures = _measure(view, leader, slice(None), codes)
+        chain, leading = row_chain(cycle.profile, speakers.filters), row_leading(cycle.profile, leader)
         by_row = None if chain is None or leading is None else (chain, *leading)
     else:
         found = scored(cycle.profile, speakers, view)
@@ -149,7 +153,7 @@ def _compute(cycle: Cycle) -> _Class | None:
     return _Class(
         _key(speakers.speaking, cycle.item),
         speakers,
-        speakers.leading,
+        leader,
         by_row,
         totals,
         view.columns,

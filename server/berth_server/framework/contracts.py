@@ -169,11 +169,11 @@ class Leading(Score, Protocol):
         ...
 
     def leader_beside(
-        self, prepared: Prepared, view: View, rows: Rows | slice, others: Int64s, weight: int
+        self, prepared: Prepared, view: View, measures: Sequence[NDArray[Any]], others: Int64s, weight: int
     ) -> int | None:
-        """Return the position in `rows`, all feasible, of the highest own score times `weight` plus `others`.
+        """Return the position of the highest own score times `weight` plus `others`; of several the first.
 
-        Of several the first. `others` are at least 0. None: it can't be told without ranking all.
+        `measures`: of the feasible rows alone. `others` are at least 0. None: it can't be told without ranking all.
         """
         ...
 

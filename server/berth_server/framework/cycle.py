@@ -124,13 +124,16 @@ class Cycle:
         codes = self.filter() if codes is None else codes
         leading = self.speakers.leading
         if leading is None:
-            return self._best(codes)
+            return self.best(codes)
         plugin, prepared = leading
         measures = guarded(plugin.NAME, plugin.measure, prepared, self.view, ALL, codes == 0)
         return int(guarded(plugin.NAME, plugin.leader, prepared, self.view, measures))
 
-    def _best(self, codes: Codes) -> int:
-        """Return the best row where several plugins score, without ranking all if one of them can do without."""
+    def best(self, codes: Codes, measures: Sequence[NDArray[Any]] | None = None) -> int:
+        """Return the best row where several plugins score, without ranking all if one of them can do without.
+
+        `measures`: that plugin's, of all rows, if they are known already.
+        """
         rows = np.flatnonzero(codes == 0) if np.count_nonzero(codes) else np.arange(len(codes))
         beside = self.speakers.beside
         if beside is None or not len(rows):
@@ -144,8 +147,10 @@ class Cycle:
                 others = weighted if others is None else others + weighted
         assert others is not None, "one that leads beside others has others"
         _, weight, prepared = self.speakers.scores[position]
-        where = ALL if len(rows) == len(codes) else rows
-        found = guarded(leader.NAME, leader.leader_beside, prepared, self.view, where, others, weight)
+        if measures is None:
+            measures = guarded(leader.NAME, leader.measure, prepared, self.view, ALL, codes == 0)
+        feasible = measures if len(rows) == len(codes) else [each[rows] for each in measures]
+        found = guarded(leader.NAME, leader.leader_beside, prepared, self.view, feasible, others, weight)
         return self.score(rows).best() if found is None else int(rows[found])
 
     def _scores(self, plugin: Score, prepared: Prepared, rows: Rows) -> Int64s:

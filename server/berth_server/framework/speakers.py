@@ -30,6 +30,14 @@ class Speakers:
     silent: tuple[Plugin, ...]
 
     @property
+    def leader(self) -> tuple[Leading, Prepared] | None:
+        """The plugin that can lead, alone or beside others, with what it prepared."""
+        if self.beside is None:
+            return self.leading
+        position, plugin = self.beside
+        return plugin, self.scores[position][2]
+
+    @property
     def row_local(self) -> bool:
         """Whether the verdict of every filter on a row depends on that row and the class key alone."""
         return all(plugin.ROW_LOCAL for plugin, _, _ in self.filters)

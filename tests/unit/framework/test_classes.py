@@ -80,7 +80,6 @@ def test_a_row_that_could_not_be_asked_about_is_asked_about_later() -> None:
     "judged",
     [
         pytest.param(item("a", affinity=joins(term(app="web"))), id="a verdict that depends on other rows"),
-        pytest.param(item("a", affinity=joins(preferred=[(1, term(app="web"))])), id="another score has a say"),
         pytest.param(item("a", on="p1"), id="the item is in this pool: its use is left out"),
     ],
 )
@@ -90,6 +89,15 @@ def test_what_is_not_kept(judged: Item) -> None:
     see(desk.state, judged)
     desk.row(judged)
     assert len(desk.engine.classes) == 0
+
+
+def test_a_kept_class_follows_the_targets_of_its_preference() -> None:
+    """Verdicts and loads are kept; the preferred term is judged afresh, here after labels alone have changed."""
+    desk, judged = Desk(), item("a", affinity=joins(preferred=[(1, term(app="web"))]))
+    see(desk.state, item("x", on="p1"), item("y", on="p2"))
+    assert desk.row(judged) != 1
+    see(desk.state, item("y", on="p2", labels={"app": "web"}))
+    assert (desk.row(judged), len(desk.engine.classes)) == (1, 1)
 
 
 def test_the_number_of_classes_is_bounded() -> None:

@@ -68,17 +68,17 @@ class LeastLoaded:
         return prepared.masked_row(row, feasible=feasible)
 
     def leader_beside(
-        self, prepared: LoadOrder, view: View, rows: Rows | slice, others: Int64s, weight: int
+        self, prepared: LoadOrder, view: View, measures: Sequence[NDArray[Any]], others: Int64s, weight: int
     ) -> int | None:
         """See Leading. Of rows to which the others give the same, only the least loaded can be best."""
         del view
-        loads = prepared.integers(rows)
+        loads = prepared.integers(measures)
         return None if loads is None else best_beside(loads, others, weight)
 
     def comparables(self, prepared: LoadOrder, view: View, rows: Rows) -> list[Int64s] | None:
         """See Comparable."""
         del view
-        loads = prepared.integers(rows)
+        loads = prepared.integers(prepared.measure(rows))
         return None if loads is None else list(loads)
 
     def leader(self, prepared: LoadOrder, view: View, measures: Sequence[NDArray[Any]]) -> int:

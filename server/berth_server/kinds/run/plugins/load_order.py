@@ -78,11 +78,11 @@ class LoadOrder:
             np.where(counts, _TOO_FULL, ratios.sum(axis=0)),
         ]
 
-    def integers(self, rows: Rows | slice) -> tuple[Int64s, Int64s] | None:
-        """Return (largest, total) per row as exact integers; None where loads can't be compared as such."""
+    def integers(self, measures: Sequence[NDArray[Any]]) -> tuple[Int64s, Int64s] | None:
+        """Return what `measure` gave, as exact integers; None where loads can't be compared as such."""
         if self._scale is None:
             return None
-        largest, total = self.measure(rows)
+        largest, total = measures
         return None if largest.max(initial=0) == _TOO_FULL else (largest, total)
 
     def masked(self, rows: Rows | slice, feasible: NDArray[np.bool_]) -> list[NDArray[Any]]:
