@@ -73,7 +73,7 @@ lock-check: venv ## Fail when a lock no longer satisfies what it was made from
 define generate
 PATH="$(CURDIR)/.venv-proto/bin:$$PATH" .venv-proto/bin/python -m grpc_tools.protoc -I proto \
   --python_out=$(1) --grpc_python_out=$(1) --mypy_out=quiet:$(1) --mypy_grpc_out=quiet,only_async:$(1) proto/berth/v1/*.proto \
-  && rm -f $(1)/berth/v1/resources_pb2_grpc.*
+  && find $(1)/berth/v1 -name '*_pb2_grpc.*' ! -name '*_service_pb2_grpc.*' -delete
 endef
 
 .PHONY: proto

@@ -3,7 +3,7 @@
 For asking a cluster from files without a server, and for tests (`berth.testing`).
 """
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from importlib import import_module
 from typing import Any, Final
@@ -29,13 +29,31 @@ async def serving(cluster: str, *, driver: bool = False) -> AsyncIterator[str]:
 @asynccontextmanager
 async def running(cluster: str, *, driver: bool) -> AsyncIterator[Any]:
     """Do the same, but give the server's `EmbeddedCluster`, through which `berth.testing` changes objects."""
-    try:
-        server = import_module("berth_server.app.embedded")
-    except ImportError as error:
-        raise EmbeddedError(MISSING) from error
+    server = _server_module("embedded")
     async with AsyncExitStack() as stack:
         try:
             served = await stack.enter_async_context(server.serving(cluster, driver=driver))
         except server.StartError as error:
             raise EmbeddedError(str(error)) from None
         yield served
+
+
+async def replay(
+    dump: str, *, config: str = "", progress: Callable[[int, int], None] = lambda _done, _total: None
+) -> list[dict[str, Any]]:
+    """Make the decisions of a dump (a file, or `-`) again; return the rows of `berth replay -o json`, oldest first.
+
+    `config`: a server configuration whose profiles replace those of the dump. Raises EmbeddedError.
+    """
+    server = _server_module("dumps")
+    try:
+        return list(await server.replay_file(dump, config, progress))
+    except server.StartError as error:
+        raise EmbeddedError(str(error)) from None
+
+
+def _server_module(name: str) -> Any:
+    try:
+        return import_module(f"berth_server.app.{name}")
+    except ImportError as error:
+        raise EmbeddedError(MISSING) from error

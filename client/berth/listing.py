@@ -27,24 +27,44 @@ T = TypeVar("T")
 
 
 def runs(
-    client: "Client", *, namespace: str = "", phases: Sequence[str] = (), names: Sequence[str] = ()
+    client: "Client",
+    *,
+    namespace: str = "",
+    phases: Sequence[str] = (),
+    names: Sequence[str] = (),
+    label_selector: str = "",
 ) -> "AsyncIterator[inspection_pb.RunSummary]":
     """Yield the Runs in view, by namespace and name; what is empty selects all."""
     return _rows(
         lambda token: client.list_runs(
-            namespace=namespace, phases=phases, names=names, page_size=PAGE, page_token=token
+            namespace=namespace,
+            phases=phases,
+            names=names,
+            label_selector=label_selector,
+            page_size=PAGE,
+            page_token=token,
         ),
         lambda page: page.runs,
     )
 
 
 def pods(
-    client: "Client", *, namespace: str = "", phases: Sequence[str] = (), names: Sequence[str] = ()
+    client: "Client",
+    *,
+    namespace: str = "",
+    phases: Sequence[str] = (),
+    names: Sequence[str] = (),
+    label_selector: str = "",
 ) -> "AsyncIterator[inspection_pb.PodSummary]":
     """Yield the Pods in view, by namespace and name; what is empty selects all."""
     return _rows(
         lambda token: client.list_pods(
-            namespace=namespace, phases=phases, names=names, page_size=PAGE, page_token=token
+            namespace=namespace,
+            phases=phases,
+            names=names,
+            label_selector=label_selector,
+            page_size=PAGE,
+            page_token=token,
         ),
         lambda page: page.pods,
     )
@@ -61,29 +81,47 @@ def groups(
 
 
 def candidates(
-    client: "Client", *, namespace: str = "", runtime: str = "", kind: str = "", names: Sequence[str] = ()
+    client: "Client",
+    *,
+    namespace: str = "",
+    runtime: str = "",
+    kind: str = "",
+    names: Sequence[str] = (),
+    label_selector: str = "",
 ) -> "AsyncIterator[inspection_pb.CandidateSummary]":
     """Yield Runtime Pods, for `kind` Pod Nodes, by namespace and name; what is empty selects all."""
     return _rows(
         lambda token: client.list_candidates(
-            namespace=namespace, runtime=runtime, kind=kind, names=names, page_size=PAGE, page_token=token
+            namespace=namespace,
+            runtime=runtime,
+            kind=kind,
+            names=names,
+            label_selector=label_selector,
+            page_size=PAGE,
+            page_token=token,
         ),
         lambda page: page.candidates,
     )
 
 
-def reservations(client: "Client", *, namespace: str = "") -> "AsyncIterator[pb.Reservation]":
+def reservations(client: "Client", *, namespace: str = "", label_selector: str = "") -> "AsyncIterator[pb.Reservation]":
     """Yield the reservations, oldest first; of all namespaces if it is empty."""
     return _rows(
-        lambda token: client.list_reservations(namespace=namespace, page_size=PAGE, page_token=token),
+        lambda token: client.list_reservations(
+            namespace=namespace, label_selector=label_selector, page_size=PAGE, page_token=token
+        ),
         lambda page: page.reservations,
     )
 
 
-def pending(client: "Client", *, namespace: str = "") -> "AsyncIterator[inspection_pb.PendingItem]":
+def pending(
+    client: "Client", *, namespace: str = "", label_selector: str = ""
+) -> "AsyncIterator[inspection_pb.PendingItem]":
     """Yield what waits in the queue, next first; of all namespaces if it is empty."""
     return _rows(
-        lambda token: client.list_pending(namespace=namespace, page_size=PAGE, page_token=token),
+        lambda token: client.list_pending(
+            namespace=namespace, label_selector=label_selector, page_size=PAGE, page_token=token
+        ),
         lambda page: page.items,
     )
 

@@ -18,6 +18,7 @@ from berth.channel import DEFAULT_TARGET
 from berth.client import Client
 from berth.client.transport import DEFAULT_DEADLINE
 from berth.loop_thread import LoopThread
+from berth.v1 import history_pb2 as history_pb
 from berth.v1 import queue_service_pb2 as queue_pb
 
 P = ParamSpec("P")
@@ -106,6 +107,16 @@ class SyncClient:
     def watch_queue_stats(self, *, interval: float = 0.0) -> Iterator[queue_pb.WatchQueueStatsResponse]:
         """See Client."""
         return self.each(Client.watch_queue_stats, interval=interval)
+
+    def watch_decisions(
+        self, *, since_id: str = "", namespace: str = "", once: bool = False
+    ) -> Iterator[history_pb.WatchDecisionsResponse]:
+        """See Client."""
+        return self.each(Client.watch_decisions, since_id=since_id, namespace=namespace, once=once)
+
+    def dump(self, *, redact: bool = True) -> Iterator[history_pb.DumpResponse]:
+        """See Client."""
+        return self.each(Client.dump, redact=redact)
 
     filter = _waiting(Client.filter)
     score = _waiting(Client.score)

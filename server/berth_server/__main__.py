@@ -64,6 +64,7 @@ Examples:
 )
 @click.option("--context", metavar="NAME", help="The context in it (default: its current one).")
 @click.option("--events", metavar="on|off", help="Whether Kubernetes Events are written (default on).")
+@click.option("--log-decisions", metavar="on|off", help="Whether every decision is logged, with its id (default off).")
 @click.option(
     "--rescue-scheduled",
     metavar="on|off",

@@ -35,6 +35,8 @@ ALL: Final = (
     named.CANDIDATES,
     named.RESERVATIONS,
     named.PENDING,
+    named.DECISIONS,
+    named.DUMPS,
 )
 IDENTITIES: Final[dict[str, tuple[tuple[Right, ...], tuple[Right, ...]]]] = {
     "nobody": ((), ()),
@@ -71,12 +73,13 @@ def calls_in(namespace: str) -> list[tuple[str, dict[str, Any], Right]]:
         ("ListCandidates", {"namespace": namespace}, named.CANDIDATES),
         ("ListReservations", {"namespace": namespace}, named.RESERVATIONS),
         ("ListPending", {"namespace": namespace}, named.PENDING),
+        ("WatchDecisions", {"namespace": namespace, "once": True}, named.DECISIONS),
     ]
 
 
 def lists() -> list[tuple[str, dict[str, Any], Right]]:
-    """Return the lists of all namespaces."""
-    return [(rpc, {}, right) for rpc, _, right in calls_in("") if rpc.startswith("List")]
+    """Return the calls that cover all namespaces."""
+    return [*(each for each in calls_in("") if each[0].startswith(("List", "Watch"))), ("Dump", {}, named.DUMPS)]
 
 
 @contextmanager
@@ -102,7 +105,8 @@ class Caller:
         stub = next(each for each in self._stubs if hasattr(each, rpc))
         message = ParseDict(request, method.input_type._concrete_class())
         try:
-            await getattr(stub, rpc)(message, metadata=self._metadata, timeout=20)
+            call = getattr(stub, rpc)(message, metadata=self._metadata, timeout=20)
+            _ = [each async for each in call] if method.server_streaming else await call
         except grpc.aio.AioRpcError as error:
             return error
         return None

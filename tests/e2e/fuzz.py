@@ -288,8 +288,9 @@ async def _channels(targets: list[str], options: Any) -> AsyncIterator[list[grpc
 
 async def _call(channel: grpc.aio.Channel, path: str, payload: bytes) -> str:
     try:
-        call: Any = channel.unary_unary(path)
-        await call(payload, timeout=DEADLINE)
+        call: Any = channel.unary_stream(path)  # the same on the wire, and it reads streams to their end
+        async for _ in call(payload, timeout=DEADLINE):
+            pass
     except grpc.aio.AioRpcError as error:
         return error.code().name
     return "OK"

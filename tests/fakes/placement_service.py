@@ -1,13 +1,15 @@
 """A placement service that answers what it was told to, and remembers what it was asked."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import AsyncGenerator, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Any
 
 from berth_server.objects.candidate import CandidateRef, PoolKey
+from berth_server.objects.selectors import EVERYTHING, Selector
 from berth_server.placement import advice, answers, group_answers, questions
+from berth_server.placement.decisions import DecisionsAnswer, DecisionsQuestion
 from berth_server.placement.ports import LEASE_SECONDS
 
 EVALUATED_AT = datetime(2026, 3, 1, 12, 0, 0, 250_000, tzinfo=UTC)
@@ -232,6 +234,7 @@ class FakeService:
         namespace: str,
         phases: Sequence[str],
         names: Sequence[str] = (),
+        selector: Selector = EVERYTHING,
         page_size: int,
         page_token: str,
     ) -> answers.Page[answers.ItemSummary]:
@@ -262,7 +265,15 @@ class FakeService:
         return answers.Page([])
 
     async def list_candidates(
-        self, *, kind: str, namespace: str, pool: str, names: Sequence[str] = (), page_size: int, page_token: str
+        self,
+        *,
+        kind: str,
+        namespace: str,
+        pool: str,
+        names: Sequence[str] = (),
+        selector: Selector = EVERYTHING,
+        page_size: int,
+        page_token: str,
     ) -> answers.Page[answers.CandidateSummary]:
         """Answer one available and one stale Runtime Pod."""
         await self._meet((kind, namespace, pool, tuple(names), page_size, page_token))
@@ -272,14 +283,14 @@ class FakeService:
         return answers.Page([ready, stale])
 
     async def list_reservations(
-        self, *, namespace: str, page_size: int, page_token: str
+        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
     ) -> answers.Page[answers.ReservationInfo]:
         """Answer one held reservation."""
         await self._meet((namespace, page_size, page_token))
         return answers.Page([make_reservation()], "more")
 
     async def list_pending(
-        self, *, namespace: str, page_size: int, page_token: str
+        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
     ) -> answers.Page[answers.PendingItem]:
         """Answer one Run that waits for its backoff."""
         await self._meet((namespace, page_size, page_token))
@@ -300,6 +311,20 @@ class FakeService:
             counts={"runs": 3},
             as_of=EVALUATED_AT,
         )
+
+    async def decisions(self, question: DecisionsQuestion) -> DecisionsAnswer:
+        """Answer that there are none."""
+        await self._meet(question)
+        return DecisionsAnswer((), "berth-0-0")
+
+    async def dump(self, *, redact: bool) -> AsyncGenerator[str, None]:
+        """Answer an empty document."""
+        await self._meet(("dump", redact))
+
+        async def chunks() -> AsyncGenerator[str, None]:
+            yield "{}"
+
+        return chunks()
 
     async def _meet(self, question: Any) -> None:
         self.asked.append(question)

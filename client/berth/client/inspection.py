@@ -1,9 +1,10 @@
 """The methods of `berth.Client` for InspectionService. They build requests; `transport` sends them."""
 
-from collections.abc import Sequence
+from collections.abc import AsyncGenerator, Sequence
 
 from berth.client.transport import Transport, read_options
 from berth.items import ItemLike, to_item
+from berth.v1 import history_pb2 as history_pb
 from berth.v1 import inspection_service_pb2 as inspection_pb
 
 
@@ -36,12 +37,18 @@ class InspectionCalls(Transport):
         namespace: str = "",
         phases: Sequence[str] = (),
         names: Sequence[str] = (),
+        label_selector: str = "",
         page_size: int = 0,
         page_token: str = "",
     ) -> inspection_pb.ListRunsResponse:
         """List the Runs in view, one page; empty `namespace`, `phases` and `names` mean all."""
         request = inspection_pb.ListRunsRequest(
-            namespace=namespace, phases=phases, names=names, page_size=page_size, page_token=page_token
+            namespace=namespace,
+            phases=phases,
+            names=names,
+            label_selector=label_selector,
+            page_size=page_size,
+            page_token=page_token,
         )
         return await self._call(lambda to: to.inspection.ListRuns, request)
 
@@ -51,12 +58,18 @@ class InspectionCalls(Transport):
         namespace: str = "",
         phases: Sequence[str] = (),
         names: Sequence[str] = (),
+        label_selector: str = "",
         page_size: int = 0,
         page_token: str = "",
     ) -> inspection_pb.ListPodsResponse:
         """List the Pods in view, one page; empty `namespace`, `phases` and `names` mean all."""
         request = inspection_pb.ListPodsRequest(
-            namespace=namespace, phases=phases, names=names, page_size=page_size, page_token=page_token
+            namespace=namespace,
+            phases=phases,
+            names=names,
+            label_selector=label_selector,
+            page_size=page_size,
+            page_token=page_token,
         )
         return await self._call(lambda to: to.inspection.ListPods, request)
 
@@ -76,6 +89,7 @@ class InspectionCalls(Transport):
         runtime: str = "",
         kind: str = "",
         names: Sequence[str] = (),
+        label_selector: str = "",
         page_size: int = 0,
         page_token: str = "",
     ) -> inspection_pb.ListCandidatesResponse:
@@ -84,24 +98,49 @@ class InspectionCalls(Transport):
         Empty `namespace`, `runtime` and `names` mean all.
         """
         request = inspection_pb.ListCandidatesRequest(
-            namespace=namespace, runtime=runtime, kind=kind, names=names, page_size=page_size, page_token=page_token
+            namespace=namespace,
+            runtime=runtime,
+            kind=kind,
+            names=names,
+            label_selector=label_selector,
+            page_size=page_size,
+            page_token=page_token,
         )
         return await self._call(lambda to: to.inspection.ListCandidates, request)
 
     async def list_reservations(
-        self, *, namespace: str = "", page_size: int = 0, page_token: str = ""
+        self, *, namespace: str = "", label_selector: str = "", page_size: int = 0, page_token: str = ""
     ) -> inspection_pb.ListReservationsResponse:
         """List the room that is taken and not yet seen as assigned, oldest first, one page."""
-        request = inspection_pb.ListReservationsRequest(namespace=namespace, page_size=page_size, page_token=page_token)
+        request = inspection_pb.ListReservationsRequest(
+            namespace=namespace, label_selector=label_selector, page_size=page_size, page_token=page_token
+        )
         return await self._call(lambda to: to.inspection.ListReservations, request)
 
     async def list_pending(
-        self, *, namespace: str = "", page_size: int = 0, page_token: str = ""
+        self, *, namespace: str = "", label_selector: str = "", page_size: int = 0, page_token: str = ""
     ) -> inspection_pb.ListPendingResponse:
         """List what waits in the queue, next first, one page."""
-        request = inspection_pb.ListPendingRequest(namespace=namespace, page_size=page_size, page_token=page_token)
+        request = inspection_pb.ListPendingRequest(
+            namespace=namespace, label_selector=label_selector, page_size=page_size, page_token=page_token
+        )
         return await self._call(lambda to: to.inspection.ListPending, request)
 
     async def server_info(self) -> inspection_pb.GetServerInfoResponse:
         """Tell version, role, ages of the views, profiles and counts of the server that answers."""
         return await self._call(lambda to: to.inspection.GetServerInfo, inspection_pb.GetServerInfoRequest())
+
+    def watch_decisions(
+        self, *, since_id: str = "", namespace: str = "", once: bool = False
+    ) -> AsyncGenerator[history_pb.WatchDecisionsResponse, None]:
+        """Yield the decisions after `since_id` (empty: all that the server keeps), gaps and heartbeats.
+
+        With `once` the stream ends after the decisions that exist now. After an error, call again with the last
+        `resume_id`.
+        """
+        request = history_pb.WatchDecisionsRequest(since_id=since_id, namespace=namespace, once=once)
+        return self._stream(lambda to: to.inspection.WatchDecisions, request)
+
+    def dump(self, *, redact: bool = True) -> AsyncGenerator[history_pb.DumpResponse, None]:
+        """Yield the whole state in parts; their `chunk`s, concatenated, are the file that `berth replay` reads."""
+        return self._stream(lambda to: to.inspection.Dump, history_pb.DumpRequest(unredacted=not redact))

@@ -3,6 +3,7 @@
 import grpc
 import warnings
 
+from berth.v1 import history_pb2 as berth_dot_v1_dot_history__pb2
 from berth.v1 import inspection_service_pb2 as berth_dot_v1_dot_inspection__service__pb2
 
 GRPC_GENERATED_VERSION = '1.76.0'
@@ -75,6 +76,16 @@ class InspectionServiceStub(object):
                 request_serializer=berth_dot_v1_dot_inspection__service__pb2.GetServerInfoRequest.SerializeToString,
                 response_deserializer=berth_dot_v1_dot_inspection__service__pb2.GetServerInfoResponse.FromString,
                 _registered_method=True)
+        self.WatchDecisions = channel.unary_stream(
+                '/berth.v1.InspectionService/WatchDecisions',
+                request_serializer=berth_dot_v1_dot_history__pb2.WatchDecisionsRequest.SerializeToString,
+                response_deserializer=berth_dot_v1_dot_history__pb2.WatchDecisionsResponse.FromString,
+                _registered_method=True)
+        self.Dump = channel.unary_stream(
+                '/berth.v1.InspectionService/Dump',
+                request_serializer=berth_dot_v1_dot_history__pb2.DumpRequest.SerializeToString,
+                response_deserializer=berth_dot_v1_dot_history__pb2.DumpResponse.FromString,
+                _registered_method=True)
 
 
 class InspectionServiceServicer(object):
@@ -138,6 +149,20 @@ class InspectionServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def WatchDecisions(self, request, context):
+        """WatchDecisions streams the recent decisions, then each new one. A loss is always reported as a gap.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Dump(self, request, context):
+        """Dump streams the whole state and the recent decisions, for `berth replay` and `berth --cluster`.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_InspectionServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -180,6 +205,16 @@ def add_InspectionServiceServicer_to_server(servicer, server):
                     servicer.GetServerInfo,
                     request_deserializer=berth_dot_v1_dot_inspection__service__pb2.GetServerInfoRequest.FromString,
                     response_serializer=berth_dot_v1_dot_inspection__service__pb2.GetServerInfoResponse.SerializeToString,
+            ),
+            'WatchDecisions': grpc.unary_stream_rpc_method_handler(
+                    servicer.WatchDecisions,
+                    request_deserializer=berth_dot_v1_dot_history__pb2.WatchDecisionsRequest.FromString,
+                    response_serializer=berth_dot_v1_dot_history__pb2.WatchDecisionsResponse.SerializeToString,
+            ),
+            'Dump': grpc.unary_stream_rpc_method_handler(
+                    servicer.Dump,
+                    request_deserializer=berth_dot_v1_dot_history__pb2.DumpRequest.FromString,
+                    response_serializer=berth_dot_v1_dot_history__pb2.DumpResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -399,6 +434,60 @@ class InspectionService(object):
             '/berth.v1.InspectionService/GetServerInfo',
             berth_dot_v1_dot_inspection__service__pb2.GetServerInfoRequest.SerializeToString,
             berth_dot_v1_dot_inspection__service__pb2.GetServerInfoResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def WatchDecisions(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/berth.v1.InspectionService/WatchDecisions',
+            berth_dot_v1_dot_history__pb2.WatchDecisionsRequest.SerializeToString,
+            berth_dot_v1_dot_history__pb2.WatchDecisionsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Dump(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/berth.v1.InspectionService/Dump',
+            berth_dot_v1_dot_history__pb2.DumpRequest.SerializeToString,
+            berth_dot_v1_dot_history__pb2.DumpResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -3,6 +3,7 @@
 isort:skip_file
 """
 
+from berth.v1 import history_pb2 as _history_pb2
 from berth.v1 import inspection_service_pb2 as _inspection_service_pb2
 from collections import abc as _abc
 from grpc import aio as _aio
@@ -34,6 +35,10 @@ class InspectionServiceStub:
     """Explain says why an item is where it is: one reason, what comes nearest, what would help, its turn."""
     GetServerInfo: _aio.UnaryUnaryMultiCallable[_inspection_service_pb2.GetServerInfoRequest, _inspection_service_pb2.GetServerInfoResponse]
     """GetServerInfo tells version, role, ages of the views, profiles and counts."""
+    WatchDecisions: _aio.UnaryStreamMultiCallable[_history_pb2.WatchDecisionsRequest, _history_pb2.WatchDecisionsResponse]
+    """WatchDecisions streams the recent decisions, then each new one. A loss is always reported as a gap."""
+    Dump: _aio.UnaryStreamMultiCallable[_history_pb2.DumpRequest, _history_pb2.DumpResponse]
+    """Dump streams the whole state and the recent decisions, for `berth replay` and `berth --cluster`."""
 
 class InspectionServiceServicer(metaclass=_abc_1.ABCMeta):
     """Looks at what the server believes. Changes nothing."""
@@ -103,5 +108,21 @@ class InspectionServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _aio.ServicerContext[_inspection_service_pb2.GetServerInfoRequest, _abc.Awaitable[_inspection_service_pb2.GetServerInfoResponse]],
     ) -> _abc.Awaitable[_inspection_service_pb2.GetServerInfoResponse]:
         """GetServerInfo tells version, role, ages of the views, profiles and counts."""
+
+    @_abc_1.abstractmethod
+    def WatchDecisions(
+        self,
+        request: _history_pb2.WatchDecisionsRequest,
+        context: _aio.ServicerContext[_history_pb2.WatchDecisionsRequest, _abc.AsyncIterator[_history_pb2.WatchDecisionsResponse]],
+    ) -> _abc.AsyncIterator[_history_pb2.WatchDecisionsResponse]:
+        """WatchDecisions streams the recent decisions, then each new one. A loss is always reported as a gap."""
+
+    @_abc_1.abstractmethod
+    def Dump(
+        self,
+        request: _history_pb2.DumpRequest,
+        context: _aio.ServicerContext[_history_pb2.DumpRequest, _abc.AsyncIterator[_history_pb2.DumpResponse]],
+    ) -> _abc.AsyncIterator[_history_pb2.DumpResponse]:
+        """Dump streams the whole state and the recent decisions, for `berth replay` and `berth --cluster`."""
 
 def add_InspectionServiceServicer_to_server(servicer: InspectionServiceServicer, server: _aio.Server) -> None: ...

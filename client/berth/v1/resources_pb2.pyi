@@ -531,11 +531,14 @@ class Reservation(_message.Message):
     OWNER_FIELD_NUMBER: _builtins.int
     CREATED_AT_FIELD_NUMBER: _builtins.int
     KIND_FIELD_NUMBER: _builtins.int
+    DECISION_ID_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     state: Global___ReservationState.ValueType
     owner: _builtins.str
     kind: _builtins.str
     """Of the item: Run or Pod."""
+    decision_id: _builtins.str
+    """The decision that made it; see WatchDecisions."""
     @_builtins.property
     def item(self) -> Global___ObjectKey: ...
     @_builtins.property
@@ -560,10 +563,11 @@ class Reservation(_message.Message):
         owner: _builtins.str = ...,
         created_at: _timestamp_pb2.Timestamp | None = ...,
         kind: _builtins.str = ...,
+        decision_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate", "created_at", b"created_at", "held_until", b"held_until", "item", b"item"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate", "created_at", b"created_at", "held_until", b"held_until", "id", b"id", "item", b"item", "kind", b"kind", "owner", b"owner", "requests", b"requests", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate", "created_at", b"created_at", "decision_id", b"decision_id", "held_until", b"held_until", "id", b"id", "item", b"item", "kind", b"kind", "owner", b"owner", "requests", b"requests", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

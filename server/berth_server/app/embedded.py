@@ -12,13 +12,15 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
 
+from berth_server.app.dumps import is_dump, restored_parts
 from berth_server.app.embedded_cluster import EmbeddedCluster
-from berth_server.app.wiring import StartError, build_parts
+from berth_server.app.wiring import Parts, StartError, build_parts
 from berth_server.config.addresses import UnixAddress
 from berth_server.config.file import Config
 from berth_server.config.settings import KUBERNETES, Settings
 from berth_server.driver.loop import Driver
 from berth_server.kube.documents import ManifestError
+from berth_server.rpc.deadlines import Deadlines
 from berth_server.rpc.server import build_server
 
 _logger: Final = logging.getLogger(__name__)
@@ -50,15 +52,15 @@ async def serving(cluster: str, *, driver: bool = False) -> AsyncIterator[Embedd
     With `driver` what can be placed is placed before the block begins, and goes on being placed. Raises StartError for
     what can't be read.
     """
-    if cluster == KUBERNETES:
-        raise StartError("an embedded server has a cluster of its own: name a file, a folder, or -")
-    try:
-        parts = build_parts(Settings(cluster=cluster, metrics_listen=None, driver="off"), Config(), _Log())
-    except ManifestError as error:
-        raise StartError(str(error)) from None
+    parts = _build(cluster, driver=driver)
     with TemporaryDirectory(prefix="berth-") as folder:
         server = build_server(
-            [UnixAddress(Path(folder) / "s")], parts.service, parts.service.inspector, parts.metrics, audit=_Log()
+            [UnixAddress(Path(folder) / "s")],
+            parts.service,
+            parts.service.inspector,
+            parts.metrics,
+            deadlines=Deadlines(clock=parts.service.core.clock),
+            audit=_Log(),
         )
         await server.start()
         await parts.service.start()
@@ -81,3 +83,16 @@ async def serving(cluster: str, *, driver: bool = False) -> AsyncIterator[Embedd
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
             await parts.service.stop()
+
+
+def _build(cluster: str, *, driver: bool) -> Parts:
+    if cluster == KUBERNETES:
+        raise StartError("an embedded server has a cluster of its own: name a file, a folder, or -")
+    if is_dump(cluster):
+        if driver:
+            raise StartError(f"{cluster}: a dump is read-only; serve it without a driver")
+        return restored_parts(cluster, _Log())
+    try:
+        return build_parts(Settings(cluster=cluster, metrics_listen=None, driver="off"), Config(), _Log())
+    except ManifestError as error:
+        raise StartError(str(error)) from None

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from prometheus_client import CollectorRegistry
 
+from berth_server.app.decision_log import log_decisions
 from berth_server.app.kubelet import Kubelet
 from berth_server.app.leadership import Candidacy
 from berth_server.app.play import Play
@@ -164,6 +165,7 @@ def build_parts(settings: Settings, config: Config, log: Any) -> Parts:
             as_of=cluster.standing_at,
             partial_timeout=config.groups.partial_timeout,
             recorder=cluster.recorder,
+            config=config,
             tracer=NoTracer() if tracer is None else tracer,
         )
     )
@@ -174,6 +176,8 @@ def build_parts(settings: Settings, config: Config, log: Any) -> Parts:
         "upkeep": lambda: upkeep(service, rescues=settings.rescue_scheduled),
         **cluster.background,
     }
+    if settings.log_decisions:
+        background["decision log"] = lambda: log_decisions(service.core, log)
     return Parts(
         service,
         metrics,

@@ -30,6 +30,7 @@ FILE_SETTINGS: Final = (
     "kubeconfig",
     "context",
     "events",
+    "logDecisions",
     "rescueScheduled",
     "traces",
     "leaderElect",

@@ -68,6 +68,7 @@ class Settings:
     context: str = ""
     events: bool = True
     rescue_scheduled: bool = True
+    log_decisions: bool = False
     traces: Literal["otlp", "off"] = "off"
     leader_elect: bool = True
     lease_name: str = DEFAULT_LEASE
@@ -266,6 +267,7 @@ _CONVERT: Final[Mapping[str, Callable[[Any], Any]]] = {
     "context": _text,
     "events": _switch,
     "rescue_scheduled": _switch,
+    "log_decisions": _switch,
     "traces": _choice("otlp", _OFF),
     "leader_elect": _switch,
     "lease_name": _object_name,

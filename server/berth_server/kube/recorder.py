@@ -22,6 +22,7 @@ from berth_server.observability.metrics import Metrics
 from berth_server.placement.ports import KubeError, ObjectRef
 
 CONTROLLER: Final = "berth.dev/scheduler"
+DECISION_ANNOTATION: Final = "berth.dev/decision-id"
 REPEAT_SECONDS: Final = 60.0
 SERIES_SECONDS: Final = 360.0
 """What happens again later than that is a new Event; the API server forgets an Event after an hour."""
@@ -87,8 +88,10 @@ class EventRecorder:
         self._series: OrderedDict[tuple[str, str], _Series] = OrderedDict()
         self._queue: asyncio.Queue[_Pending] = asyncio.Queue(MAX_QUEUED)
 
-    def record(self, regarding: ObjectRef, reason: str, note: str, *, related: ObjectRef | None = None) -> None:
-        """See Recorder. The note of a series is its first."""
+    def record(
+        self, regarding: ObjectRef, reason: str, note: str, *, related: ObjectRef | None = None, decision_id: str = ""
+    ) -> None:
+        """See Recorder. A series keeps the note and the decision of its first occurrence."""
         now, key = self._monotonic(), (regarding.uid, reason)
         known = self._series.get(key)
         if known is None or now - known.last > SERIES_SECONDS:
@@ -98,13 +101,13 @@ class EventRecorder:
                 return
             name = f"{regarding.name[:_NAME_CHARACTERS]}.{secrets.token_hex(8)}"
             self._series[key] = known = _Series(regarding.namespace or "default", name, 1, now, now)
-            self._create(known, self._body(known, regarding, reason, note, related))
+            self._create(known, self._body(known, regarding, reason, note, related, decision_id))
         else:
             known.count += 1
             known.last = now
             if not known.created and not known.queued:
                 # The first attempt failed: whoever describes the object must find an Event all the same.
-                self._create(known, self._body(known, regarding, reason, note, related))
+                self._create(known, self._body(known, regarding, reason, note, related, decision_id))
             elif known.created and now - known.told >= REPEAT_SECONDS and self._enqueue(known):
                 known.told = now
         self._series.move_to_end(key)
@@ -156,13 +159,14 @@ class EventRecorder:
         return series.created
 
     def _body(
-        self, series: _Series, regarding: ObjectRef, reason: str, note: str, related: ObjectRef | None
+        self, series: _Series, regarding: ObjectRef, reason: str, note: str, related: ObjectRef | None, decision_id: str
     ) -> dict[str, Any]:
         action, severity = _ACTIONS[reason]
+        annotations = {"annotations": {DECISION_ANNOTATION: decision_id}} if decision_id else {}
         body = {
             "apiVersion": "events.k8s.io/v1",
             "kind": "Event",
-            "metadata": {"namespace": series.namespace, "name": series.name},
+            "metadata": {"namespace": series.namespace, "name": series.name, **annotations},
             "eventTime": _micro_time(self._now()),
             "reportingController": CONTROLLER,
             "reportingInstance": self._instance,

@@ -80,3 +80,26 @@ class SinceBoot(SystemClock):
     def monotonic(self) -> float:
         """See Clock. No instant of any other clock compares with it."""
         return time.clock_gettime(_SINCE_BOOT)
+
+
+class StoppedClock:
+    """Shows the time that it was set to: the moment of a dump, or of a decision in it."""
+
+    def __init__(self, wall: int, monotonic: float) -> None:
+        self.set(wall, monotonic)
+
+    def set(self, wall: int, monotonic: float) -> None:
+        """Move both clocks, forwards or back."""
+        self._wall, self._monotonic = wall, monotonic
+
+    def monotonic(self) -> float:
+        """See Clock."""
+        return self._monotonic
+
+    def wall(self) -> int:
+        """See Clock."""
+        return self._wall
+
+    def call_at(self, when: float, call: Callable[[], object]) -> Timer:  # noqa: ARG002 -- as the Protocol has it
+        """See Clock. No moment comes."""
+        return _Never()

@@ -5,10 +5,12 @@ every rule known: the object fails. So one unsupported value anywhere outweighs 
 read on after the first fault: it reports to a collector instead of raising. Nothing here decides what is done about it.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 import msgspec
+
+from berth_server.objects.sensitive import PSEUDONYM
 
 _MESSAGE_BYTES: Final = 1024
 _PATH_BYTES: Final = 384
@@ -24,8 +26,8 @@ class Fault:
     """One fault at one path. `reason`: a word of its kind's closed list. The message is at most 1 KiB of UTF-8."""
 
     reason: str
-    path: str
-    message: str
+    path: str = field(metadata=PSEUDONYM)
+    message: str = field(metadata=PSEUDONYM)
 
 
 class UnsupportedField(Fault):

@@ -10,6 +10,7 @@ from enum import Enum
 from typing import Any
 
 from berth_server.objects.candidate import PoolKey
+from berth_server.objects.sensitive import OMITTED, PSEUDONYM
 
 Requests = tuple[tuple[str, int], ...]
 """Whole units by resource name, sorted, without zeros."""
@@ -47,7 +48,7 @@ class Item:
     version: int
     pool: PoolKey
     requests: Requests
-    labels: dict[str, str]
+    labels: dict[str, str] = field(metadata=PSEUDONYM)
     stage: Stage = Stage.PENDING
     spec: Any = None
     status: Any = None
@@ -63,8 +64,8 @@ class Item:
     terms: tuple[Hashable, ...] = ()
     tally: Requests = ()
     nominated: str = ""
-    message: str = ""
-    conditions: bytes = field(default=b"", repr=False)
+    message: str = field(default="", metadata=OMITTED)
+    conditions: bytes = field(default=b"", repr=False, metadata=OMITTED)
     generation: int | None = None
     max_run_time: float | None = None
     started: int | None = None

@@ -6,11 +6,12 @@ follows from it is not this module's business. It knows nothing of namespaces or
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
 
 from berth_server.objects.faults import INVALID_AFFINITY, Faults
+from berth_server.objects.sensitive import PSEUDONYM
 
 
 class Operator(StrEnum):
@@ -33,9 +34,9 @@ _IN, _NOT_IN, _EXISTS = Operator.IN, Operator.NOT_IN, Operator.EXISTS
 class Requirement:
     """One condition on one label. NotIn and DoesNotExist hold when the key is missing."""
 
-    key: str
+    key: str = field(metadata=PSEUDONYM)
     operator: Operator
-    values: frozenset[str] = frozenset()
+    values: frozenset[str] = field(default=frozenset(), metadata=PSEUDONYM)
 
     def matches(self, labels: Mapping[str, str]) -> bool:
         """Whether the labels meet it."""

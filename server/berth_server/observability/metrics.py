@@ -136,6 +136,9 @@ class Metrics:
         self.assumed_oldest_age = self._gauge("berth_assumed_oldest_age_seconds", "Age of the oldest of them.")
         self.snapshot_age = self._gauge("berth_snapshot_age_seconds", "Since the view was last known to be complete.")
         self.inflight_events = self._gauge("berth_inflight_events", "Events kept for attempts in flight.")
+        self.history = self._gauges(
+            "berth_history_entries", "Entries kept for watches and replays.", "buffer", ("decisions", "journal")
+        )
         self.leader = self._gauge("berth_leader", "1 on the replica that decides.")
         self.overcommitted_candidates = self._gauge(
             "berth_overcommitted_candidates", "Candidates whose use exceeds their capacity."

@@ -32,6 +32,10 @@ class Tracer(Protocol):
         """Mark the span that is open as failed, for an error that does not leave it."""
         ...
 
+    def annotate(self, key: str, value: str) -> None:
+        """Set an attribute on the span that is open, if one is."""
+        ...
+
 
 class NoTracer:
     """The Tracer that costs nothing."""
@@ -41,6 +45,9 @@ class NoTracer:
         return _NOTHING
 
     def failed(self, error: Exception) -> None:
+        """See Tracer."""
+
+    def annotate(self, key: str, value: str) -> None:
         """See Tracer."""
 
 
@@ -85,6 +92,10 @@ class OtelTracer:
     def failed(self, error: Exception) -> None:
         """See Tracer."""
         self._current_span().set_status(self._error, type(error).__name__)
+
+    def annotate(self, key: str, value: str) -> None:
+        """See Tracer."""
+        self._current_span().set_attribute(key, value)
 
     @contextmanager
     def join(self, metadata: Iterable[tuple[str, str | bytes]]) -> Iterator[None]:

@@ -146,6 +146,7 @@ class ReservationInfo:
     held_until: datetime | None
     owner: str
     created_at: datetime
+    decision_id: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 
+from berth_server.config.file import Config
 from berth_server.framework.kind import Kind
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.standing import Member, Standing
@@ -12,6 +13,7 @@ from berth_server.observability.tracing import NoTracer, Tracer
 from berth_server.placement.bind.brakes import Brakes
 from berth_server.placement.decide.read import Reader
 from berth_server.placement.events.ingest import Ingest, Log
+from berth_server.placement.history.ring import DecisionRing
 from berth_server.placement.ports import NoEvents, Recorder, Store, Writer
 from berth_server.placement.timekeeper import Timekeeper
 from berth_server.placement.work.attempts import Attempts
@@ -39,6 +41,8 @@ class Core:
     queue: PendingQueue
     brakes: Brakes
     attempts: Attempts
+    decisions: DecisionRing
+    config: Config
     budget: WriteBudget = field(default_factory=WriteBudget)
     recorder: Recorder = field(default_factory=NoEvents)
     tracer: Tracer = field(default_factory=NoTracer)

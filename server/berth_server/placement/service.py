@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 
+from berth_server.config.file import Config
 from berth_server.framework.contracts import PluginError
 from berth_server.framework.engine import Engines
 from berth_server.framework.kinds import Kinds
@@ -29,6 +30,7 @@ from berth_server.placement.decide.reserve import Reserver
 from berth_server.placement.decide.trees import Trees
 from berth_server.placement.events.ingest import Ingest, Log
 from berth_server.placement.group_answers import BindGroupAnswer, PlanGroupAnswer, ReserveGroupAnswer
+from berth_server.placement.history.ring import DecisionRing
 from berth_server.placement.ports import LEASE_SECONDS, NoEvents, Recorder, Store, Writer
 from berth_server.placement.questions import (
     BindGroupQuestion,
@@ -80,6 +82,8 @@ class Surroundings:
     partial_timeout: float = 300.0
     recorder: Recorder = field(default_factory=NoEvents)
     tracer: Tracer = field(default_factory=NoTracer)
+    config: Config = field(default_factory=Config)
+    """What `kinds` and `engines` were built from. A dump carries it, so that a replay builds the same."""
 
 
 class PlacementService:
@@ -110,6 +114,8 @@ class PlacementService:
             queue=PendingQueue({**cures, **empty, **unjudged, **CURES}, given.jitter, time.nearer, self._likeness),
             brakes=Brakes(reservations, given.clock, time.nearer),
             attempts=Attempts(time.nearer),
+            decisions=DecisionRing(given.identity.instance, state, given.clock, given.tracer),
+            config=given.config,
             recorder=given.recorder,
             tracer=given.tracer,
         )

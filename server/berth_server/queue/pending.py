@@ -78,6 +78,17 @@ class PendingQueue:
         self._places.enter(entry, entry.said(PendingState.UNSCHEDULABLE, (reason,), message))
         self._turns.settle(entry, NO_CURES)
 
+    def restore(self, row: PendingRow) -> None:
+        """Put in a key of a dump, so that it is listed as it was. No event wakes it."""
+        if row.key.uid in self:
+            return  # it moved while the queue was listed
+        entry = self._places.entries[row.key.uid] = Entry(row.key, attempts=row.attempts, errors=row.errors, alone=True)
+        if row.not_before is not None:
+            entry.backoff_until = entry.retry_at = row.not_before
+        self._places.enter(entry, entry.said(row.state, row.reasons, row.message))
+        if row.state is PendingState.UNSCHEDULABLE:
+            self._turns.settle(entry, NO_CURES)
+
     def rekey(self, key: QueueKey, now: float) -> None:
         """Let a key that is in flight take on a new one. That is no news to it."""
         entry = self._places.entries.get(key.uid)

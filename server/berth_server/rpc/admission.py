@@ -17,7 +17,8 @@ class Admission:
     Entering raises PlacementError OVER_LIMIT when the limit is reached, and SHUTTING_DOWN after `close`.
     """
 
-    def __init__(self, limit: int = DEFAULT_LIMIT) -> None:
+    def __init__(self, limit: int = DEFAULT_LIMIT, what: str = "calls") -> None:
+        self._what = what
         self._limit = limit
         self._in_progress = 0
         self._closed = False
@@ -44,8 +45,8 @@ class Admission:
         if self._in_progress >= self._limit:
             raise PlacementError(
                 Reason.OVER_LIMIT,
-                f"The server has {self._limit} calls in progress, which is its limit: try again in a second.",
-                metadata={"limit": str(self._limit), "subject": "concurrent calls"},
+                f"The server has {self._limit} {self._what} in progress, which is its limit: try again in a second.",
+                metadata={"limit": str(self._limit), "subject": f"concurrent {self._what}"},
             )
         self._in_progress += 1
         return self

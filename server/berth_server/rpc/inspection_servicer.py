@@ -1,22 +1,36 @@
 """berth.v1.InspectionService: decode, ask the inspection, encode. Nothing is decided here."""
 
-from collections.abc import Awaitable
+from collections.abc import AsyncIterator, Awaitable
+from contextlib import aclosing
+from typing import Any, Final
 
 import grpc.aio
 
+from berth.v1 import history_pb2 as history_pb
 from berth.v1 import inspection_service_pb2 as pb
 from berth.v1.inspection_service_pb2_grpc import InspectionServiceServicer
+from berth_server.placement.failures import PlacementError
+from berth_server.placement.history.watch import watch
 from berth_server.placement.ports import Inspection
-from berth_server.rpc.codec import decode_inspection, encode_advice, encode_groups, encode_inspection
+from berth_server.rpc.access.audited import audited_caller
+from berth_server.rpc.admission import Admission
+from berth_server.rpc.codec import decode_inspection, encode_advice, encode_groups, encode_inspection, history
 from berth_server.rpc.deadlines import Deadlines
+
+MAX_WATCHES: Final = 256
+MAX_DUMPS: Final = 2
+"""Each dump in progress keeps an old state in memory."""
 
 
 class InspectionServicer(InspectionServiceServicer):
     """Answers over the inspection that it is given. Raises what that raises; the guard maps it."""
 
-    def __init__(self, inspection: Inspection, deadlines: Deadlines) -> None:
+    def __init__(self, inspection: Inspection, deadlines: Deadlines, audit: Any) -> None:
         self._inspection = inspection
         self._deadlines = deadlines
+        self._audit = audit
+        self._watches = Admission(MAX_WATCHES, "watches")
+        self._dumps = Admission(MAX_DUMPS, "dumps")
 
     async def Explain(  # noqa: N802 - named in the proto
         self,
@@ -88,3 +102,35 @@ class InspectionServicer(InspectionServiceServicer):
     ) -> pb.GetServerInfoResponse:
         """Tell who answers."""
         return encode_inspection.server_info_response(await self._inspection.server_info())
+
+    async def WatchDecisions(  # noqa: N802 - named in the proto
+        self,
+        request: history_pb.WatchDecisionsRequest,
+        context: grpc.aio.ServicerContext[Any, Any],  # noqa: ARG002
+    ) -> AsyncIterator[history_pb.WatchDecisionsResponse]:
+        """Stream the recent decisions, then each new one."""
+        question = history.decisions_question(request)
+        with self._watches:
+            async with aclosing(watch(self._inspection, question, self._deadlines.clock)) as answers:
+                async for answer in answers:
+                    for response in history.decisions_responses(answer):
+                        yield response
+                    if request.once:
+                        return
+
+    async def Dump(  # noqa: N802 - named in the proto
+        self,
+        request: history_pb.DumpRequest,
+        context: grpc.aio.ServicerContext[Any, Any],  # noqa: ARG002
+    ) -> AsyncIterator[history_pb.DumpResponse]:
+        """Stream the whole state. It is the one read that is audited."""
+        line = {"verb": "dump", "caller": audited_caller(), "redacted": not request.unredacted}
+        try:
+            with self._dumps:
+                async with aclosing(await self._inspection.dump(redact=not request.unredacted)) as chunks:
+                    self._audit.info("call", outcome="Dumped", **line)
+                    async for chunk in chunks:
+                        yield history_pb.DumpResponse(chunk=chunk)
+        except PlacementError as error:
+            self._audit.info("call", outcome=error.reason.value, **line)
+            raise

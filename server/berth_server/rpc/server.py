@@ -172,13 +172,14 @@ def build_server(
     guard = CallGuard(server, admission, metrics, deadlines, tracer, doorman, open_to_all)
     if doorman is not None:
         service, inspection = CheckedService(service, doorman), CheckedInspection(inspection, doorman)
-    service = AuditedService(service, audit or structlog.get_logger(__name__))
+    audit = audit or structlog.get_logger(__name__)
+    service = AuditedService(service, audit)
     rules = Rules(admission, guard.pace, guard.turns, metrics, deadlines)
     # The generated code asks a server only to add handlers.
     registrar = cast("grpc.aio.Server", guard)
     add_PlacementServiceServicer_to_server(PlacementServicer(service, deadlines), registrar)
     add_GroupServiceServicer_to_server(GroupServicer(service, deadlines), registrar)
-    add_InspectionServiceServicer_to_server(InspectionServicer(inspection, deadlines), registrar)
+    add_InspectionServiceServicer_to_server(InspectionServicer(inspection, deadlines, audit), registrar)
     add_QueueServiceServicer_to_server(QueueServicer(service, inspection, deadlines, rules), registrar)
     if reflection_enabled:
         add_reflection(registrar, (PLACEMENT, GROUPS, INSPECTION, QUEUE, health.SERVICE_NAME, REFLECTION))

@@ -17,6 +17,7 @@ from berth_server.state.facts import Fact
 from berth_server.state.freshness import Pulse
 from berth_server.state.groups import Groups
 from berth_server.state.heartbeats import Heartbeats
+from berth_server.state.journal import Journal, Table
 from berth_server.state.nominations import Nominations
 from berth_server.state.occupancy import Named, Occupancy, Presence
 from berth_server.state.overcommits import Overcommits
@@ -34,6 +35,7 @@ class ClusterState:
         """
         self.generation = 0
         """Rises with every change of anything."""
+        self.journal = Journal()
         self.items: dict[str, Item] = {}
         self.item_uids: dict[Named, str] = {}
         """By (kind, namespace, name), as all names here."""
@@ -63,8 +65,9 @@ class ClusterState:
         known = self.item_uids.get(name)
         if known is not None and known != item.uid:
             self.remove_item(known)
-        self.generation += 1
-        self.groups.follow(self.items.get(item.uid), item)
+        before = self.items.get(item.uid)
+        self._changing(Table.ITEMS, item.uid, before)
+        self.groups.follow(before, item)
         self.items[item.uid] = item
         self.item_uids[name] = item.uid
         self.occupancy.place(item, self._reserved_on(item.uid))
@@ -74,7 +77,7 @@ class ClusterState:
         """The item is gone, and with it whatever it occupied. A reservation must have been released before."""
         item = self.items.pop(uid, None)
         if item is not None:
-            self.generation += 1
+            self._changing(Table.ITEMS, uid, item)
             self.groups.follow(item, None)
             del self.item_uids[item.kind, item.namespace, item.name]
             self.occupancy.vacate(uid)
@@ -90,7 +93,6 @@ class ClusterState:
                 self.heartbeats.forget(known)
         before = self.candidates.get(candidate.uid)
         was = self.availability(before) if before is not None else None
-        self.generation += 1
         self.candidates[candidate.uid] = candidate
         self.candidate_uids[key] = candidate.uid
         if candidate.silent is not None:
@@ -98,7 +100,9 @@ class ClusterState:
         now = self.availability(candidate)
         if before is not None and was == now and not _differ(before, candidate):
             # A heartbeat, as nearly every observation is.
+            self.generation += 1
             return
+        self._changing(Table.CANDIDATES, candidate.uid, None if before is None else (before, was))
         pool = self.pools.get(candidate.pool)
         if pool is None:
             pool = self.pools[candidate.pool] = Pool(candidate.pool)
@@ -119,8 +123,8 @@ class ClusterState:
 
     def put_related(self, related: Related) -> None:
         """The object was observed, first or again."""
-        self.generation += 1
         before = self.related.get(related.key)
+        self._changing(Table.RELATED, related.key, before)
         self.related[related.key] = related
         if related.kind == Node.kind and (before is None or before.value != related.value):
             self._relabelled(related.near.kind)
@@ -130,19 +134,20 @@ class ClusterState:
         """The object is gone."""
         related = self.related.pop(key, None)
         if related is not None:
-            self.generation += 1
+            self._changing(Table.RELATED, key, related)
             if related.kind == Node.kind:
                 self._relabelled(related.near.kind)
             self._facts.append(Fact(ChangeKind.RELATED_CHANGED, related.near, related.uid))
 
     def put_group(self, group: Group) -> None:
         """The group was observed, first or again."""
-        self.generation += 1
+        known = self.groups.named(group.kind, group.namespace, group.name)
+        self._changing(Table.GROUPS, group.uid, known)
         self.groups.put(group)
 
     def remove_group(self, uid: str) -> None:
         """The group is gone. Its members stay what they are."""
-        self.generation += 1
+        self._changing(Table.GROUPS, uid, self.groups.get(uid))
         self.groups.remove(uid)
 
     def advance(self, *, monotonic: float, wall: int) -> None:
@@ -150,8 +155,8 @@ class ClusterState:
         for uid in self.heartbeats.advance(monotonic=monotonic, wall=wall):
             candidate = self.candidates[uid]
             now = self.availability(candidate)
-            self.generation += 1
-            self.pools[candidate.pool].show_availability(candidate.name, now)
+            was = self.pools[candidate.pool].show_availability(candidate.name, now)
+            self._changing(Table.CANDIDATES, uid, (candidate, was))
             kind = ChangeKind.CANDIDATE_UNAVAILABLE if now else ChangeKind.CANDIDATE_AVAILABLE
             self._facts.append(Fact(kind, candidate.pool, uid))
 
@@ -162,7 +167,7 @@ class ClusterState:
 
         `by_name`: the candidate's name, if the room is of whoever bears it.
         """
-        self.generation += 1
+        self._changing(Table.HOLDS, item.uid, self._hold_of(item.uid))
         self.holds[item.uid] = candidate_uid
         if by_name:
             self._hold_names[item.uid] = (item.kind, item.pool.namespace, by_name)
@@ -171,10 +176,11 @@ class ClusterState:
 
     def unhold(self, item_uid: str) -> None:
         """The reservation ended, by hand-over (the item is seen assigned) or by being dropped."""
-        if self.holds.pop(item_uid, None) is None:
+        if item_uid not in self.holds:
             return
+        self._changing(Table.HOLDS, item_uid, self._hold_of(item_uid))
+        del self.holds[item_uid]
         self._hold_names.pop(item_uid, None)
-        self.generation += 1
         item = self.items.get(item_uid)
         if item is not None:
             self.occupancy.place(item, None)
@@ -207,11 +213,20 @@ class ClusterState:
 
     # --- inner ----------------------------------------------------------------------------------------------------
 
+    def _changing(self, table: Table, key: object, before: object) -> None:
+        """Start a new generation. Every change that a decision can see must pass here, or replays go wrong."""
+        self.journal.append((self.generation, table, key, before))
+        self.generation += 1
+
+    def _hold_of(self, item_uid: str) -> tuple[str, str] | None:
+        uid, name = self.holds.get(item_uid), self._hold_names.get(item_uid)
+        return None if uid is None else (uid, "" if name is None else name[2])
+
     def _withdraw(self, uid: str) -> None:
         candidate = self.candidates.pop(uid)
         del self.candidate_uids[_name_of(candidate)]
         self.overcommits.forget(uid)
-        self.generation += 1
+        self._changing(Table.CANDIDATES, uid, (candidate, self.availability(candidate)))
         pool = self.pools[candidate.pool]
         pool.remove(candidate.name)
         if not pool:

@@ -106,10 +106,12 @@ class Pool:
         if self._columns is not None:
             self._write_use(self._columns.row_of_name[name], use, self._columns.resources)
 
-    def show_availability(self, name: str, availability: int) -> None:
-        """Whether that candidate takes items changed."""
-        self._rows[name].availability = availability
+    def show_availability(self, name: str, availability: int) -> int:
+        """Whether that candidate takes items changed. Return the availability that it had."""
+        row = self._rows[name]
+        before, row.availability = row.availability, availability
         self._refresh(name)
+        return before
 
     def columns(self) -> Columns:
         """Return the columns as of now; the same object while rows neither come nor go."""

@@ -77,6 +77,7 @@ class Reservation:
     version: int = 0
     newest: Item | None = None
     group: str = ""
+    decision_id: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -187,6 +188,14 @@ class Reservations:
         """The binds of a tree begin: from now on each member keeps or loses its room by itself."""
         for reservation in self._by_group.pop(root).values():
             self.renew(reservation, held_until)
+
+    def restore(self, reservation: Reservation) -> None:
+        """Add a reservation of a dump as it was. It never expires."""
+        item, candidate = self._state.items[reservation.item.uid], reservation.candidate
+        self._by_id[reservation.id] = self._by_item[item.uid] = reservation
+        if reservation.group and reservation.state is State.HELD:
+            self._by_group.setdefault(reservation.group, {})[reservation.id] = reservation
+        self._state.hold(item, candidate.uid, candidate.name if candidate.by_name else "")
 
     def renew(self, reservation: Reservation, held_until: float) -> None:
         """Hold on for longer, never for shorter."""

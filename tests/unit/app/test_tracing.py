@@ -38,7 +38,7 @@ async def test_the_tree_of_a_cycle(exporter: InMemorySpanExporter, tracer: OtelT
     phases: Tree = {name: {} for name in ("snapshot", "prefilter", "filter", "score", "reserve", "bind")}
     assert tree(exporter) == {"scheduling_cycle": phases}
     (cycle,) = [span for span in exporter.get_finished_spans() if span.name == "scheduling_cycle"]
-    assert dict(cycle.attributes or {}) == {"run_uid": "ns/a"}
+    assert dict(cycle.attributes or {}) == {"run_uid": "ns/a", "decision_id": "test-1"}
 
 
 async def test_a_cycle_that_finds_nothing(exporter: InMemorySpanExporter, tracer: OtelTracer) -> None:

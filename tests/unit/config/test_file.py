@@ -9,7 +9,7 @@ from berth_server.config.kinds import PodsConfig
 
 KNOWN_KEYS = (
     "profiles, kinds, groups, certificates, cluster, listen, metricsListen, driver, role, asOf, play, logFormat, "
-    "reflection, kubeconfig, context, events, rescueScheduled, traces, "
+    "reflection, kubeconfig, context, events, logDecisions, rescueScheduled, traces, "
     "leaderElect, leaseName, leaseNamespace, advertise, tlsCertFile, tlsKeyFile, tlsClientCaFile, healthListen, "
     "metricsTokenFile, metricsTls, auth"
 )

@@ -24,13 +24,17 @@ from tests.unit.docs import markdown
 from tests.unit.docs.markdown import ROOT
 
 LIMIT_SECONDS: Final = 120
-_OF_SHELLS: Final = frozenset("|&;<>$")
+_OF_SHELLS: Final = frozenset("|&;<>$~")
 _SERVER: Final = "berth-server serve "
 _QUICKSTART: Final = "--cluster examples/quickstart.yaml"
 _BERTH: Final = re.compile(
     r"^berth-server serve --cluster examples|^(?:\w+=\$\()?berth (?!workload)|\| berth (?!workload)"
 )
-_MASKS: Final = ((r"generation \d+", "generation N"), (r"\bid [0-9a-f-]{32,36}", "id ID"))
+_MASKS: Final = (
+    (r"generation \d+", "generation N"),
+    (r"\b(\d+) decisions: \1 identical", "all identical"),
+    (r"\bid [0-9a-f-]{32,36}", "id ID"),
+)
 
 
 @dataclass(frozen=True, slots=True)

@@ -76,12 +76,12 @@ async def call(channel: grpc.aio.Channel, name: str, content: str) -> Any:
     service, _, method = name.partition("/")
     found = descriptor_pool.Default().FindServiceByName(service).methods_by_name[method]
     request = json_format.Parse(content, message_factory.GetMessageClass(found.input_type)())
-    send: grpc.aio.UnaryUnaryMultiCallable[Any, Any] = channel.unary_unary(
+    send: grpc.aio.UnaryStreamMultiCallable[Any, Any] = channel.unary_stream(
         f"/{name}",
         request_serializer=lambda message: message.SerializeToString(),
         response_deserializer=message_factory.GetMessageClass(found.output_type).FromString,
     )
-    return await send(request)
+    return [each async for each in send(request)]
 
 
 async def run(channel: grpc.aio.Channel, words: list[str]) -> None:

@@ -200,3 +200,10 @@ async def test_a_burst_of_writes_comes_first(bench: Bench) -> None:
     await bench.send()
     # The one that waited for the end of the burst went with the task that held it.
     assert len(bench.connection.sent) == MAX_QUEUED - 1
+
+
+async def test_an_event_names_its_decision(bench: Bench) -> None:
+    """In an annotation, so that the note stays the text that people search for."""
+    bench.recorder.record(ObjectRef("Run", "ns", "a", "ns/a"), "Scheduled", "assigned to p1", decision_id="x-7")
+    await bench.send()
+    assert bench.connection.sent[0][2]["metadata"]["annotations"] == {"berth.dev/decision-id": "x-7"}

@@ -23,6 +23,7 @@ WANT_FAMILIES = {
     "berth_assumed": "gauge",
     "berth_assumed_oldest_age_seconds": "gauge",
     "berth_snapshot_age_seconds": "gauge",
+    "berth_history_entries": "gauge",
     "berth_inflight_events": "gauge",
     "berth_leader": "gauge",
     "berth_overcommitted_candidates": "gauge",

@@ -1,7 +1,7 @@
 """From a Node to a candidate: what it has, what keeps Pods off it, and which images are there. Pure."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import IntEnum
 from math import ceil
 from sys import intern
@@ -13,6 +13,7 @@ from berth_server.kinds.pod.taints import Taint, parse_taints
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.faults import Fault, Faults
 from berth_server.objects.quantity import MAX_UNITS
+from berth_server.objects.sensitive import PSEUDONYM
 
 _MAX_IMAGE: Final = 2**40
 """Bytes. What is larger counts as this: scores are cut far below."""
@@ -34,7 +35,7 @@ class NodeFacts:
 
     taints: tuple[Taint, ...] = ()
     unschedulable: bool = False
-    images: Mapping[str, int] | None = None
+    images: Mapping[str, int] | None = field(default=None, metadata=PSEUDONYM)
     fault: Fault | None = None
 
 

@@ -4,7 +4,7 @@ The state keeps these values by name; plugins look them up through the view. Pur
 """
 
 from collections.abc import Hashable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from berth_server.kinds.pod.candidate import NODES
@@ -14,6 +14,7 @@ from berth_server.kinds.pod.spec import VOLUME_BINDING, ClaimUse, PodNeeds
 from berth_server.objects.faults import Faults
 from berth_server.objects.related import Related
 from berth_server.objects.resources import Resource
+from berth_server.objects.sensitive import PSEUDONYM
 from berth_server.state.view import View
 
 NAMESPACE: Final = Namespace.kind
@@ -37,7 +38,7 @@ class VolumeFacts:
     nodes: tuple[NodeTerm, ...] | None
     zones: tuple[tuple[str, frozenset[str]], ...]
     driver: str
-    handle: str
+    handle: str = field(metadata=PSEUDONYM)
 
 
 def related_of(resource: Resource) -> Related | None:

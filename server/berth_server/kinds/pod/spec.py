@@ -5,7 +5,7 @@ what Berth does not judge as a caveat. This module must not look at any Node.
 """
 
 from collections.abc import Hashable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any, Final
 
@@ -27,6 +27,7 @@ from berth_server.kinds.pod.terms import (
 from berth_server.objects.faults import Fault, Faults
 from berth_server.objects.item import Item, Requests
 from berth_server.objects.resources import ObjectMeta
+from berth_server.objects.sensitive import PSEUDONYM
 
 INVALID_PORTS: Final = "InvalidPorts"
 INVALID_SPEC: Final = "InvalidSpec"
@@ -83,7 +84,7 @@ class PodNeeds:
     spreads: tuple[Spread, ...]
     preferred_spreads: tuple[Spread, ...]
     host_ports: tuple[HostPort, ...]
-    images: tuple[str, ...]
+    images: tuple[str, ...] = field(metadata=PSEUDONYM)
     claims: tuple[ClaimUse, ...]
     scheduler_name: str
     gates: tuple[str, ...]

@@ -181,7 +181,12 @@ class Binder:
         began = core.clock.monotonic()
         async with self._room:
             # The failures are told inside of the span, so that their log lines belong to it.
-            with core.tracer.span("bind", default_parent=self._trace_of(reservation), run_uid=item.uid):
+            with core.tracer.span(
+                "bind",
+                default_parent=self._trace_of(reservation),
+                run_uid=item.uid,
+                decision_id=reservation.decision_id,
+            ):
                 core.budget.other(core.clock.monotonic())
                 try:
                     version = await core.writer.write(outgoing(item), core.kind(item).assignment(candidate))
@@ -191,7 +196,12 @@ class Binder:
                     return self._refused(reservation, error)
                 except Exception as error:
                     # A bug, and before anything was sent: whatever comes later the writer calls an unknown outcome.
-                    core.log.exception("bind failed by a bug", run_uid=item.uid, namespace=item.namespace)
+                    core.log.exception(
+                        "bind failed by a bug",
+                        run_uid=item.uid,
+                        decision_id=reservation.decision_id,
+                        namespace=item.namespace,
+                    )
                     return self._failed(reservation, error)
         core.metrics.cycle_duration["bind"].observe(core.clock.monotonic() - began)
         self.count_scheduled(reservation)
@@ -213,6 +223,7 @@ class Binder:
             "Scheduled",
             f"assigned to {candidate.name}",
             related=ObjectRef(candidate.kind, candidate.namespace, candidate.name, candidate.uid),
+            decision_id=reservation.decision_id,
         )
 
     def _unknown(self, reservation: Reservation, error: OutcomeUnknownError) -> _Written:
@@ -223,7 +234,13 @@ class Binder:
         core.reservations.unknown(reservation, max(reservation.version, error.version))
         self._unsettled(reservation)
         core.ingest.tell()
-        core.log.warning("outcome of a bind is unknown", run_uid=item.uid, namespace=item.namespace, reason=str(error))
+        core.log.warning(
+            "outcome of a bind is unknown",
+            run_uid=item.uid,
+            decision_id=reservation.decision_id,
+            namespace=item.namespace,
+            reason=str(error),
+        )
         return _Written(0, _unconfirmed(item))
 
     def _refused(self, reservation: Reservation, error: KubeError) -> _Written:

@@ -29,6 +29,7 @@ def reservation_info(core: Core, reservation: Reservation) -> answers.Reservatio
         held_until=held_until,
         owner=reservation.owner,
         created_at=instant(reservation.created_at),
+        decision_id=reservation.decision_id,
     )
 
 

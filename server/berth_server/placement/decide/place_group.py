@@ -25,8 +25,10 @@ from berth_server.placement.decide.quota import check_quota
 from berth_server.placement.decide.rejections import Rejections
 from berth_server.placement.decide.steps import ShortSteps
 from berth_server.placement.decide.trees import Trees
+from berth_server.placement.decisions import Basis
 from berth_server.placement.failures import PlacementError, Reason
 from berth_server.placement.group_answers import GroupOutcome, PlanGroupAnswer, ReserveGroupAnswer
+from berth_server.placement.history import results
 from berth_server.placement.questions import ReserveGroupQuestion
 from berth_server.placement.work import attempts
 from berth_server.placement.work.attempts import Attempt
@@ -80,11 +82,13 @@ class GroupPlacer:
         held = [] if root is None else self._own(root, question.owner, attempt)
         if root is not None and held:
             return await self._renewed(root, held, question)
+        began = core.clock.wall(), core.clock.monotonic()
         whole = self._trees.assembled(found)
         if not isinstance(whole, Whole):
             _note(attempt, attempts.Verdict.HELD, *_words(whole))
             return ReserveGroupAnswer(self._planner.not_evaluated(whole))
         self._check_ours(whole, attempt)
+        assert root is not None
         if attempt is not None:
             attempt.size = sum(len(leaf.pending) for leaf in leaves(whole.tree))
         rejections = Rejections(core, self._planner.explain if question.explained else None)
@@ -98,6 +102,8 @@ class GroupPlacer:
         if plan.outcome is not GroupOutcome.SCHEDULED:
             self._decided(whole, outcome)
         if not outcome.fits:
+            if plan.outcome is not GroupOutcome.SCHEDULED:
+                self._record(root, outcome, question, generation, began)
             self._failed(attempt, whole, outcome, rejections)
             return ReserveGroupAnswer(plan)
         unjudged = self._unjudged(outcome)
@@ -105,7 +111,12 @@ class GroupPlacer:
             _note(attempt, attempts.Verdict.NOT_JUDGED, (IneligibleReason.NOT_JUDGED.value,), unjudged)
             why = {"why": IneligibleReason.NOT_JUDGED.value}
             raise PlacementError(Reason.NOT_ELIGIBLE, f"{unjudged}. Its group is not placed.", metadata=why)
+        if attempt is None:
+            check_quota(core, [each.item for each in outcome.placed], question.owner)
+        decision_id = self._record(root, outcome, question, generation, began)
         taken = self._take(whole.tree.uid, outcome, question, attempt)
+        for reservation in taken:
+            reservation.decision_id = decision_id
         return self._held_by(plan, taken, question)
 
     def _own(self, root: Group, owner: str, attempt: Attempt | None) -> list[Reservation]:
@@ -124,6 +135,19 @@ class GroupPlacer:
                 error = not_eligible(item, why)
                 _note(attempt, attempts.Verdict.HELD, (error.metadata["why"],), error.message)
                 raise error
+
+    def _record(
+        self, root: Group, outcome: Outcome, question: ReserveGroupQuestion, generation: int, began: tuple[int, float]
+    ) -> str:
+        """Record a decision whose evaluation began at `generation`, and return its id."""
+        core = self._core
+        basis = Basis.INTERLEAVED if core.state.journal.changed_since(generation) else Basis.SNAPSHOT
+        result = results.of_group(core.state, outcome)
+        profile = question.read.profile or next(iter(core.reader.engines))
+        decision_id = core.decisions.record(root, result, question.owner, profile, basis, began)
+        if (attempt := core.attempts.find(question.attempt_id)) is not None:
+            attempt.decision_id = decision_id
+        return decision_id
 
     def _held_by(
         self, plan: PlanGroupAnswer, held: Sequence[Reservation], question: ReserveGroupQuestion
@@ -150,8 +174,6 @@ class GroupPlacer:
         self, root: str, outcome: Outcome, question: ReserveGroupQuestion, attempt: Attempt | None
     ) -> list[Reservation]:
         core = self._core
-        if attempt is None:
-            check_quota(core, [each.item for each in outcome.placed], question.owner)
         seats = []
         for each in outcome.placed:
             part = None if attempt is None else core.attempts.part(attempt, each.item.uid)

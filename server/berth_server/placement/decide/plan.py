@@ -15,7 +15,9 @@ from berth_server.placement.decide.diagnosis import NOTHING_TO_JUDGE, summarize
 from berth_server.placement.decide.dry_run import answered, dry_run
 from berth_server.placement.decide.quota import check_quota
 from berth_server.placement.decide.read import chosen, rejection_at
+from berth_server.placement.decisions import Basis
 from berth_server.placement.failures import PlacementError
+from berth_server.placement.history import results
 from berth_server.placement.questions import PlanQuestion, existing
 from berth_server.placement.work.attempts import Attempt, Verdict
 from berth_server.state.reservations import Reservation
@@ -105,15 +107,29 @@ class Planner:
         if decision.row < 0:
             reasons = tuple(reason.reason for reason in diagnosis.reasons) or (words.none,)
             _note(attempt, Verdict.UNSCHEDULABLE, reasons, diagnosis.message)
+            result = results.of_cycle(cycle, decision.row, diagnosis)
+            decision_id = core.decisions.record(item, result, question.owner, cycle.profile.name)
+            if attempt is not None:
+                attempt.decision_id = decision_id
             return answered(core, cycle, diagnosis, answers.Unschedulable())
         with core.tracer.span("reserve"):
             row = chosen(core.kind(item), cycle, decision.row)
-            reservation = self.reserve(cycle, row, question.owner, question.hold, question.attempt_id)
+            reservation = self.reserve(cycle, row, question.owner, question.hold, question.attempt_id, diagnosis)
+        core.tracer.annotate("decision_id", reservation.decision_id)
         return answered(core, cycle, diagnosis, answers.Reserved(reservation_info(core, reservation)))
 
-    def reserve(self, cycle: Cycle, row: int, owner: str, hold: float, attempt_id: str) -> Reservation:
+    def reserve(
+        self,
+        cycle: Cycle,
+        row: int,
+        owner: str,
+        hold: float,
+        attempt_id: str,
+        diagnosis: answers.Diagnosis | None = None,
+    ) -> Reservation:
         """Ask the whole filter chain about `row` as it is now, then take the room.
 
+        `diagnosis`: of the cycle that chose the row; None if the caller named it.
         Raises PlacementError RESERVATION_CONFLICT with the rejection, or TOO_MANY_HELD; then nothing was taken.
         """
         core, item = self._core, cycle.item
@@ -124,6 +140,9 @@ class Planner:
             core.metrics.reservation_conflicts["reserve"].inc()
             raise conflict(item, cycle.view.columns.names[row], rejection_at(cycle, row, code))
         check_quota(core, (item,), owner)
+        result = results.of_cycle(cycle, row, diagnosis or NOTHING_TO_JUDGE)
+        basis = Basis.CALLER if diagnosis is None else Basis.SNAPSHOT
+        decision_id = core.decisions.record(item, result, owner, cycle.profile.name, basis)
         reservation = core.reservations.hold(
             item,
             core.state.candidates[cycle.view.columns.uids[row]],
@@ -133,6 +152,7 @@ class Planner:
             wall=core.clock.wall(),
             profile=cycle.profile.name,
         )
+        reservation.decision_id = decision_id
         _note(attempt, Verdict.RESERVED)
         core.ingest.tell()
         self._reserved(attempt_id)

@@ -201,7 +201,9 @@ class Writer(Protocol):
 class Recorder(Protocol):
     """Kubernetes Events for people who look at one object. Never waits, never fails; what is too much is dropped."""
 
-    def record(self, regarding: ObjectRef, reason: str, note: str, *, related: ObjectRef | None = None) -> None:
+    def record(
+        self, regarding: ObjectRef, reason: str, note: str, *, related: ObjectRef | None = None, decision_id: str = ""
+    ) -> None:
         """Tell that `reason` happened to an object, `related` being its candidate.
 
         It is Scheduled, FailedScheduling or GroupBelowMinCount.
@@ -212,5 +214,7 @@ class Recorder(Protocol):
 class NoEvents:
     """The Recorder that tells nobody."""
 
-    def record(self, regarding: ObjectRef, reason: str, note: str, *, related: ObjectRef | None = None) -> None:
+    def record(
+        self, regarding: ObjectRef, reason: str, note: str, *, related: ObjectRef | None = None, decision_id: str = ""
+    ) -> None:
         """See Recorder."""

@@ -1,10 +1,13 @@
 """The read-only questions that people ask of the service. Nothing here has behaviour."""
 
-from collections.abc import Sequence
+from collections.abc import AsyncGenerator, Sequence
 from typing import TYPE_CHECKING, Protocol
+
+from berth_server.objects.selectors import EVERYTHING, Selector
 
 if TYPE_CHECKING:
     from berth_server.placement import advice, answers, group_answers
+    from berth_server.placement.decisions import DecisionsAnswer, DecisionsQuestion
 
 
 class Inspection(Protocol):
@@ -21,6 +24,7 @@ class Inspection(Protocol):
         namespace: str,
         phases: Sequence[str],
         names: Sequence[str] = (),
+        selector: Selector = EVERYTHING,
         page_size: int,
         page_token: str,
     ) -> "answers.Page[answers.ItemSummary]":
@@ -34,19 +38,27 @@ class Inspection(Protocol):
         ...
 
     async def list_candidates(
-        self, *, kind: str, namespace: str, pool: str, names: Sequence[str] = (), page_size: int, page_token: str
+        self,
+        *,
+        kind: str,
+        namespace: str,
+        pool: str,
+        names: Sequence[str] = (),
+        selector: Selector = EVERYTHING,
+        page_size: int,
+        page_token: str,
     ) -> "answers.Page[answers.CandidateSummary]":
         """List the candidates for items of a kind, by namespace and name; all if `pool` and `names` are empty."""
         ...
 
     async def list_reservations(
-        self, *, namespace: str, page_size: int, page_token: str
+        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
     ) -> "answers.Page[answers.ReservationInfo]":
         """List the room that is taken and not yet seen as assigned, oldest first."""
         ...
 
     async def list_pending(
-        self, *, namespace: str, page_size: int, page_token: str
+        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
     ) -> "answers.Page[answers.PendingItem]":
         """List what waits in the queue, next first."""
         ...
@@ -57,4 +69,12 @@ class Inspection(Protocol):
 
     async def server_info(self) -> "answers.ServerInfo":
         """Tell version, role, ages of the views, profiles and counts."""
+        ...
+
+    async def decisions(self, question: "DecisionsQuestion") -> "DecisionsAnswer":
+        """Return the decisions after an id. Any new decision ends the wait, so the answer may be empty early."""
+        ...
+
+    async def dump(self, *, redact: bool) -> AsyncGenerator[str, None]:
+        """Capture the whole state now, and return it as the chunks of one JSON document."""
         ...

@@ -26,6 +26,8 @@ def refresh(core: Core, work: Work) -> None:
     metrics.pending["backoff"].set(counts["backoff"] + counts["retry_delay"])
     metrics.pending["unschedulable"].set(counts["unschedulable"])
     metrics.inflight_events.set(counts["inflight_events"])
+    metrics.history["decisions"].set(len(core.decisions))
+    metrics.history["journal"].set(len(core.state.journal))
     metrics.assumed.set(len(core.reservations))
     oldest = next(iter(core.reservations), None)
     age = 0.0 if oldest is None else (core.clock.wall() - oldest.created_at) / 1_000_000

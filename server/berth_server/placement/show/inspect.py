@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence
 from datetime import datetime
 from hashlib import sha256
 from importlib.metadata import version as version_of
@@ -13,13 +13,17 @@ from berth_server.framework.profile import Profile
 from berth_server.objects.candidate import Candidate, CandidateRef
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
-from berth_server.objects.timestamps import instant
+from berth_server.objects.selectors import EVERYTHING, Selector
+from berth_server.objects.timestamps import format_time, instant, micros
 from berth_server.placement import answers, group_answers, paging
 from berth_server.placement.advice import ExplainAnswer, ExplainQuestion
 from berth_server.placement.advise.explain import Explainer
 from berth_server.placement.core import Core
 from berth_server.placement.decide.described import reservation_info
 from berth_server.placement.decide.trees import Trees
+from berth_server.placement.decisions import DecisionsAnswer, DecisionsQuestion
+from berth_server.placement.history import dump
+from berth_server.placement.questions import ReadOptions
 from berth_server.placement.show.groups import summaries
 from berth_server.placement.work.shown import shown_row
 from berth_server.placement.work.worklist import Work
@@ -47,6 +51,7 @@ class Inspector:
         namespace: str,
         phases: Iterable[str],
         names: Sequence[str] = (),
+        selector: Selector = EVERYTHING,
         page_size: int,
         page_token: str,
     ) -> answers.Page[answers.ItemSummary]:
@@ -60,6 +65,7 @@ class Inspector:
                 and (not namespace or item.namespace == namespace)
                 and (not wanted or (item.phase or "Pending") in wanted)
                 and (not named or item.name in named)
+                and selector.matches(item.labels)
             )
 
         scope = f"{kind}/{namespace}/{sorted(wanted)}{_short(named)}"
@@ -87,7 +93,15 @@ class Inspector:
         return answers.Page(await summaries(self._core, groups), following)
 
     async def list_candidates(
-        self, *, kind: str, namespace: str, pool: str, names: Sequence[str] = (), page_size: int, page_token: str
+        self,
+        *,
+        kind: str,
+        namespace: str,
+        pool: str,
+        names: Sequence[str] = (),
+        selector: Selector = EVERYTHING,
+        page_size: int,
+        page_token: str,
     ) -> answers.Page[answers.CandidateSummary]:
         """See ports.Inspection."""
         self._core.reader.check_kind(kind, "kind")
@@ -100,6 +114,7 @@ class Inspector:
                 and (not namespace or candidate.namespace == namespace)
                 and (not pool or candidate.pool.name == pool)
                 and (not named or candidate.name in named)
+                and selector.matches(candidate.labels or {})
             )
 
         scope = f"candidates/{kind}/{namespace}/{pool}{_short(named)}"
@@ -111,7 +126,7 @@ class Inspector:
         return answers.Page([self._candidate(candidate) for candidate in there], following)
 
     async def list_reservations(
-        self, *, namespace: str, page_size: int, page_token: str
+        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
     ) -> answers.Page[answers.ReservationInfo]:
         """See ports.Inspection."""
         self._core.reader.lead()
@@ -119,7 +134,7 @@ class Inspector:
         held, following = await paging.smallest(
             list(self._core.reservations),
             lambda each: f"{each.created_at:020d}/{each.id}",
-            lambda each: not namespace or each.item.namespace == namespace,
+            lambda each: namespace in ("", each.item.namespace) and selector.matches(each.item.labels),
             page_size,
             page_token,
             f"reservations/{namespace}",
@@ -127,7 +142,7 @@ class Inspector:
         return answers.Page([reservation_info(self._core, each) for each in held], following)
 
     async def list_pending(
-        self, *, namespace: str, page_size: int, page_token: str
+        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
     ) -> answers.Page[answers.PendingItem]:
         """See ports.Inspection."""
         self._core.reader.lead()
@@ -144,6 +159,8 @@ class Inspector:
             uid = entry.key.uid
             item = state.groups.get(uid) if entry.key.is_group else state.items.get(uid)
             if item is None or (namespace and item.namespace != namespace):
+                continue
+            if not selector.matches(item.labels if isinstance(item, Item) else {}):
                 continue
             number += 1
             if number > start + page_size:
@@ -180,6 +197,17 @@ class Inspector:
             brake=core.brakes.reason(),
             as_of=self._as_of,
         )
+
+    async def decisions(self, question: DecisionsQuestion) -> DecisionsAnswer:
+        """See ports.Inspection."""
+        self._core.reader.lead()
+        return await self._core.decisions.read(question)
+
+    async def dump(self, *, redact: bool) -> AsyncGenerator[str, None]:
+        """See ports.Inspection."""
+        self._core.reader.check_view(ReadOptions())
+        as_of = None if self._as_of is None else micros(format_time(self._as_of))
+        return dump.write(await dump.take(self._core, as_of, redact=redact))
 
     def _counts(self) -> dict[str, int]:
         core = self._core

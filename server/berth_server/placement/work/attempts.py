@@ -64,6 +64,7 @@ class Attempt:
     until: float = 0.0
     refused: int = 0
     trace: object = None
+    decision_id: str = ""
     is_group: bool = False
     size: int = 1
     parts: "dict[str, Attempt]" = field(default_factory=dict)

@@ -66,7 +66,7 @@ class Endings:
             self._groups.tell(attempt, outcome)
         item = core.state.items.get(attempt.uid)
         if item is not None and isinstance(outcome, (Unschedulable, Held)):
-            self._reporter.waits(item, outcome.message)
+            self._reporter.waits(item, outcome.message, decision_id=attempt.decision_id)
         elif item is not None and isinstance(outcome, Error) and outcome.refused:
             self._reporter.waits(item, outcome.message, attempt.message)
         self._core.queue.done(attempt.number, outcome, core.clock.monotonic())

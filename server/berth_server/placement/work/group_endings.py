@@ -52,7 +52,7 @@ class GroupEndings:
         is_final = attempt.verdict is Verdict.UNSCHEDULABLE or (isinstance(outcome, Error) and outcome.refused)
         if is_final and isinstance(outcome, (Unschedulable, Error)):
             for item in self._groups.waiting(attempt.uid):
-                self._reporter.waits(item, outcome.message)
+                self._reporter.waits(item, outcome.message, decision_id=attempt.decision_id)
 
     def _bound(self, attempt: Attempt, *, is_whole: bool) -> Outcome:
         """Room was taken: look what came of it. `is_whole`: nobody waits any more."""

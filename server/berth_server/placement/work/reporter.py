@@ -51,9 +51,9 @@ class Reporter:
         if self._core.queue.has_untold:
             self._core.time.nearer(self.next_due())
 
-    def waits(self, item: Item, message: str, note: str = "") -> None:
+    def waits(self, item: Item, message: str, note: str = "", *, decision_id: str = "") -> None:
         """The item waits, and this is why; `note`: what the Event says, if that is more."""
-        self._core.recorder.record(outgoing(item).ref, "FailedScheduling", note or message)
+        self._core.recorder.record(outgoing(item).ref, "FailedScheduling", note or message, decision_id=decision_id)
         if same_reasons(item.message, message) or item.stage is not Stage.PENDING:
             self._drop(item.uid)
             return

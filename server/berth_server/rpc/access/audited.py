@@ -83,7 +83,7 @@ class AuditedService:
         """See ports.Service."""
         about = {**_item(question.item), "candidate": question.candidate.name}
         answer = await self._told("reserve", question.owner, self._service.reserve(question), about)
-        self._say("reserve", question.owner, "Reserved", {**about, "reservation": answer.reservation.id})
+        self._say("reserve", question.owner, "Reserved", {**about, **_ids(answer.reservation)})
         return answer
 
     async def release(self, question: questions.ReleaseQuestion) -> bool:
@@ -110,21 +110,23 @@ class AuditedService:
 
     async def pop(self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS) -> Sequence[answers.PoppedItem]:
         """See ports.Service."""
-        popped = await self._told("pop", _caller(), self._service.pop(max_items=max_items, wait=wait, lease=lease), {})
+        popped = await self._told(
+            "pop", audited_caller(), self._service.pop(max_items=max_items, wait=wait, lease=lease), {}
+        )
         for each in popped:
-            self._say("pop", _caller(), "Popped", {**_item(each.item), "attempt_id": each.attempt_id})
+            self._say("pop", audited_caller(), "Popped", {**_item(each.item), "attempt_id": each.attempt_id})
         return popped
 
     async def done(self, attempt_id: str) -> None:
         """See ports.Service."""
-        await self._told("done", _caller(), self._service.done(attempt_id), {"attempt_id": attempt_id})
-        self._say("done", _caller(), "Done", {"attempt_id": attempt_id})
+        await self._told("done", audited_caller(), self._service.done(attempt_id), {"attempt_id": attempt_id})
+        self._say("done", audited_caller(), "Done", {"attempt_id": attempt_id})
 
     def abandon(self, attempt_ids: Sequence[str]) -> None:
         """See ports.Service."""
         self._service.abandon(attempt_ids)
         for attempt_id in attempt_ids:
-            self._say("pop", _caller(), "Abandoned", {"attempt_id": attempt_id})
+            self._say("pop", audited_caller(), "Abandoned", {"attempt_id": attempt_id})
 
     async def _told(self, verb: str, owner: str, work: Awaitable[Answer], about: dict[str, str]) -> Answer:
         """Do it; tell how it failed, whatever it was: a write that is cut off may have landed."""
@@ -144,7 +146,7 @@ class AuditedService:
             return
         decided = result.result
         if isinstance(decided, (answers.Reserved, answers.AlreadyReserved)):
-            about |= {"candidate": decided.reservation.candidate.name, "reservation": decided.reservation.id}
+            about |= {"candidate": decided.reservation.candidate.name, **_ids(decided.reservation)}
         self._say("plan", question.owner, type(decided).__name__, about)
 
     def _reserved(self, reservation_id: str) -> dict[str, str]:
@@ -156,11 +158,15 @@ class AuditedService:
             "item": f"{found.kind}/{found.name}",
             "run_uid": found.uid,
             "candidate": found.candidate.name,
-            "reservation": reservation_id,
+            **_ids(found),
         }
 
     def _say(self, verb: str, owner: str, outcome: str, about: dict[str, str]) -> None:
         self._log.info("call", verb=verb, caller=owner, outcome=outcome, **about)
+
+
+def _ids(reservation: answers.ReservationInfo) -> dict[str, str]:
+    return {"reservation": reservation.id, "decision_id": reservation.decision_id}
 
 
 def _named(what: questions.GroupRef | questions.ExistingItem) -> dict[str, str]:
@@ -173,6 +179,7 @@ def _item(item: questions.ItemRef) -> dict[str, str]:
     return {"namespace": item.namespace, "item": f"{item.kind}/{item.name}", "run_uid": item.uid}
 
 
-def _caller() -> str:
+def audited_caller() -> str:
+    """Return who makes the current call, as audit lines name them."""
     caller = calling.get()
     return "local" if caller is None else caller.identity

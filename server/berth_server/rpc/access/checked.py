@@ -4,12 +4,14 @@ It stands between the servicers and placement, behind the decoding, so the names
 then used. The driver of this process does not pass through here.
 """
 
-from collections.abc import Sequence
+from collections.abc import AsyncGenerator, Sequence
 from dataclasses import replace
 
 from berth_server.objects.access import Right
 from berth_server.objects.candidate import PoolKey
+from berth_server.objects.selectors import EVERYTHING, Selector
 from berth_server.placement import advice, answers, group_answers, questions
+from berth_server.placement.decisions import DecisionsAnswer, DecisionsQuestion
 from berth_server.placement.ports import LEASE_SECONDS, Inspection, Service
 from berth_server.rpc.access import rights
 from berth_server.rpc.access.doorman import Doorman
@@ -163,13 +165,20 @@ class CheckedInspection:
         namespace: str,
         phases: Sequence[str],
         names: Sequence[str] = (),
+        selector: Selector = EVERYTHING,
         page_size: int,
         page_token: str,
     ) -> answers.Page[answers.ItemSummary]:
         """See ports.Inspection."""
         await self._doorman.check(rights.ITEMS.within(namespace))
         return await self._inspection.list_items(
-            kind=kind, namespace=namespace, phases=phases, names=names, page_size=page_size, page_token=page_token
+            kind=kind,
+            namespace=namespace,
+            phases=phases,
+            names=names,
+            selector=selector,
+            page_size=page_size,
+            page_token=page_token,
         )
 
     async def list_groups(
@@ -182,32 +191,60 @@ class CheckedInspection:
         )
 
     async def list_candidates(
-        self, *, kind: str, namespace: str, pool: str, names: Sequence[str] = (), page_size: int, page_token: str
+        self,
+        *,
+        kind: str,
+        namespace: str,
+        pool: str,
+        names: Sequence[str] = (),
+        selector: Selector = EVERYTHING,
+        page_size: int,
+        page_token: str,
     ) -> answers.Page[answers.CandidateSummary]:
         """See ports.Inspection."""
         await self._doorman.check(rights.CANDIDATES.within(namespace))
         return await self._inspection.list_candidates(
-            kind=kind, namespace=namespace, pool=pool, names=names, page_size=page_size, page_token=page_token
+            kind=kind,
+            namespace=namespace,
+            pool=pool,
+            names=names,
+            selector=selector,
+            page_size=page_size,
+            page_token=page_token,
         )
 
     async def list_reservations(
-        self, *, namespace: str, page_size: int, page_token: str
+        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
     ) -> answers.Page[answers.ReservationInfo]:
         """See ports.Inspection."""
         await self._doorman.check(rights.RESERVATIONS.within(namespace))
-        return await self._inspection.list_reservations(namespace=namespace, page_size=page_size, page_token=page_token)
+        return await self._inspection.list_reservations(
+            namespace=namespace, selector=selector, page_size=page_size, page_token=page_token
+        )
 
     async def list_pending(
-        self, *, namespace: str, page_size: int, page_token: str
+        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
     ) -> answers.Page[answers.PendingItem]:
         """See ports.Inspection."""
         await self._doorman.check(rights.PENDING.within(namespace))
-        return await self._inspection.list_pending(namespace=namespace, page_size=page_size, page_token=page_token)
+        return await self._inspection.list_pending(
+            namespace=namespace, selector=selector, page_size=page_size, page_token=page_token
+        )
 
     async def queue_stats(self) -> answers.QueueStats:
         """See ports.Inspection. It is of the whole cluster."""
         await self._doorman.check(rights.PENDING)
         return await self._inspection.queue_stats()
+
+    async def decisions(self, question: DecisionsQuestion) -> DecisionsAnswer:
+        """See ports.Inspection. A decision has counts, and names no candidate but those that were chosen."""
+        await self._doorman.check(rights.DECISIONS.within(question.namespace))
+        return await self._inspection.decisions(question)
+
+    async def dump(self, *, redact: bool) -> AsyncGenerator[str, None]:
+        """See ports.Inspection. It shows every tenant, so the right is cluster-wide."""
+        await self._doorman.check(rights.DUMPS)
+        return await self._inspection.dump(redact=redact)
 
     async def server_info(self) -> answers.ServerInfo:
         """See ports.Inspection. Every caller who is known may know it."""

@@ -20,6 +20,8 @@ ITEMS: Final = Right("list", "items")
 CANDIDATES: Final = Right("list", "candidates")
 RESERVATIONS: Final = Right("list", "reservations")
 PENDING: Final = Right("list", "pending")
+DECISIONS: Final = Right("watch", "decisions")
+DUMPS: Final = Right("get", "dumps")
 
 RIGHTS: Final[Mapping[str, tuple[Right, ...]]] = MappingProxyType(
     {
@@ -46,6 +48,8 @@ RIGHTS: Final[Mapping[str, tuple[Right, ...]]] = MappingProxyType(
         "/berth.v1.InspectionService/ListPending": (PENDING,),
         "/berth.v1.InspectionService/Explain": (READ,),
         "/berth.v1.InspectionService/GetServerInfo": (),
+        "/berth.v1.InspectionService/WatchDecisions": (DECISIONS,),
+        "/berth.v1.InspectionService/Dump": (DUMPS,),
     }
 )
 """By the path of the RPC. None: every caller who is known. Of several the call itself says which one it needs."""

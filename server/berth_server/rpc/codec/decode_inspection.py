@@ -3,8 +3,10 @@
 from typing import Final, NamedTuple
 
 from berth.v1 import inspection_service_pb2 as pb
+from berth_server.objects.selectors import Selector
 from berth_server.placement.advice import ExplainQuestion
 from berth_server.rpc.codec import fields, parts
+from berth_server.rpc.codec.label_selector import label_selector
 from berth_server.rpc.codec.manifest import POD, RUN
 from berth_server.rpc.codec.violations import Violations
 
@@ -20,6 +22,7 @@ class ItemsPage(NamedTuple):
     names: tuple[str, ...]
     page_size: int
     page_token: str
+    selector: Selector
 
 
 class GroupsPage(NamedTuple):
@@ -40,6 +43,7 @@ class CandidatesPage(NamedTuple):
     names: tuple[str, ...]
     page_size: int
     page_token: str
+    selector: Selector
 
 
 class NamespacePage(NamedTuple):
@@ -48,6 +52,7 @@ class NamespacePage(NamedTuple):
     namespace: str
     page_size: int
     page_token: str
+    selector: Selector
 
 
 def explain_question(request: pb.ExplainRequest, *, deadline: float | None) -> ExplainQuestion:
@@ -71,6 +76,7 @@ def runs_page(request: pb.ListRunsRequest) -> ItemsPage:
         names=parts.names(request.names, "names", check),
         page_size=fields.row_count(request.page_size, "page_size", check, default=DEFAULT_ROWS),
         page_token=parts.page_token(request.page_token, check),
+        selector=label_selector(request.label_selector, check),
     )
     return check.passed(page)
 
@@ -85,6 +91,7 @@ def pods_page(request: pb.ListPodsRequest) -> ItemsPage:
         names=parts.names(request.names, "names", check),
         page_size=fields.row_count(request.page_size, "page_size", check, default=DEFAULT_ROWS),
         page_token=parts.page_token(request.page_token, check),
+        selector=label_selector(request.label_selector, check),
     )
     return check.passed(page)
 
@@ -113,6 +120,7 @@ def candidates_page(request: pb.ListCandidatesRequest) -> CandidatesPage:
         names=parts.names(request.names, "names", check),
         page_size=fields.row_count(request.page_size, "page_size", check, default=DEFAULT_ROWS),
         page_token=parts.page_token(request.page_token, check),
+        selector=label_selector(request.label_selector, check),
     )
     return check.passed(page)
 
@@ -124,5 +132,6 @@ def namespace_page(request: pb.ListReservationsRequest | pb.ListPendingRequest) 
         namespace=parts.namespace_of(request.namespace, "namespace", check),
         page_size=fields.row_count(request.page_size, "page_size", check, default=DEFAULT_ROWS),
         page_token=parts.page_token(request.page_token, check),
+        selector=label_selector(request.label_selector, check),
     )
     return check.passed(page)

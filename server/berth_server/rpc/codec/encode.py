@@ -137,6 +137,7 @@ def put_reservation(into: pb.Reservation, reservation: answers.ReservationInfo) 
     if reservation.held_until is not None:
         put_instant(into.held_until, reservation.held_until)
     into.owner = reservation.owner
+    into.decision_id = reservation.decision_id
     put_instant(into.created_at, reservation.created_at)
 
 

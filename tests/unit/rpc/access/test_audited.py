@@ -31,6 +31,7 @@ ITEM = ExistingItem("Run", "team-a", "train", "u1")
 ME = "user:me/t"
 NAMED = {"namespace": "team-a", "item": "Run/train", "run_uid": "u1"}
 RESERVED = make_reservation()
+IDS = {"reservation": RESERVED.id, "decision_id": RESERVED.decision_id}
 OF_RESERVED = {"namespace": "default", "item": "Run/train", "run_uid": "run-uid", "candidate": "py-1"}
 GROUP = GroupRef("PodGroup", "team-a", "g")
 OF_GROUP = {"namespace": "team-a", "item": "PodGroup/g", "members": "1"}
@@ -68,19 +69,19 @@ def audited() -> tuple[FakeService, NullLog, AuditedService]:
         pytest.param(
             "reserve",
             ReserveQuestion(ITEM, CandidateRef("py-1", "p"), ME),
-            {"verb": "reserve", "outcome": "Reserved", "candidate": "py-1", "reservation": RESERVED.id, **NAMED},
+            {"verb": "reserve", "outcome": "Reserved", "candidate": "py-1", **IDS, **NAMED},
             id="reserve",
         ),
         pytest.param(
             "release",
             ReleaseQuestion(RESERVED.id, ME),
-            {"verb": "release", "outcome": "Released", "reservation": RESERVED.id, **OF_RESERVED},
+            {"verb": "release", "outcome": "Released", **IDS, **OF_RESERVED},
             id="release",
         ),
         pytest.param(
             "bind",
             BindQuestion(RESERVED.id, ME),
-            {"verb": "bind", "outcome": "BOUND", "reservation": RESERVED.id, **OF_RESERVED},
+            {"verb": "bind", "outcome": "BOUND", **IDS, **OF_RESERVED},
             id="bind",
         ),
         pytest.param(

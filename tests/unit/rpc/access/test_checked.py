@@ -72,6 +72,9 @@ CALLS: tuple[tuple[str, str, dict[str, Any], Right | None], ...] = (
     ("ListPending", "", {"namespace": "a"}, Right("list", "pending", "a")),
     ("Explain", "", {"item": ITEM}, READ),
     ("GetServerInfo", "", {}, None),
+    ("WatchDecisions", "", {"namespace": "a", "once": True}, Right("watch", "decisions", "a")),
+    ("WatchDecisions", "everywhere", {"once": True}, Right("watch", "decisions")),
+    ("Dump", "", {}, Right("get", "dumps")),
 )
 """An RPC, which of its forms, the request, and the one right that it takes."""
 DRIVE = "Drive"

@@ -8,6 +8,7 @@ from google.protobuf.duration_pb2 import Duration
 from berth.v1 import inspection_service_pb2 as inspection_pb
 from berth.v1 import placement_service_pb2 as pb
 from berth_server.objects.candidate import CandidateRef
+from berth_server.objects.selectors import EVERYTHING
 from berth_server.placement.answers import Failure
 from berth_server.placement.failures import Reason
 from berth_server.placement.questions import (
@@ -181,11 +182,11 @@ def test_a_wrong_plan_of_a_batch_fails_in_its_place() -> None:
 def test_decodes_lists() -> None:
     """Lists have a hundred rows by default; an empty namespace stays empty, for all."""
     runs = decode_inspection.runs_page(inspection_pb.ListRunsRequest(phases=["Running", "Pending"], names=["b"]))
-    assert runs == ("Run", "", ("Running", "Pending"), ("b",), 100, "")
+    assert runs == ("Run", "", ("Running", "Pending"), ("b",), 100, "", EVERYTHING)
     candidates = decode_inspection.candidates_page(
         inspection_pb.ListCandidatesRequest(namespace="a", runtime="py", page_size=5, page_token=NEXT)
     )
-    assert candidates == ("Run", "a", "py", (), 5, NEXT)
-    assert decode_inspection.namespace_page(inspection_pb.ListPendingRequest()) == ("", 100, "")
+    assert candidates == ("Run", "a", "py", (), 5, NEXT, EVERYTHING)
+    assert decode_inspection.namespace_page(inspection_pb.ListPendingRequest()) == ("", 100, "", EVERYTHING)
     reservations = inspection_pb.ListReservationsRequest(namespace="a", page_size=5, page_token=NEXT)
-    assert decode_inspection.namespace_page(reservations) == ("a", 5, NEXT)
+    assert decode_inspection.namespace_page(reservations) == ("a", 5, NEXT, EVERYTHING)

@@ -1,0 +1,30 @@
+"""`--log-decisions on`: one log line for each decision. It reads the ring like any watcher, outside the cycle."""
+
+from typing import Any
+
+from berth_server.placement.core import Core
+from berth_server.placement.decide.steps import ShortSteps
+from berth_server.placement.decisions import DecisionsQuestion
+from berth_server.placement.history.watch import HEARTBEAT_SECONDS
+
+
+async def log_decisions(core: Core, log: Any) -> None:
+    """Log decisions until cancelled."""
+    since_id, pause = "", ShortSteps(core.clock)
+    while True:
+        answer = await core.decisions.read(DecisionsQuestion(since_id, wait=HEARTBEAT_SECONDS))
+        since_id = answer.resume_id
+        if answer.gap is not None:
+            log.warning("decisions were made faster than they could be logged", missed=answer.gap.missed)
+        for each in answer.decisions:
+            placements = each.result.placements
+            log.info(
+                "decision",
+                decision_id=each.id,
+                namespace=each.namespace,
+                item=f"{each.kind}/{each.name}",
+                run_uid=each.uid,
+                generation=each.generation,
+                result=f"{len(placements)} members reserved" if len(placements) > 1 else str(each.result),
+            )
+            await pause()

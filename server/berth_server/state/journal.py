@@ -1,0 +1,47 @@
+"""An undo log of the state: what each recent change replaced, so that a copy can be rewound to a past decision.
+
+States are made of immutable values, so an entry is one reference and nothing is copied. A heartbeat that changes no
+decision is not logged. `ClusterState` is the only writer, and no decision may depend on this log.
+"""
+
+from collections import deque
+from enum import Enum
+from typing import Any, Final
+
+CAPACITY: Final = 16_384
+"""Entries. An item causes about eight between its creation and its deletion."""
+
+
+class Table(Enum):
+    """The part of the state that an entry belongs to. A state can be rebuilt from these, in this order."""
+
+    RELATED = "related"
+    """`RelatedKey` -> `Related`."""
+    CANDIDATES = "candidates"
+    """UID -> (`Candidate`, its availability)."""
+    GROUPS = "groups"
+    """UID -> `Group`."""
+    ITEMS = "items"
+    """UID -> `Item`."""
+    HOLDS = "holds"
+    """Item UID -> (candidate UID, the candidate's name if the hold follows the name)."""
+
+
+Undo = tuple[int, Table, Any, Any]
+"""The generation before the change, the table, the key, and the value that was replaced (None: there was none)."""
+
+
+class Journal(deque[Undo]):
+    """The newest entries, oldest first."""
+
+    def __init__(self, capacity: int = CAPACITY) -> None:
+        super().__init__(maxlen=capacity)
+
+    @property
+    def horizon(self) -> int:
+        """The oldest generation that the state can be rewound to."""
+        return self[0][0] + 1 if len(self) == self.maxlen else 0
+
+    def changed_since(self, generation: int) -> bool:
+        """Whether anything that decisions read has changed since the state was at `generation`."""
+        return bool(self) and self[-1][0] >= generation

@@ -1,0 +1,91 @@
+"""SAME: after any history of Runs, Pods or groups, a dump replays to identical decisions, redacted or not."""
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pytest
+
+from berth_server.placement.history.dump import read
+from tests.conftest import base_seed
+from tests.harness import Harness
+from tests.members import KINDS
+from tests.oracle.pods import random_pods
+from tests.oracle.pods import worlds as pod_worlds
+from tests.oracle.worlds import random_world
+from tests.pods import stage
+from tests.property.engine_worlds import micros
+from tests.property.gang_weather import GangWeather
+from tests.property.pod_service import objects_of
+from tests.property.pod_weather import PodWeather
+from tests.property.test_pods import _move, _start
+from tests.property.weather import Weather
+from tests.replays import check_replay, dump_of
+
+WORLDS, STEPS = 12, 50
+Setting = tuple[Harness, Callable[[], Awaitable[object]]]
+"""A service, and what makes one random thing happen to its cluster."""
+
+
+async def _runs(rng: Random) -> Setting:
+    world = random_world(rng.randrange(2**31))
+    now = micros(world.as_of)
+    harness = await Harness(*world.objects, standing_at=now, wall=now, standing=rng.random() < 0.5).start()
+    return harness, Weather(rng, harness).blow
+
+
+async def _pods(rng: Random) -> Setting:
+    harness = await _start(rng)
+    return harness, PodWeather(rng, harness, others=True).blow
+
+
+async def _pods_with_every_feature(rng: Random) -> Setting:
+    world = pod_worlds.world(rng)
+    pod_worlds.nominate(rng, world)
+    harness = await stage(
+        *(
+            {"apiVersion": "storage.k8s.io/v1" if each["kind"] == "CSINode" else "v1", **each}
+            for each in objects_of(world)
+        )
+    )
+
+    async def submit() -> None:
+        pod = random_pods.pod(rng, f"new-{harness.api.version}", world.claims)
+        harness.put({"apiVersion": "v1", **pod, "spec": pod["spec"] | {"schedulerName": "berth"}})
+
+    return harness, submit
+
+
+async def _gangs(members: Any, rng: Random) -> Setting:
+    weather = GangWeather(rng, members)
+    return await weather.start(), weather.blow
+
+
+@pytest.mark.parametrize(
+    "start",
+    [
+        pytest.param(_runs, id="runs"),
+        pytest.param(_pods, id="pods"),
+        pytest.param(_pods_with_every_feature, id="pods-with-every-feature"),
+        *(pytest.param(partial(_gangs, each), id=f"gangs-of-{each.kind}") for each in KINDS),
+    ],
+)
+async def test_a_dump_replays_identically(start: Callable[[Random], Awaitable[Setting]], tmp_path: Path) -> None:
+    """The dump is taken while writes are in flight, and its JSON loses nothing of the state."""
+    identical = 0
+    for number in range(WORLDS):
+        rng = Random(f"{base_seed()}/replay/{number}")
+        harness, blow = await start(rng)
+        harness.store.held = bool(number % 2)
+        for _ in range(STEPS):
+            await blow()
+            for _ in range(rng.randrange(6)):
+                await _move(rng, harness)
+        counts = await check_replay(harness, tmp_path, redact=bool(number % 3))
+        assert not counts["skipped"], f"world {number}"
+        identical += counts["identical"]
+        dump, state = read((await dump_of(harness, tmp_path, redact=False)).read_bytes()), harness.core.state
+        assert (list(dump.items), list(dump.journal)) == (list(state.items.values()), list(state.journal))
+    assert identical >= WORLDS
