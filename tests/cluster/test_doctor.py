@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 import trustme
 
-from berth_server.app.doctor import State, examine
+from berth.cli.findings import State
+from berth_server.app.doctor import examine
 from berth_server.app.needs import needed_rights
 from berth_server.app.wiring import kinds_of
 from berth_server.config.file import Config

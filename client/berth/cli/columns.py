@@ -20,11 +20,12 @@ Cell = Callable[[Any, datetime], str]
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """A head, and the cell of a row at a moment. `wide`: with -o wide only."""
+    """A head, and the cell of a row at a moment. `wide`: with -o wide only. `ticks`: a watch ignores it."""
 
     head: str
     cell: Cell
     wide: bool = False
+    ticks: bool = False
 
 
 def age(stamp: "Timestamp", now: datetime) -> str:
@@ -71,7 +72,7 @@ def _message(row: Any, _now: datetime) -> str:
     return row.message or str(row.fault)
 
 
-_AGE: Final = Column("AGE", lambda row, now: age(row.created_at, now))
+_AGE: Final = Column("AGE", lambda row, now: age(row.created_at, now), ticks=True)
 _UID: Final = Column("UID", lambda row, _: row.key.uid, wide=True)
 RUNS: Final = (
     Column("NAMESPACE", lambda row, _: row.key.namespace),
@@ -116,8 +117,8 @@ RESERVATIONS: Final = (
     Column("ITEM", lambda row, _: f"{row.kind.lower()}/{row.item.name}"),
     Column("CANDIDATE", lambda row, _: row.candidate.name),
     Column("STATE", _reservation_state),
-    Column("AGE", lambda row, _: age(row.created_at, datetime.now(UTC))),
-    Column("LEFT", lambda row, _: left(row.held_until, datetime.now(UTC))),
+    Column("AGE", lambda row, _: age(row.created_at, datetime.now(UTC)), ticks=True),
+    Column("LEFT", lambda row, _: left(row.held_until, datetime.now(UTC)), ticks=True),
     Column("OWNER", lambda row, _: row.owner),
     Column("REQUESTS", lambda row, _: listed(row.requests, row.kind), wide=True),
     Column("ID", lambda row, _: row.id),
@@ -126,9 +127,9 @@ PENDING: Final = (
     Column("NAMESPACE", lambda row, _: row.item.namespace),
     Column("ITEM", lambda row, _: f"{row.kind.lower()}/{row.item.name}"),
     Column("STATE", _state),
-    Column("POSITION", lambda row, _: str(row.position)),
+    Column("POSITION", lambda row, _: str(row.position), ticks=True),
     Column("ATTEMPTS", lambda row, _: str(row.attempts)),
-    Column("WAIT", lambda row, _: left(row.not_before, datetime.now(UTC))),
+    Column("WAIT", lambda row, _: span(row.backoff_left.seconds) if row.HasField("not_before") else "", ticks=True),
     Column("UID", lambda row, _: row.item.uid, wide=True),
     Column("MESSAGE", lambda row, _: row.message),
 )

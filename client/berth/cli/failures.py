@@ -1,6 +1,6 @@
 """How a command ends that did not come to its answer: one line on standard error, and an exit code.
 
-0: done. 1: failed. 2: the command line is wrong (click's own). 3: nothing fits, if --exit-code asks for that.
+0: done. 1: failed. 2: the command line is wrong. 3: nothing fits, if --exit-code asks for that.
 """
 
 from typing import TYPE_CHECKING, Final
@@ -21,6 +21,12 @@ class CliError(click.ClickException):
     def show(self, file: object = None) -> None:  # noqa: ARG002 - as click calls it
         """Print it."""
         click.echo(f"error: {self.message}", err=True)
+
+
+class CommandLineError(CliError):
+    """The command line is wrong."""
+
+    exit_code = 2
 
 
 class ServerError(CliError):

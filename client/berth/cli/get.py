@@ -1,14 +1,14 @@
 """`berth get`: lists, as tables or data."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from berth.cli import columns, options
+from berth.cli import changes, columns, options
 from berth.cli.failures import CliError
 from berth.cli.printing import fields_of, print_data, print_lines, print_table
 from berth.cli.session import Session, now
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 _EXAMPLES = """\b
 Examples:
-  berth get runs -n team-a
+  berth get runs -n team-a -l app=web -w
   berth get runs train-7 -o json
   berth get candidates -A -o wide
   berth get pending -A --no-headers
@@ -27,51 +27,22 @@ Examples:
 
 @dataclass(frozen=True, slots=True)
 class _Thing:
-    """How a list is asked for and shown. `rows(client, namespace, names)`; `named`: names can be asked for."""
+    """A list: its columns, its field in JSON, its function in `berth.listing`, and the selections that that takes."""
 
     columns: Sequence[columns.Column]
     field: str
-    rows: "Callable[[Client, str, Sequence[str]], AsyncIterator[Any]]"
-    named: bool = True
-    namespaced: bool = True
-
-
-def _listing() -> Any:
-    from berth import listing  # noqa: PLC0415 - used when a server is called
-
-    return listing
+    listing: str
+    takes: Sequence[str] = ("namespace", "names", "label_selector")
+    fixed: Mapping[str, str] | None = None
 
 
 _THINGS: Final = {
-    "runs": _Thing(
-        columns.RUNS, "runs", lambda client, namespace, names: _listing().runs(client, namespace=namespace, names=names)
-    ),
-    "pods": _Thing(
-        columns.PODS, "pods", lambda client, namespace, names: _listing().pods(client, namespace=namespace, names=names)
-    ),
-    "candidates": _Thing(
-        columns.CANDIDATES,
-        "candidates",
-        lambda client, namespace, names: _listing().candidates(client, namespace=namespace, names=names),
-    ),
-    "nodes": _Thing(
-        columns.NODES,
-        "candidates",
-        lambda client, _, names: _listing().candidates(client, kind="Pod", names=names),
-        namespaced=False,
-    ),
-    "reservations": _Thing(
-        columns.RESERVATIONS,
-        "reservations",
-        lambda client, namespace, _: _listing().reservations(client, namespace=namespace),
-        named=False,
-    ),
-    "pending": _Thing(
-        columns.PENDING,
-        "items",
-        lambda client, namespace, _: _listing().pending(client, namespace=namespace),
-        named=False,
-    ),
+    "runs": _Thing(columns.RUNS, "runs", "runs"),
+    "pods": _Thing(columns.PODS, "pods", "pods"),
+    "candidates": _Thing(columns.CANDIDATES, "candidates", "candidates"),
+    "nodes": _Thing(columns.NODES, "candidates", "candidates", ("names", "label_selector"), {"kind": "Pod"}),
+    "reservations": _Thing(columns.RESERVATIONS, "reservations", "reservations", ("namespace", "label_selector")),
+    "pending": _Thing(columns.PENDING, "items", "pending", ("namespace", "label_selector")),
 }
 _ALIASES: Final = {
     "run": "runs",
@@ -88,18 +59,39 @@ _ALIASES: Final = {
 @click.argument("what", type=click.Choice([*_THINGS, *_ALIASES]), metavar="|".join(_THINGS))
 @click.argument("names", nargs=-1, metavar="[NAME]...")
 @options.namespaced
-@click.option("-A", "--all-namespaces", "everywhere", is_flag=True, help="Of all namespaces.")
+@options.all_namespaces
+@click.option("-l", "--selector", default="", metavar="SELECTOR", help="Select by labels, as in app=web,tier!=db.")
+@click.option("-w", "--watch", is_flag=True, help="Keep printing the rows that change.")
 @options.output("table", "wide", "json", "yaml", "name", default="table")
-@click.option("--no-headers", is_flag=True, help="Leave out the line of heads.")
+@options.no_headers
 @options.reads
-def get(session: Session, what: str, names: tuple[str, ...], form: str, *, everywhere: bool, no_headers: bool) -> None:
+def get(
+    session: Session,
+    what: str,
+    names: tuple[str, ...],
+    selector: str,
+    form: str,
+    *,
+    everywhere: bool,
+    watch: bool,
+    no_headers: bool,
+) -> None:
     """List Runs, Pods, candidates (Runtime Pods), nodes, reservations, or what waits in the queue."""
     what = _ALIASES.get(what, what)
     thing = _THINGS[what]
-    if names and not thing.named:
+    if names and "names" not in thing.takes:
         raise click.UsageError(f"{what} can't be asked for by name; leave out {' '.join(names)}")
+    if selector and (names or "label_selector" not in thing.takes):
+        raise click.UsageError(f"-l cannot be used with {'names' if names else what}")
+    if watch and session.cluster:
+        raise click.UsageError("-w needs a server: a cluster from files does not change")
     namespace = "" if everywhere else session.settings.namespace
-    rows, moment = session.call(lambda client: _ask(client, thing, namespace, names))
+    selection = {"namespace": namespace, "names": names, "label_selector": selector}
+    if watch:
+        shown = changes.Changes(thing.columns, columns.NAMES[what], form, namespaces=everywhere, headers=not no_headers)
+        session.follow(lambda client: _watch(client, thing, selection, shown))
+        return
+    rows, moment = session.call(lambda client: _ask(client, thing, selection))
     if names:  # a server that is older than the field answers with all
         rows = [row for row in rows if columns.NAMES[what](row).partition("/")[2] in names]
     found = {columns.NAMES[what](row).partition("/")[2] for row in rows}
@@ -108,7 +100,7 @@ def get(session: Session, what: str, names: tuple[str, ...], form: str, *, every
     elif form == "name":
         print_lines(columns.NAMES[what](row) for row in rows)
     elif rows or not names:
-        where = "" if everywhere or not thing.namespaced else f" in namespace {namespace}"
+        where = "" if everywhere or "namespace" not in thing.takes else f" in namespace {namespace}"
         table = columns.table_of(thing.columns, rows, moment, wide=form == "wide", namespaces=everywhere)
         print_table(table, f"No {what} found{where}.", headers=not no_headers)
     missing = [name for name in names if name not in found]
@@ -118,9 +110,18 @@ def get(session: Session, what: str, names: tuple[str, ...], form: str, *, every
         )
 
 
-async def _ask(client: "Client", thing: _Thing, namespace: str, names: Sequence[str]) -> tuple[list[Any], datetime]:
+async def _ask(client: "Client", thing: _Thing, selection: Mapping[str, object]) -> tuple[list[Any], datetime]:
+    from berth import listing  # noqa: PLC0415 - used when a server is called
+
     async def all_rows() -> list[Any]:
-        return [row async for row in thing.rows(client, namespace, names)]
+        arguments = {name: selection[name] for name in thing.takes}
+        return [row async for row in getattr(listing, thing.listing)(client, **arguments, **thing.fixed or {})]
 
     rows, moment = await asyncio.gather(all_rows(), now(client))
     return rows, moment
+
+
+async def _watch(client: "Client", thing: _Thing, selection: Mapping[str, object], shown: changes.Changes) -> None:
+    while True:
+        shown.show(*await _ask(client, thing, selection))
+        await asyncio.sleep(changes.INTERVAL_SECONDS)

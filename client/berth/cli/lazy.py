@@ -6,6 +6,8 @@ from typing import Any
 
 import click
 
+from berth.cli.failures import CommandLineError
+
 
 class LazyGroup(click.Group):
     """`verbs`: by name, `module:attribute` and one line of help."""
@@ -25,6 +27,16 @@ class LazyGroup(click.Group):
         module, _, attribute = self._verbs[cmd_name][0].partition(":")
         command: click.Command = getattr(import_module(module), attribute)
         return command
+
+    def invoke(self, ctx: click.Context) -> Any:
+        """Run the verb. A usage error becomes one line, like every other error."""
+        try:
+            return super().invoke(ctx)
+        except click.UsageError as error:
+            if type(error).show is not click.UsageError.show:
+                raise  # it prints something else, such as the help of a group that got no arguments
+            message = " ".join(error.format_message().split())
+            raise CommandLineError(f"{message} (see '{(error.ctx or ctx).command_path} --help')") from None
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002 - as click calls it
         """List names and their lines."""

@@ -58,9 +58,7 @@ def connected(command: F) -> F:
 
 def reads(command: F) -> F:
     """Add what says who is asked, as `connected` does, or files in the place of a server."""
-    cluster = click.option(
-        "--cluster", metavar="FILE|DIR|-", help="Ask these manifests, or a dump of kubectl, without a server."
-    )
+    cluster = click.option("--cluster", metavar="FILE|DIR|-", help="Read manifests or a dump, not a server.")
     return cluster(connected(command))
 
 
@@ -83,3 +81,5 @@ file_option = click.option(
     "-f", "--filename", metavar="FILE|-", help="A manifest instead of a name: it need not exist."
 )
 exit_code_option = click.option("--exit-code", is_flag=True, help="Exit with 3 if nothing fits.")
+all_namespaces = click.option("-A", "--all-namespaces", "everywhere", is_flag=True, help="In all namespaces.")
+no_headers = click.option("--no-headers", is_flag=True, help="Leave out the header line.")

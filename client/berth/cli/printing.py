@@ -30,6 +30,15 @@ def print_data(content: Mapping[str, Any], form: str) -> None:
     click.echo(yaml.safe_dump(content, sort_keys=False, allow_unicode=True), nl=False)
 
 
+def print_record(content: Mapping[str, Any], form: str) -> None:
+    """Print one record of a stream: a line of JSON, or a YAML document."""
+    if form == "json":
+        click.echo(json.dumps(content, ensure_ascii=False))
+    else:
+        click.echo("---")
+        print_data(content, form)
+
+
 def print_lines(lines: Iterable[str]) -> None:
     """Print lines."""
     for line in lines:

@@ -4,17 +4,18 @@ gRPC is imported here, inside of functions, so that commands that fail before th
 """
 
 import asyncio
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, aclosing
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from berth.cli.failures import CliError, failure_of
 from berth.cli.settings import Settings
+from berth.cli.terminal import Progress
 from berth.embedded import EmbeddedError, serving
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 
     from berth.client import Client
     from berth.v1 import resources_pb2 as pb
@@ -30,8 +31,47 @@ class Session:
     timeout: float
     cluster: str = ""
 
-    def call(self, ask: "Callable[[Client], Awaitable[T]]") -> T:
-        """Return what `ask` comes to. Raises CliError."""
+    def call(self, ask: "Callable[[Client], Awaitable[T]]", progress: Progress | None = None) -> T:
+        """Return the result of `ask`, showing progress if it takes long. Raises CliError."""
+        with progress or self._progress():
+            return self._run(ask)
+
+    def follow(self, show: "Callable[[Client], Awaitable[T]]") -> T | None:
+        """Run a command that prints as it goes; None if Ctrl-C ended it. Raises CliError."""
+        with self._progress() as progress:
+
+            async def connected(client: "Client") -> T:
+                progress.stop()
+                return await show(client)
+
+            try:
+                return self._run(connected)
+            except KeyboardInterrupt:
+                return None
+
+    async def in_time(self, stream: "AsyncGenerator[T, None]", pause: float = 0.0) -> "AsyncIterator[T]":
+        """Apply --timeout to each message of a stream. `pause`: seconds that the server may wait between two."""
+        import grpc  # noqa: PLC0415 - takes 80 ms
+
+        from berth.errors import BerthError  # noqa: PLC0415 - brings gRPC
+
+        limit = self.timeout
+        async with aclosing(stream):
+            while True:
+                try:
+                    async with asyncio.timeout(limit):
+                        message = await anext(stream)
+                except StopAsyncIteration:
+                    return
+                except TimeoutError:
+                    raise BerthError(grpc.StatusCode.DEADLINE_EXCEEDED, "the stream fell silent") from None
+                yield message
+                limit = self.timeout + pause
+
+    def _progress(self) -> Progress:
+        return Progress(f"reading {self.cluster}" if self.cluster else f"waiting for {self.settings.server}")
+
+    def _run(self, ask: "Callable[[Client], Awaitable[T]]") -> T:
         from berth.errors import BerthError  # noqa: PLC0415 - brings gRPC
 
         try:

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from itertools import zip_longest
 
 GAP = "   "
 
@@ -15,14 +16,27 @@ class Table:
 
     def lines(self, *, headers: bool = True) -> Iterator[str]:
         """Yield the lines. The last column is as wide as it is; an empty cell is `-`, so that columns can be cut."""
-        shown = [[_cell(cell) for cell in row] for row in self.rows]
-        if headers:
-            shown.insert(0, list(self.head))
-        widths = [max(map(len, column)) for column in zip(*shown, strict=True)]
+        return RollingTable(headers=headers).lines(self)
+
+
+class RollingTable:
+    """Lays out a table that arrives in parts: the header comes once, and columns never get narrower."""
+
+    def __init__(self, *, headers: bool) -> None:
+        self._headers = headers
+        self._widths: list[int] = []
+
+    def lines(self, table: Table) -> Iterator[str]:
+        """Yield the lines of the next part."""
+        shown = [[printable(cell) or "-" for cell in row] for row in table.rows]
+        if self._headers:
+            shown.insert(0, list(table.head))
+        needed = (max(map(len, column)) for column in zip(*shown, strict=True))
+        self._headers, self._widths = False, [max(pair) for pair in zip_longest(self._widths, needed, fillvalue=0)]
         for row in shown:
-            yield GAP.join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip()
+            yield GAP.join(cell.ljust(width) for cell, width in zip(row, self._widths, strict=True)).rstrip()
 
 
-def _cell(text: str) -> str:
-    # What is in a cluster may hold line breaks and control characters, and a terminal would obey them.
-    return "".join(char if char.isprintable() else " " for char in text) or "-"
+def printable(text: str) -> str:
+    """Replace line breaks and control characters: text from a cluster may have them, and a terminal would obey them."""
+    return text if text.isprintable() else "".join(char if char.isprintable() else " " for char in text)

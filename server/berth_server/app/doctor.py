@@ -7,15 +7,13 @@ remedy below what is wrong.
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Iterator
-from dataclasses import dataclass
 from datetime import UTC, datetime
-from enum import Enum
 from pathlib import Path
 from typing import Final
 
-import click
 from cryptography import x509
 
+from berth.cli.findings import Finding, State, print_findings
 from berth_server.app.needs import needed_rights
 from berth_server.app.wiring import DEFAULT_NAMESPACE, USER_AGENT, StartError, kinds_of
 from berth_server.config.file import Config
@@ -37,40 +35,12 @@ ALIVE_SECONDS: Final = 60.0
 ENDS_SOON_DAYS: Final = 14
 
 
-class State(Enum):
-    """How a check went. A warning alone is no failure."""
-
-    OK = "ok"
-    WARNING = "warning"
-    FAILED = "failed"
-
-
-@dataclass(frozen=True, slots=True)
-class Finding:
-    """One line. `remedy`: what to do, if it is not well."""
-
-    check: str
-    state: State
-    says: str
-    remedy: str = ""
-
-
 def doctor(settings: Settings, config: Config) -> None:
     """Print every finding; exit with 1 if any failed. Raises StartError where there is no cluster to look at."""
     if settings.cluster != KUBERNETES:
         raise StartError("doctor looks at a real cluster: leave out --cluster")
-    failed = asyncio.run(_print(settings, config))
+    failed = asyncio.run(print_findings(examine(settings, config)))
     sys.exit(1 if failed else 0)
-
-
-async def _print(settings: Settings, config: Config) -> bool:
-    failed = False
-    async for finding in examine(settings, config):
-        failed |= finding.state is State.FAILED
-        click.echo(f"{finding.state.value:<8} {finding.check:<12} {finding.says}")
-        if finding.remedy:
-            click.echo(f"{'':<8} {'':<12} -> {finding.remedy}")
-    return failed
 
 
 async def examine(settings: Settings, config: Config, *, now: int | None = None) -> AsyncIterator[Finding]:

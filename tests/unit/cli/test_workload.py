@@ -82,7 +82,7 @@ def test_what_cannot_be_read(arguments: list[str], text: str | None, want: str) 
 def test_wrong_command_lines(arguments: list[str]) -> None:
     """Exit code 2 as well, and a sentence."""
     result = _lint(*arguments, text="")
-    assert (result.exit_code, "Error: " in result.stderr) == (2, True)
+    assert (result.exit_code, result.stderr[:7], result.stderr.count("\n")) == (2, "error: ", 1)
 
 
 def test_rule_sets_and_single_rules() -> None:

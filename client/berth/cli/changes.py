@@ -1,0 +1,55 @@
+"""`berth get --watch`: compares successive lists and prints the rows that were added, modified or deleted.
+
+The API has no watch on lists, so a state that lasts less than the interval between two lists may not be shown.
+"""
+
+from collections.abc import Callable, Sequence
+from datetime import datetime
+from typing import Any, Final
+
+from berth.cli.columns import Column, table_of
+from berth.cli.printing import fields_of, print_lines, print_record
+from berth.cli.table import RollingTable, Table
+
+INTERVAL_SECONDS: Final = 2.0
+
+
+class Changes:
+    """Remembers the previous list. A row is modified if a cell of its wide form differs, other than by time passing."""
+
+    def __init__(
+        self, columns: Sequence[Column], name: Callable[[Any], str], form: str, *, namespaces: bool, headers: bool
+    ) -> None:
+        self._columns = columns
+        self._name = name
+        self._form = form
+        self._namespaces = namespaces
+        self._rolling = RollingTable(headers=headers)
+        self._known: dict[tuple[str, str], tuple[dict[str, str], Any]] = {}
+
+    def show(self, rows: Sequence[Any], now: datetime) -> None:
+        """Print how `rows` differ from the previous ones."""
+        events = self._compare(rows, now)
+        if self._form in ("json", "yaml"):
+            for event, row in events:
+                print_record({"type": event, "object": fields_of(row)}, self._form)
+        elif self._form == "name":
+            print_lines(self._name(row) for _, row in events)
+        elif events:
+            changed = [row for _, row in events]
+            table = table_of(self._columns, changed, now, wide=self._form == "wide", namespaces=self._namespaces)
+            cells = [[event, *each] for (event, _), each in zip(events, table.rows, strict=True)]
+            print_lines(self._rolling.lines(Table(["EVENT".ljust(len("MODIFIED")), *table.head], cells)))
+
+    def _compare(self, rows: Sequence[Any], now: datetime) -> list[tuple[str, Any]]:
+        before, self._known = self._known, {}
+        events = []
+        for row in rows:
+            cells = {each.head: each.cell(row, now) for each in self._columns if not each.ticks}
+            key = cells.get("NAMESPACE", ""), self._name(row)
+            self._known[key] = cells, row
+            if key not in before:
+                events.append(("ADDED", row))
+            elif before.pop(key)[0] != cells:
+                events.append(("MODIFIED", row))
+        return [*events, *(("DELETED", row) for _, row in before.values())]

@@ -1,0 +1,89 @@
+"""Lays out one screen of `berth top`. It calls no server and prints nothing."""
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Final
+
+from berth.cli import columns, watch
+from berth.cli.amounts import of_item
+from berth.cli.table import Table, printable
+from berth.cli.terminal import coloured
+
+if TYPE_CHECKING:
+    from berth.v1 import history_pb2 as history_pb
+    from berth.v1 import inspection_service_pb2 as pb
+
+_BAR: Final = 20
+_GIB: Final = 2**30
+
+
+@dataclass(slots=True)
+class Frame:
+    """The answers behind one screen. `namespace`: empty for all. `decisions`: newest first."""
+
+    info: "pb.GetServerInfoResponse"
+    namespace: str
+    candidates: "list[pb.CandidateSummary]" = field(default_factory=list)
+    pending: "list[pb.PendingItem]" = field(default_factory=list)
+    decisions: "list[history_pb.Decision]" = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+
+
+def lines_of(frame: Frame, height: int | None = None) -> list[str]:
+    """Return the screen. If it is taller than `height`, the longest tables lose rows first."""
+    scope = f"namespace {frame.namespace}" if frame.namespace else "all namespaces"
+    lines = [f"Berth {frame.info.version}, {scope}, generation {frame.info.generation}"]
+    brake = [f"Placement is paused: {frame.info.brake}"] if frame.info.brake else []
+    lines += [coloured(printable(note), "yellow") for note in (*brake, *frame.notes)]
+    now = datetime.now(UTC)
+    every = (
+        Table(["POOL", "READY", "RESOURCE", "USED", "CAPACITY", "LOAD"], list(_pools(frame.candidates))),
+        _waiting(frame.pending),
+        columns.table_of(watch.COLUMNS, frame.decisions, now, wide=False, namespaces=not frame.namespace),
+    )
+    tables = [list(table.lines()) for table in every if table.rows]
+    most = max(map(len, tables), default=0)
+    while height and most > 3 and len(lines) + sum(1 + min(len(each), most) for each in tables) > height:
+        most -= 1
+    for head, *rows in tables:
+        shown = rows if len(rows) < most else [*rows[: most - 2], f"... and {len(rows) - most + 2} more"]
+        lines += ["", coloured(head, "cyan"), *shown]
+    return lines[:height]
+
+
+def _pools(candidates: "Sequence[pb.CandidateSummary]") -> Iterator[list[str]]:
+    """Yield a row for each resource of each pool. Candidates that take no items add neither capacity nor use."""
+    pools: defaultdict[str, list[pb.CandidateSummary]] = defaultdict(list)
+    for each in candidates:
+        pools["nodes" if each.kind == "Pod" else f"{each.namespace}/{each.runtime}"].append(each)
+    for name, members in sorted(pools.items()):
+        ready, kind = [each for each in members if each.available], members[0].kind
+        used, capacity = Counter[str](), Counter[str]()
+        for each in ready:
+            for resource, use in each.resources.items():
+                used[resource] += use.used
+                capacity[resource] += use.capacity
+        pool = [name, f"{len(ready)}/{len(members)}"]
+        for resource, total in sorted((+capacity).items()):
+            amounts = [_amount(kind, resource, value) for value in (used[resource], total)]
+            yield [*pool, resource, *amounts, _bar(used[resource] / total)]
+        if not +capacity:
+            yield [*pool, "", "", "", ""]
+
+
+def _amount(kind: str, resource: str, value: int) -> str:
+    return f"{value / _GIB:.1f}Gi" if value > _GIB and value % _GIB else of_item(kind, resource, value)
+
+
+def _bar(share: float) -> str:
+    return f"[{'#' * min(round(share * _BAR), _BAR):.<{_BAR}}] {share:4.0%}"
+
+
+def _waiting(pending: "Sequence[pb.PendingItem]") -> Table:
+    by_reason: defaultdict[str, list[str]] = defaultdict(list)
+    for each in pending:
+        by_reason[each.reasons[0] if each.reasons else "PendingEvaluation"].append(columns.NAMES["pending"](each))
+    ranked = sorted(by_reason.items(), key=lambda each: (-len(each[1]), each[0]))
+    return Table(["WAITING", "REASON", "FIRST"], [[str(len(names)), reason, names[0]] for reason, names in ranked])

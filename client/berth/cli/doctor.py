@@ -1,0 +1,129 @@
+"""`berth doctor`: checks the path from this terminal to a working server, with reads only.
+
+The server's own access to Kubernetes is checked by `berth-server doctor`, which runs with its credentials.
+"""
+
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from importlib.metadata import version as version_of
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from berth.cli import options
+from berth.cli.failures import failure_of
+from berth.cli.findings import Finding, State, print_findings
+from berth.cli.session import Session
+
+if TYPE_CHECKING:
+    from berth.client import Client
+    from berth.v1 import inspection_service_pb2 as pb
+
+MAX_SKEW_SECONDS: Final = 10.0
+MAX_VIEW_AGE_SECONDS: Final = 120.0
+_SERVER_DOCTOR: Final = "run `berth-server doctor` with the server's flags and credentials"
+_EXAMPLES = """\b
+Examples:
+  berth doctor
+  berth doctor --context prod -n team-a
+"""
+
+
+@click.command(epilog=_EXAMPLES)
+@options.namespaced
+@options.connected
+def doctor(session: Session) -> None:
+    """Check the connection, the server's health, the clocks, and what you may read. Exits with 1 on a failure."""
+    if session.follow(lambda client: print_findings(_examine(session, client))):
+        raise click.exceptions.Exit(1)
+
+
+async def _examine(session: Session, client: "Client") -> AsyncIterator[Finding]:
+    from berth.errors import BerthError  # noqa: PLC0415 - brings gRPC
+
+    settings = session.settings
+    try:
+        info = await client.server_info()
+    except BerthError as error:
+        remedy = "check the address; a server with TLS needs BERTH_CA_FILE"
+        if error.reason == "UNAUTHENTICATED":
+            remedy = "point BERTH_TOKEN_FILE at the output of `kubectl create token ACCOUNT --audience berth`"
+        yield Finding("connection", State.FAILED, failure_of(error, settings.server).message, remedy)
+        return
+    yield Finding("connection", State.OK, f"the server answers{' over TLS' if settings.ca_file else ''}")
+    for finding in health(info):
+        yield finding
+    async for finding in _probe(session, client):
+        yield finding
+
+
+def health(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
+    """Judge what a server reports about itself."""
+    ours = version_of("berth-scheduler")
+    versions = f"client {ours}, server {info.version}"
+    if ours.split(".")[:2] == info.version.split(".")[:2]:
+        yield Finding("version", State.OK, versions)
+    else:
+        yield Finding("version", State.WARNING, versions, f"pip install 'berth-scheduler[cli]=={info.version}'")
+    stale = [f"{each.kind} ({each.age.seconds}s)" for each in info.views if each.age.seconds > MAX_VIEW_AGE_SECONDS]
+    if not info.synced:
+        yield Finding("view", State.FAILED, "the server has not read the whole cluster", _SERVER_DOCTOR)
+    elif stale:
+        yield Finding("view", State.FAILED, f"out of date: {', '.join(stale)}", _SERVER_DOCTOR)
+    else:
+        yield Finding("view", State.OK, "complete and current")
+    if undecodable := sum(each.undecodable for each in info.views):
+        yield Finding("objects", State.WARNING, f"{undecodable} cannot be decoded", "the server's log names them")
+    if overcommitted := info.counts.get("overcommitted_candidates"):
+        says = f"overcommitted candidates: {overcommitted}"
+        yield Finding("capacity", State.WARNING, says, "look for a second scheduler, or for capacity that shrank")
+    if info.brake:
+        yield Finding("placement", State.FAILED, f"paused: {info.brake}", _SERVER_DOCTOR)
+
+
+async def _probe(session: Session, client: "Client") -> AsyncIterator[Finding]:
+    """Make one small call for each right to read. Some of them reach only the leader, and so test the way to it."""
+    from berth.errors import BerthError  # noqa: PLC0415 - brings gRPC
+
+    namespace = session.settings.namespace
+
+    async def decisions() -> None:
+        async for _ in session.in_time(client.watch_decisions(namespace=namespace, once=True)):
+            pass
+
+    probes: dict[str, Callable[[], Awaitable[object]]] = {
+        "get placements": lambda: _clock(client, namespace),
+        "list items": lambda: client.list_runs(namespace=namespace, page_size=1),
+        "list candidates": lambda: client.list_candidates(namespace=namespace, page_size=1),
+        "list reservations": lambda: client.list_reservations(namespace=namespace, page_size=1),
+        "list pending": lambda: client.list_pending(namespace=namespace, page_size=1),
+        "watch decisions": decisions,
+    }
+    denied = []
+    for right, probe in probes.items():
+        try:
+            if isinstance(found := await probe(), Finding):
+                yield found
+        except BerthError as error:
+            if error.reason != "PERMISSION_DENIED":
+                yield Finding("leader", State.FAILED, f"cannot {right}: {error.message}", _SERVER_DOCTOR)
+                return
+            denied.append(right)
+    if denied:
+        says = f"in namespace {namespace} you cannot {', '.join(denied)}"
+        yield Finding("rights", State.WARNING, says, "ask for a Role with these in the API group placement.berth.dev")
+    else:
+        yield Finding("leader", State.OK, "reachable")
+        yield Finding("rights", State.OK, f"you can read everything in namespace {namespace}")
+
+
+async def _clock(client: "Client", namespace: str) -> Finding:
+    sent = time.time()
+    answer = await client.filter({"kind": "Run", "metadata": {"namespace": namespace}}, any_replica=True)
+    theirs = answer.snapshot.evaluated_at.ToMicroseconds() / 1e6
+    skew = max(sent - theirs, theirs - time.time())
+    if skew <= MAX_SKEW_SECONDS:
+        return Finding("clock", State.OK, f"within {MAX_SKEW_SECONDS:.0f}s of the server's")
+    return Finding(
+        "clock", State.WARNING, f"{skew:.0f}s from the server's, so ages are wrong", "synchronise both by NTP"
+    )

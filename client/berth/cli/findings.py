@@ -1,0 +1,43 @@
+"""The result of one check, as `berth doctor` and `berth-server doctor` both print it."""
+
+from collections.abc import AsyncIterable
+from dataclasses import dataclass
+from enum import Enum
+from typing import Final
+
+import click
+
+from berth.cli.terminal import coloured
+
+
+class State(Enum):
+    """How a check went. A warning is not a failure."""
+
+    OK = "ok"
+    WARNING = "warning"
+    FAILED = "failed"
+
+
+_COLOURS: Final = {State.OK: "green", State.WARNING: "yellow", State.FAILED: "red"}
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """One line. `remedy`: what to do about a warning or a failure."""
+
+    check: str
+    state: State
+    says: str
+    remedy: str = ""
+
+
+async def print_findings(findings: AsyncIterable[Finding]) -> bool:
+    """Print each finding as it arrives; return whether any check failed."""
+    failed = False
+    async for finding in findings:
+        failed |= finding.state is State.FAILED
+        state = coloured(f"{finding.state.value:<8}", _COLOURS[finding.state])
+        click.echo(f"{state} {finding.check:<12} {finding.says}")
+        if finding.remedy:
+            click.echo(f"{'':<8} {'':<12} -> {finding.remedy}")
+    return failed

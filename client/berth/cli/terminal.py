@@ -1,0 +1,54 @@
+"""What only a terminal gets: colours, and a progress line on standard error. Pipes and files get neither."""
+
+import os
+import sys
+import time
+from threading import Event, Thread
+from typing import Final, Self
+
+import click
+
+DELAY_SECONDS: Final = 1.0
+"""Work that ends sooner shows no progress."""
+_REDRAW_SECONDS: Final = 0.2
+_CLEAR_LINE: Final = "\r\x1b[K"
+
+
+def coloured(text: str, colour: str) -> str:
+    """Colour text unless NO_COLOR is set. `click.echo` strips the colour where the output is not a terminal."""
+    return text if os.environ.get("NO_COLOR") else click.style(text, fg=colour)
+
+
+class Progress:
+    """Shows `text` and the elapsed time inside `with`, and erases the line afterwards. `text` may be changed.
+
+    A thread draws it, because reading a large file blocks the event loop.
+    """
+
+    def __init__(self, text: str, delay: float = DELAY_SECONDS) -> None:
+        self.text = text
+        self._done = Event()
+        self._thread = Thread(target=self._draw, args=(delay,), name="progress", daemon=True)
+
+    def __enter__(self) -> Self:
+        if sys.stderr.isatty():
+            self._thread.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+    def stop(self) -> None:
+        """Erase the line now, before the command prints."""
+        self._done.set()
+        if self._thread.is_alive():
+            self._thread.join()
+
+    def _draw(self, delay: float) -> None:
+        began = time.monotonic()
+        if self._done.wait(delay):
+            return
+        while not self._done.is_set():
+            click.echo(f"{_CLEAR_LINE}{self.text} ({time.monotonic() - began:.0f}s)", err=True, nl=False)
+            self._done.wait(_REDRAW_SECONDS)
+        click.echo(_CLEAR_LINE, err=True, nl=False)

@@ -1,0 +1,142 @@
+"""`berth top`: asks for what `dashboard` shows, and redraws it on the terminal's alternate screen."""
+
+import asyncio
+import os
+import shutil
+import sys
+from collections import deque
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from berth.cli import options
+from berth.cli.dashboard import Frame, lines_of
+from berth.cli.failures import failure_of
+from berth.cli.printing import print_lines
+from berth.cli.session import Session
+
+if TYPE_CHECKING:
+    from berth.client import Client
+    from berth.v1 import history_pb2 as history_pb
+
+_DECISIONS: Final = 10
+_SHORTEST_INTERVAL: Final = 0.1
+_ENTER, _LEAVE = "\x1b[?1049h\x1b[?25l\x1b[?7l", "\x1b[?7h\x1b[?25h\x1b[?1049l"
+"""The alternate screen, without a cursor and without line wrapping."""
+_EXAMPLES = """\b
+Examples:
+  berth top -A
+  berth top -n team-a --once
+"""
+
+
+@click.command(epilog=_EXAMPLES)
+@options.namespaced
+@options.all_namespaces
+@click.option("--interval", type=options.seconds, default="2s", metavar="TIME", help="Between updates.  [default: 2s]")
+@click.option("--once", is_flag=True, help="Print one screen and exit; the default in a pipe.")
+@options.reads
+def top(session: Session, interval: float, *, everywhere: bool, once: bool) -> None:
+    """Show how full each pool is, why items wait, and the latest decisions. Press q to quit."""
+    if interval < _SHORTEST_INTERVAL:
+        raise click.UsageError(f"--interval must be at least {_SHORTEST_INTERVAL}s")
+    sampler = _Sampler(session, "" if everywhere else session.settings.namespace)
+    if once or session.cluster or not sys.stdout.isatty():
+        print_lines(lines_of(session.call(sampler.frame)))
+    else:
+        session.follow(lambda client: _live(session, client, sampler, interval))
+
+
+class _Sampler:
+    """Asks for one frame after another. Only new decisions are transferred."""
+
+    def __init__(self, session: Session, namespace: str) -> None:
+        self._session = session
+        self._namespace = namespace
+        self._since = ""
+        self._decisions: deque[history_pb.Decision] = deque(maxlen=_DECISIONS)
+
+    async def frame(self, client: "Client") -> Frame:
+        """Return what the caller may see; the rest is named in `Frame.notes`."""
+        from berth import listing  # noqa: PLC0415 - used when a server is called
+
+        frame, namespace = Frame(await client.server_info(), self._namespace), self._namespace
+        with _optional(frame, "Runtime Pods"):
+            frame.candidates += [each async for each in listing.candidates(client, namespace=namespace)]
+        if "pods" in frame.info.counts:
+            with _optional(frame, "Nodes"):
+                frame.candidates += [each async for each in listing.candidates(client, kind="Pod")]
+        with _optional(frame, "the queue"):
+            page = await client.list_pending(namespace=namespace, page_size=listing.PAGE)
+            frame.pending += page.items
+            if page.next_page_token:
+                frame.notes.append(f"WAITING counts the first {listing.PAGE} items of the queue.")
+        with _optional(frame, "decisions"):
+            events = client.watch_decisions(since_id=self._since, namespace=namespace, once=True)
+            async for event in self._session.in_time(events):
+                self._since = event.resume_id
+                self._decisions += event.decisions
+        frame.decisions += reversed(self._decisions)
+        return frame
+
+
+@contextmanager
+def _optional(frame: Frame, what: str) -> Iterator[None]:
+    from berth.errors import BerthError  # noqa: PLC0415 - brings gRPC
+
+    try:
+        yield
+    except BerthError as error:
+        if error.reason not in ("PERMISSION_DENIED", "NOT_LEADER", "NO_LEADER"):
+            raise
+        frame.notes.append(f"Not shown: {what} ({error.reason}).")
+
+
+async def _live(session: Session, client: "Client", sampler: _Sampler, interval: float) -> None:
+    from berth.errors import BerthError  # noqa: PLC0415 - brings gRPC
+
+    frame = await sampler.frame(client)
+    with _screen() as has_quit:
+        while True:
+            lines = lines_of(frame, shutil.get_terminal_size().lines)
+            click.echo("\x1b[H" + "\x1b[K\n".join(lines) + "\x1b[J", nl=False)
+            with suppress(TimeoutError):
+                await asyncio.wait_for(has_quit.wait(), interval)
+                return
+            try:
+                frame = await sampler.frame(client)
+            except BerthError as error:
+                frame.notes = [f"Out of date: {failure_of(error, session.settings.server).message}"]
+
+
+@contextmanager
+def _screen() -> Iterator[asyncio.Event]:
+    """Take over the terminal; the event is set when q is pressed."""
+    has_quit = asyncio.Event()
+    try:
+        click.echo(_ENTER, nl=False)
+        if os.name == "posix" and sys.stdin.isatty():
+            with _keys(has_quit):
+                yield has_quit
+        else:
+            yield has_quit
+    finally:
+        click.echo(_LEAVE, nl=False)
+
+
+@contextmanager
+def _keys(has_quit: asyncio.Event) -> Iterator[None]:
+    import termios  # noqa: PLC0415 - POSIX only
+    import tty  # noqa: PLC0415 - POSIX only
+
+    loop, keyboard = asyncio.get_running_loop(), sys.stdin.fileno()
+    saved = termios.tcgetattr(keyboard)
+    tty.setcbreak(keyboard)
+    loop.add_reader(keyboard, lambda: has_quit.set() if os.read(keyboard, 1) in (b"q", b"") else None)
+    try:
+        yield
+    finally:
+        loop.remove_reader(keyboard)
+        termios.tcsetattr(keyboard, termios.TCSANOW, saved)

@@ -1,0 +1,111 @@
+"""`berth watch decisions`: the recent decisions, then each new one. It resumes where a broken connection left off."""
+
+import asyncio
+from datetime import UTC
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from berth.cli import columns, options
+from berth.cli.printing import fields_of, print_lines, print_record
+from berth.cli.session import Session
+from berth.cli.table import RollingTable
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+
+    from berth.client import Client
+    from berth.v1 import history_pb2 as pb
+
+RECONNECT_SECONDS: Final = 1.0
+_HEARTBEAT_SECONDS: Final = 15.0
+_EXAMPLES = """\b
+Examples:
+  berth watch decisions -n team-a
+  berth watch decisions -A --since 3f9a1c2e-42 -o json
+  berth watch decisions -A --once
+"""
+
+
+def _outcome(row: "pb.Decision", _now: object) -> str:
+    from berth.v1 import history_pb2 as messages  # noqa: PLC0415 - brings protobuf
+
+    return columns.word(messages.DecisionOutcome, row.outcome)
+
+
+def _detail(row: "pb.Decision", _now: object) -> str:
+    if not row.placements:
+        return row.diagnosis.message
+    names = sorted({each.candidate.name for each in row.placements})
+    where = ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
+    return f"on {where}" if len(row.placements) == 1 else f"{len(row.placements)} members on {where}"
+
+
+COLUMNS: Final = (
+    columns.Column("TIME", lambda row, _: f"{row.decided_at.ToDatetime(UTC).astimezone():%H:%M:%S}"),
+    columns.Column("ID", lambda row, _: row.id),
+    columns.Column("NAMESPACE", lambda row, _: row.key.namespace),
+    columns.Column("ITEM", lambda row, _: f"{row.kind.lower()}/{row.key.name}"),
+    columns.Column("OUTCOME", _outcome),
+    columns.Column("OWNER", lambda row, _: row.owner, wide=True),
+    columns.Column("PROFILE", lambda row, _: row.profile, wide=True),
+    columns.Column("GENERATION", lambda row, _: str(row.generation), wide=True),
+    columns.Column("DETAIL", _detail),
+)
+
+
+@click.command(epilog=_EXAMPLES)
+@click.argument("what", type=click.Choice(["decisions"]), metavar="decisions", expose_value=False)
+@options.namespaced
+@options.all_namespaces
+@click.option("--since", default="", metavar="ID", help="Start after this decision.")
+@click.option("--once", is_flag=True, help="Print the decisions so far and exit.")
+@options.output("table", "wide", "json", "yaml", default="table")
+@options.no_headers
+@options.reads
+def watch(session: Session, since: str, form: str, *, everywhere: bool, once: bool, no_headers: bool) -> None:
+    """Print the recent decisions, then each new one, until Ctrl-C."""
+    namespace, rolling = "" if everywhere else session.settings.namespace, RollingTable(headers=not no_headers)
+
+    async def show(client: "Client") -> None:
+        from berth.v1 import history_pb2 as messages  # noqa: PLC0415 - brings protobuf
+
+        async for event in _events(session, client, since, namespace, once=once or bool(session.cluster)):
+            if event.type == messages.WATCH_EVENT_TYPE_GAP:
+                lost = (
+                    f"{event.missed} decisions were" if event.missed else "the leader changed; decisions may have been"
+                )
+                click.echo(f"warning: {lost} missed", err=True)
+            if form in ("json", "yaml"):
+                for decision in event.decisions:
+                    print_record(fields_of(decision), form)
+            elif rows := event.decisions:
+                moment = rows[-1].decided_at.ToDatetime(UTC)
+                table = columns.table_of(COLUMNS, rows, moment, wide=form == "wide", namespaces=everywhere)
+                print_lines(rolling.lines(table))
+
+    session.follow(show)
+
+
+async def _events(
+    session: Session, client: "Client", since: str, namespace: str, *, once: bool
+) -> "AsyncIterator[pb.WatchDecisionsResponse]":
+    from berth.errors import BerthError  # noqa: PLC0415 - brings gRPC
+
+    has_answered = is_connected = False
+    while True:
+        try:
+            stream = client.watch_decisions(since_id=since, namespace=namespace, once=once)
+            async for event in session.in_time(stream, pause=_HEARTBEAT_SECONDS):
+                since, has_answered, is_connected = event.resume_id, True, True
+                yield event
+        except BerthError as error:
+            is_transient = error.code.name in ("UNAVAILABLE", "DEADLINE_EXCEEDED") or error.reason == "NOT_LEADER"
+            if once or not has_answered or not is_transient:
+                raise
+            if is_connected:
+                click.echo("warning: the connection was lost; reconnecting", err=True)
+            is_connected = False
+            await asyncio.sleep(RECONNECT_SECONDS)
+        else:
+            return

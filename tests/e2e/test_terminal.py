@@ -1,0 +1,113 @@
+"""`berth` as a process on a pseudo-terminal: live output, keys, Ctrl-C, colours, progress."""
+
+import os
+import pty
+import select
+import signal
+import socket
+import subprocess
+import sys
+import termios
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.process import DEADLINE, QUICKSTART, environment, process, serving
+from tests.unit.cli.asking import berth
+
+CYAN = b"\x1b[36m"
+PROGRAM = (
+    "import signal; signal.signal(signal.SIGINT, signal.default_int_handler);"  # a background job inherits SIG_IGN
+    "from berth.cli import main; main()"
+)
+
+
+@dataclass
+class Screen:
+    """A running command, and all that it has printed."""
+
+    command: subprocess.Popen[bytes]
+    terminal: int
+    shown: bytes = b""
+
+    def until(self, text: bytes) -> None:
+        """Read until `text` has appeared."""
+        while text not in self.shown:
+            assert select.select([self.terminal], [], [], DEADLINE)[0], self.shown
+            self.shown += os.read(self.terminal, 65536)
+
+
+@contextmanager
+def on_terminal(line: str, server: str, **variables: str) -> Iterator[Screen]:
+    """Run `berth` with all three streams on a new terminal."""
+    ours, its = pty.openpty()
+    env = {**environment(), "BERTH_SERVER": server, "NO_COLOR": "", **variables}
+    words = [sys.executable, "-c", PROGRAM, *line.split()]
+    with subprocess.Popen(words, stdin=its, stdout=its, stderr=its, env=env) as command:  # noqa: S603 - ours
+        try:
+            yield Screen(command, ours)
+        finally:
+            command.kill()
+            os.close(ours)
+            os.close(its)
+
+
+@pytest.fixture(scope="module")
+def address() -> Iterator[str]:
+    """A server that places nothing by itself."""
+    with serving("--driver", "off") as (_, where):
+        yield where
+
+
+@pytest.mark.parametrize(
+    ("no_color", "name"),
+    [pytest.param("", "train-vision-1", id="colours"), pytest.param("1", "train-vision-2", id="NO_COLOR")],
+)
+def test_top_updates_and_restores_the_terminal(address: str, no_color: str, name: str) -> None:
+    """A new decision appears, and q ends it."""
+    with on_terminal("top -n data --interval 0.3", address, NO_COLOR=no_color) as screen:
+        screen.until(b"WAITING")
+        assert berth("plan", name, "-n", "data", "-s", address).exit_code == 0
+        screen.until(name.encode())
+        os.write(screen.terminal, b"q")
+        screen.until(b"\x1b[?1049l")
+        assert screen.command.wait(DEADLINE) == 0
+        assert termios.tcgetattr(screen.terminal)[3] & termios.ECHO
+        assert (CYAN in screen.shown) is not bool(no_color)
+
+
+def test_get_watches_until_ctrl_c(address: str) -> None:
+    """A bind shows as a modified row."""
+    with on_terminal("get runs etl-orders -n data -w", address) as screen:
+        screen.until(b"ADDED")
+        assert berth("bind", "etl-orders", "python-1", "-n", "data", "-s", address).exit_code == 0
+        screen.until(b"MODIFIED   etl-orders")
+        screen.command.send_signal(signal.SIGINT)
+        assert screen.command.wait(DEADLINE) == 0
+
+
+def test_a_watch_of_decisions_survives_its_server(sockets: Path) -> None:
+    """It reconnects, and reports that the new process has another history."""
+    address = f"unix://{sockets / 's'}"
+    flags = ("--cluster", str(QUICKSTART), "--listen", address, "--metrics-listen", "off")
+    with process(*flags) as first:
+        first.until_serving()
+        with on_terminal("watch decisions -n web", address) as screen:
+            screen.until(b"RESERVED")
+            first.signal(signal.SIGKILL)
+            screen.until(b"reconnecting")
+            with process(*flags):
+                screen.until(b"decisions may have been missed")
+
+
+def test_a_slow_call_shows_progress() -> None:
+    """The line is erased before the error is printed."""
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        address = f"127.0.0.1:{silent.getsockname()[1]}"
+        with on_terminal("get runs --timeout 50s", address) as screen:
+            screen.until(f"waiting for {address}".encode())
+            silent.close()
+            screen.until(b"\r\x1b[Kerror: no answer")

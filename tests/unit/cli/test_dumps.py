@@ -1,0 +1,90 @@
+"""`berth dump`, `berth replay`, and `--cluster` on a dump."""
+
+import asyncio
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from berth.embedded import serving
+from tests.builders import pod, run
+from tests.harness import Harness
+from tests.replays import dump_of
+from tests.unit.cli.asking import QUICKSTART, berth
+from tests.unit.cli.test_writes import Terminal
+
+
+@pytest.fixture
+def dump(tmp_path: Path) -> Path:
+    """A dump in which Run a went to the emptier of two Runtime Pods."""
+
+    async def write() -> Path:
+        harness = await Harness(pod("p1"), pod("p2"), run("old", on=pod("p1")), run("a")).start()
+        await harness.plan("a")
+        return await dump_of(harness, tmp_path)
+
+    return asyncio.run(write())
+
+
+async def test_a_dump_answers_as_its_server_did(tmp_path: Path) -> None:
+    """Lists, the queue, scores and decisions."""
+    path = tmp_path / "dump.json"
+    async with serving(str(QUICKSTART), driver=True) as target:
+        terminal = Terminal(target)
+        assert (await terminal("dump", str(path), "--no-redact")).exit_code == 0
+        assert path.stat().st_mode & 0o777 == 0o600
+        for line in (
+            "get candidates -A -o wide",
+            "get nodes",
+            "get runs -A -o name -l app",
+            "get pending -n web",
+            "score scorer-near -n data",
+            "filter pod/forecast -n shop",
+            "watch decisions -n web --once -o json",
+        ):
+            live, offline = await terminal(*line.split()), await terminal(*line.split(), "--cluster", str(path))
+            assert live.stdout
+            assert offline.stdout == live.stdout, line
+
+
+def test_a_dump_can_be_piped(dump: Path) -> None:
+    """To a replay, and to --cluster, which shows its reservations."""
+    text = dump.read_text()
+    assert berth("replay", "-", text=text).stdout == "1 decision: 1 identical, 0 different\n"
+    assert "run/a   p2" in berth("get", "reservations", "-A", "--cluster", "-", text=text).stdout
+
+
+def test_another_profile_shows_as_a_difference(dump: Path, tmp_path: Path) -> None:
+    """Without LeastLoaded the first name wins."""
+    config = tmp_path / "config.yaml"
+    config.write_text("profiles: [{name: default, plugins: {LeastLoaded: {enabled: false}}}]")
+    result = berth("replay", str(dump), "--config", str(config))
+    assert (result.exit_code, result.output.splitlines()) == (
+        1,
+        ["test-1 Run ns/a", "- on p2 (2/2 feasible)", "+ on p1 (2/2 feasible)", "1 decision: 0 identical, 1 different"],
+    )
+
+
+@pytest.mark.parametrize(
+    ("damage", "want"),
+    [
+        pytest.param(lambda text: text[:-50], "not a complete dump", id="truncated"),
+        pytest.param(lambda _: "[]", "not a dump", id="other-json"),
+        pytest.param(lambda text: text.replace('Dump":1', 'Dump":99'), "has format 99", id="newer-format"),
+        pytest.param(lambda text: text.replace('"arrival"', '"born"'), "of another version", id="unknown-field"),
+        pytest.param(lambda text: text.replace('"labels":{}', '"labels":7'), "inconsistent", id="wrong-type"),
+    ],
+)
+def test_a_bad_dump_is_one_line(dump: Path, damage: Callable[[str], str], want: str) -> None:
+    """It names the file."""
+    dump.write_text(damage(dump.read_text()))
+    result = berth("replay", str(dump))
+    (line,) = result.stderr.splitlines()
+    assert (result.exit_code, line.startswith(f"error: {dump}: "), want in line) == (1, True, True), line
+
+
+def test_a_failed_dump_keeps_the_old_file(dump: Path) -> None:
+    """And leaves no partial one."""
+    before = dump.read_bytes()
+    assert berth("dump", str(dump), "-s", "unix:///nowhere", "--timeout", "0.2s").exit_code == 1
+    assert (list(dump.parent.iterdir()), dump.read_bytes()) == ([dump], before)

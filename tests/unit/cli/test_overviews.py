@@ -1,0 +1,106 @@
+"""`berth top`, `berth doctor`, and how `get -w` compares lists."""
+
+from datetime import UTC, datetime, timedelta
+from importlib.metadata import version
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from berth.cli import columns
+from berth.cli.changes import Changes
+from berth.cli.dashboard import Frame, lines_of
+from berth.cli.doctor import health
+from berth.v1 import inspection_service_pb2 as pb
+from berth_server.placement.failures import PlacementError, Reason
+from tests.builders import pod, run
+from tests.unit.cli.asking import Cluster, berth
+from tests.unit.cli.test_writes import Terminal
+from tests.unit.rpc.rig import serving
+
+
+def test_top_sums_the_candidates_that_are_ready(tmp_path: Path) -> None:
+    """A pool with none is still shown."""
+    pods = [pod("p1"), pod("p2"), pod("p3", ready="False"), pod("q", runtime="go", ready="False")]
+    assert Cluster(tmp_path, *pods, run("a", on=pods[0]), run("b")).ask("top").stdout.splitlines()[2:] == [
+        "POOL    READY   RESOURCE   USED   CAPACITY   LOAD",
+        "ns/go   0/1     -          -      -          -",
+        "ns/py   2/3     runs       1      4          [#####...............]  25%",
+        "",
+        "WAITING   REASON              FIRST",
+        "1         PendingEvaluation   run/b",
+    ]
+
+
+def test_top_fits_the_terminal() -> None:
+    """The long table is cut, and says by how much."""
+    pools = [pb.CandidateSummary(runtime=f"r{number}") for number in range(50)]
+    lines = lines_of(Frame(pb.GetServerInfoResponse(), "", pools, [pb.PendingItem(reasons=["Why"])]), 12)
+    assert (len(lines), lines[8], lines[-1].split()[1]) == (12, "... and 45 more", "Why")
+
+
+@pytest.mark.parametrize(
+    ("verb", "reason", "want_code", "want"),
+    [
+        pytest.param("top", Reason.PERMISSION_DENIED, 0, "Not shown: the queue", id="top-without-a-right"),
+        pytest.param("doctor", Reason.PERMISSION_DENIED, 0, "you cannot list pending\n", id="doctor-without-a-right"),
+        pytest.param("doctor", Reason.NOT_LEADER, 1, "failed   leader", id="doctor-without-a-leader"),
+    ],
+)
+async def test_a_refused_list(
+    monkeypatch: pytest.MonkeyPatch, verb: str, reason: Reason, want_code: int, want: str
+) -> None:
+    """The rest is still shown."""
+
+    async def refuse(**_: object) -> None:
+        raise PlacementError(reason, "No.")
+
+    async with serving() as rig:
+        monkeypatch.setattr(rig.service, "list_pending", refuse)
+        result = await Terminal(str(rig.server.addresses[0]))(verb)
+    assert (result.exit_code, want in result.stdout) == (want_code, True), result.output
+
+
+async def test_doctor_notices_clock_skew() -> None:
+    """The fake answers with a fixed time in the past."""
+    async with serving() as rig:
+        assert "warning  clock" in (await Terminal(str(rig.server.addresses[0]))("doctor")).stdout
+
+
+def test_doctor_without_a_server() -> None:
+    """One failure with its remedy."""
+    result = berth("doctor", "-s", "unix:///nowhere", "--timeout", "0.2s")
+    assert (result.exit_code, [line.split()[0] for line in result.stdout.splitlines()]) == (1, ["failed", "->"])
+
+
+@pytest.mark.parametrize(
+    ("change", "want"),
+    [
+        pytest.param({}, {}, id="healthy"),
+        pytest.param({"version": "99.0.0"}, {"version": "warning"}, id="version-skew"),
+        pytest.param({"synced": False}, {"view": "failed"}, id="not-synced"),
+        pytest.param({"views": [{"age": {"seconds": 600}}]}, {"view": "failed"}, id="stale"),
+        pytest.param({"views": [{"undecodable": 1}]}, {"objects": "warning"}, id="undecodable"),
+        pytest.param({"counts": {"overcommitted_candidates": 1}}, {"capacity": "warning"}, id="overcommitted"),
+        pytest.param({"brake": "403"}, {"placement": "failed"}, id="brake"),
+    ],
+)
+def test_doctor_judges_the_server(change: dict[str, Any], want: dict[str, str]) -> None:
+    """Each problem has a remedy."""
+    info = pb.GetServerInfoResponse(**{"version": version("berth-scheduler"), "synced": True, **change})
+    assert {each.check: each.state.value for each in health(info) if each.remedy} == want
+
+
+def test_a_watch_prints_only_changes(capsys: pytest.CaptureFixture[str]) -> None:
+    """Getting older is not one, and equal names in two namespaces are two rows."""
+    changes = Changes(columns.RUNS, columns.NAMES["runs"], "table", namespaces=True, headers=False)
+    for minute, phases in enumerate(({"x": "Pending"}, {"x": "Pending", "y": "Pending"}, {"y": "Running"})):
+        rows: list[Any] = [
+            {"key": {"namespace": namespace, "name": "a"}, "phase": phase, "created_at": {"seconds": 1}}
+            for namespace, phase in phases.items()
+        ]
+        changes.show(
+            [pb.RunSummary(**each) for each in rows], datetime.fromtimestamp(1, UTC) + timedelta(minutes=minute)
+        )
+    got = [line.split()[:2] for line in capsys.readouterr().out.splitlines()]
+    assert got == [["ADDED", "x"], ["ADDED", "y"], ["MODIFIED", "y"], ["DELETED", "x"]]
