@@ -1,10 +1,12 @@
-"""Decisions on gangs in process: 1,000 Runs that are alike, on 5,000 candidates in 50 racks, each of which is tried."""
+"""Decisions on gangs in process, on 5,000 candidates in 50 racks. Every rack is tried."""
 
-from collections.abc import Coroutine, Iterator
+from collections.abc import Coroutine, Iterator, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
+from benchmarks import node_worlds
 from benchmarks.measure import Figure, rate
+from benchmarks.node_decisions import node_state, pod_item
 from benchmarks.worlds import KINDS, POOL, item, state_of
 from berth_server.framework.engine import Engine
 from berth_server.framework.profile import build
@@ -12,7 +14,7 @@ from berth_server.groups.evaluation import evaluate
 from berth_server.groups.ground import Ground
 from berth_server.groups.outcome import Outcome
 from berth_server.groups.tree import Leaf
-from berth_server.kinds.run.plugins import PLUGINS
+from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
 
@@ -20,31 +22,53 @@ CANDIDATES: Final = 5_000
 RACKS: Final = 50
 MEMBERS: Final = 1_000
 RACK: Final = "example.com/rack"
+MIXED: Final = 500
+SHAPES: Final = (
+    {"gpu": 1, "memory": 2**30},
+    {"runs": 1},
+    {"runs": 2, "memory": 2**29},
+    {"runs": 4, "gpu": 2},
+    {"memory": 2**31},
+)
 
 
 def gangs() -> Iterator[Figure]:
     """Yield all figures of this module."""
-    state = _state()
-    yield _figure("gang of 1,000, 50 racks that all take it", state, {"runs": 1}, fits=True)
-    yield _figure("gang of 1,000, 50 racks, none of which takes it", state, {"gpu": 8}, fits=False)
+    state = _in_racks(state_of(CANDIDATES))
+    in_turns = [number % len(SHAPES) for number in range(MIXED)]
+    yield _figure("gang of 1,000, 50 racks that all take it", state, _runs([{"runs": 1}] * MEMBERS))
+    yield _figure("gang of 1,000, 50 racks, none of which takes it", state, _runs([{"gpu": 8}] * MEMBERS), fits=False)
+    yield _figure("gang of 500 in five shapes, 50 racks", state, _runs([SHAPES[at] for at in sorted(in_turns)]))
+    yield _figure("gang of 500 in five alternating shapes, 50 racks", state, _runs([SHAPES[at] for at in in_turns]))
+    state = _in_racks(node_state())
+    yield _figure("gang of 1,000 Pods, 50 racks", state, _pods([0] * MEMBERS))
+    yield _figure("gang of 500 Pods in five shapes, 50 racks", state, _pods(sorted(in_turns)))
+    yield _figure("gang of 500 Pods in five alternating shapes, 50 racks", state, _pods(in_turns))
 
 
-def _state() -> ClusterState:
-    state = state_of(CANDIDATES)
-    for number, candidate in enumerate(list(state.pools[POOL].candidates())):
-        labels = {RACK: f"rack-{number % RACKS:02}"}
+def _runs(requests: Sequence[dict[str, int]]) -> list[Item]:
+    return [item(f"member-{number}", each) for number, each in enumerate(requests)]
+
+
+def _pods(shapes: Sequence[int]) -> list[Item]:
+    return [pod_item(f"member-{number}", cpu=str(1 + shape)) for number, shape in enumerate(shapes)]
+
+
+def _in_racks(state: ClusterState) -> ClusterState:
+    for number, candidate in enumerate(list(state.candidates.values())):
+        labels = {**(candidate.labels or {}), RACK: f"rack-{number * RACKS // CANDIDATES:02}"}
         state.put_candidate(replace(candidate, labels=labels), monotonic=0.0, wall=0)
     state.take_facts()
     return state
 
 
-def _figure(name: str, state: ClusterState, requests: dict[str, int], *, fits: bool) -> Figure:
-    members = tuple(item(f"member-{number}", requests) for number in range(MEMBERS))
-    gang = Leaf("gang", MEMBERS, members, key=RACK)
-    engines = {POOL.kind: Engine(build("default", (), PLUGINS))}
+def _figure(name: str, state: ClusterState, members: Sequence[Item], *, fits: bool = True) -> Figure:
+    gang = Leaf("gang", len(members), tuple(members), key=RACK)
+    kinds = KINDS if members[0].pool == POOL else node_worlds.KINDS
+    engines = {kind.NAME: Engine(build("default", (), kind.PLUGINS)) for kind in kinds}
 
     def work() -> None:
-        outcome = _at_once(evaluate(Ground(state, engines, KINDS, Trial(state)), gang))
+        outcome = _at_once(evaluate(Ground(state, engines, kinds, Trial(state)), gang))
         assert (outcome.fits, len(outcome.tried)) == (fits, RACKS)
 
     value = rate(work)

@@ -37,6 +37,21 @@
 - name: gang of 1,000, 50 racks, none of which takes it
   goal: "<= 10 ms"
   limit: {at_least: 0.004, of: yardstick}
+- name: gang of 500 in five shapes, 50 racks
+  goal: "<= 50 ms"
+  limit: {at_least: 0.0005, of: yardstick}
+- name: gang of 500 in five alternating shapes, 50 racks
+  goal: "<= 50 ms"
+  limit: {at_least: 0.00025, of: yardstick}
+- name: gang of 1,000 Pods, 50 racks
+  goal: "<= 10 ms"
+  limit: {at_least: 0.002, of: yardstick}
+- name: gang of 500 Pods in five shapes, 50 racks
+  goal: "<= 50 ms"
+  limit: {at_least: 0.0005, of: yardstick}
+- name: gang of 500 Pods in five alternating shapes, 50 racks
+  goal: "<= 50 ms"
+  limit: {at_least: 0.00025, of: yardstick}
 - name: Score, unary, 1 caller, p50
 - name: Score, unary, 32 callers
 - name: Plan dry run, unary, 1 caller, p50

@@ -33,7 +33,7 @@ AWAY: Final = {
 
 def node_decisions() -> Iterator[Figure]:
     """Yield all figures of this module."""
-    state = _state()
+    state = node_state()
     yield _figure("Pod decision, cold, 5,000 Nodes", _cold(state))
     yield _figure("Pod decision, class seen, 5,000 Nodes", _seen(state))
     yield _figure("Pod decision and reservation, class seen, 5,000 Nodes", _reserved(state))
@@ -46,11 +46,13 @@ def _figure(name: str, work: Callable[[], object]) -> Figure:
     return Figure(name, value, f"{value:,.0f}/s")
 
 
-def _pod(name: str, **spec: Any) -> Item:
+def pod_item(name: str, **spec: Any) -> Item:
+    """Return a Pod as the state has it; see `node_worlds.pod`."""
     return _seen_as(Item, "Pod", pod(name, **spec))
 
 
-def _state() -> ClusterState:
+def node_state() -> ClusterState:
+    """Return the Nodes with their Pods."""
     state = ClusterState()
     for number in range(SIZE):
         state.put_candidate(_seen_as(Candidate, "Node", node(number)), monotonic=0.0, wall=0)
@@ -74,7 +76,7 @@ def _engine() -> Engine:
 
 
 def _cold(state: ClusterState) -> Callable[[], int]:
-    return cold(_engine(), state, _pod("asked"))
+    return cold(_engine(), state, pod_item("asked"))
 
 
 def _seen(state: ClusterState) -> Callable[[], int]:
@@ -84,10 +86,10 @@ def _seen(state: ClusterState) -> Callable[[], int]:
             for cpu in range(1_000, 9_000, 1_000)
         ]
     )
-    return seen(_engine(), state, _pod("asked"), cycle(state.pools[NODES].columns().names[:97]), uses)
+    return seen(_engine(), state, pod_item("asked"), cycle(state.pools[NODES].columns().names[:97]), uses)
 
 
 def _reserved(state: ClusterState, **spec: Any) -> Callable[[], int]:
     return reserved(
-        _engine(), state, _pod("asked", **spec), cycle([_pod(f"held-{number}", **spec) for number in range(8)])
+        _engine(), state, pod_item("asked", **spec), cycle([pod_item(f"held-{number}", **spec) for number in range(8)])
     )

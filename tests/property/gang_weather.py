@@ -9,7 +9,7 @@ from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Stage
 from berth_server.placement.ports import KubeError, RefusedError
 from berth_server.state.domains import topology_value
-from berth_server.state.reservations import Reservation, Seat
+from berth_server.state.reservations import Reservation, Seat, Terms
 from tests.builders import Json
 from tests.group_objects import RACK, composite, pod_group, stage
 from tests.harness import Harness
@@ -43,11 +43,11 @@ class GangWeather:
 
     # --- GANG -----------------------------------------------------------------------------------------------------
 
-    def _judged(self, seats: Sequence[Seat], **more: object) -> list[Reservation]:
-        held = self._hold_all(seats, **more)  # type: ignore[arg-type]
+    def _judged(self, seats: Sequence[Seat], terms: Terms, earlier: Sequence[Reservation] = ()) -> list[Reservation]:
+        held = self._hold_all(seats, terms, earlier)
         self.decisions += 1
         state = self.harness.core.state
-        root = state.groups.by_uid(str(more["group"]))
+        root = state.groups.by_uid(terms.group)
         assert not root.parent
         assert self._has_enough(root), f"GANG: {root.title} got {len(held)} places, and has too few"
         self._check_domain(root)

@@ -3,11 +3,14 @@
 import json
 from collections.abc import Coroutine, Mapping
 from dataclasses import replace
+from functools import cache
 from random import Random
 from typing import Any, Final
 
+from berth_server.config.file import PluginConfig
 from berth_server.framework.engine import Engine
 from berth_server.framework.kinds import Kinds
+from berth_server.framework.profile import build
 from berth_server.groups.evaluation import evaluate
 from berth_server.groups.ground import Ground
 from berth_server.groups.outcome import Outcome
@@ -19,7 +22,7 @@ from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
 from tests.builders import DEFAULT_PROFILE, KINDS, MONOTONIC, Json, candidate, item, see, state_of
 from tests.oracle import groups as oracle
-from tests.pods import ENGINES, SCHEDULING, node_json, pod_json
+from tests.pods import SCHEDULING, node_json, pod_json
 
 PODS: Final = Kinds([PodKind(SCHEDULING)])
 KEYS: Final = ("zone", "rack", "row")
@@ -123,14 +126,20 @@ class World:
         )
 
 
-def engines_evaluated(state: ClusterState, tree: Tree) -> Outcome:
-    """Evaluate a tree of Pods; of a member that is refused, why."""
-    ground = Ground(state, ENGINES, PODS, Trial(state))
+def engines_evaluated(state: ClusterState, tree: Tree, strategy: str) -> Outcome:
+    """Evaluate a tree of Pods under a scoring strategy; of a member that is refused, why."""
+    ground = Ground(state, {"Pod": _engine(strategy)}, PODS, Trial(state))
     return at_once(evaluate(ground, tree, lambda _cycle, _rows, codes, _first: codes.tolist()))
 
 
-def pods_alike(rng: Random) -> tuple[ClusterState, Tree]:
-    """Build Nodes in racks, with Pods of others on them, and one gang of Pods that are alike, or two."""
+@cache
+def _engine(strategy: str) -> Engine:
+    fit = PluginConfig("NodeResourcesFit", arguments={"scoringStrategy": strategy})
+    return Engine(build("default", [fit], PodKind.PLUGINS))
+
+
+def pod_gangs(rng: Random, *, alike: bool) -> tuple[ClusterState, Tree]:
+    """Build Nodes in racks, with Pods of others on them, and one or two gangs of Pods."""
     state = state_of()
     for number in range(rng.randrange(2, 12)):
         labels = {"rack": rng.choice("abc")} if rng.random() < 0.9 else {}
@@ -144,15 +153,20 @@ def pods_alike(rng: Random) -> tuple[ClusterState, Tree]:
             _see(state, pod_json(f"x{number}-{other}", cpu=f"{rng.randrange(1500)}m", on=f"n{number}"))
     leaves = []
     for name in ("g", "h")[: rng.randrange(1, 3)]:
-        asked = {"cpu": f"{rng.choice((0, 250, 500, 1000))}m"} | ({"memory": "1Gi"} if rng.random() < 0.5 else {})
-        main = {"name": "main", "resources": {"requests": asked}}
-        size = rng.randrange(1, 20)
+        size, changes = rng.randrange(1, 20), 0.0 if alike else rng.choice((0.15, 0.9))
+        main = _container(rng)
         for number in range(size):
+            main = _container(rng) if rng.random() < changes else main
             label = {"index": str(number)} if rng.random() < 0.5 else {}
             _see(state, pod_json(f"{name}{number}", containers=[main], labels=label))
         members = tuple(state.items[f"ns/{name}{number}"] for number in range(size))
         leaves.append(Leaf(name, rng.randrange(1, size + 1), members, key=rng.choice(("", "rack"))))
     return state, leaves[0] if len(leaves) == 1 else Composite("c", rng.randrange(1, 3), tuple(leaves))
+
+
+def _container(rng: Random) -> Json:
+    asked = {"cpu": f"{rng.choice((0, 250, 500, 1000))}m"} | ({"memory": "1Gi"} if rng.random() < 0.5 else {})
+    return {"name": "main", "resources": {"requests": asked}}
 
 
 def _see(state: ClusterState, thing: Json) -> None:

@@ -2,16 +2,17 @@
 
 from collections import Counter
 from collections.abc import Iterator
+from dataclasses import replace
 from random import Random
 
 import pytest
 
-from berth_server.groups import evaluation
+from berth_server.groups import evaluation, lockstep, survey
 from berth_server.groups.outcome import Outcome
 from berth_server.groups.tree import Composite, Leaf, Tree, leaves
 from tests.invariants import canonical
 from tests.oracle import groups as oracle
-from tests.property.group_worlds import World, engines_evaluated, evaluated, pods_alike, where
+from tests.property.group_worlds import World, engines_evaluated, evaluated, pod_gangs, where
 
 
 def test_everybody_goes_where_the_oracle_says(seed: int) -> None:
@@ -36,28 +37,49 @@ def test_all_or_nothing(seed: int) -> None:
         _check(world, outcome)
 
 
-def test_counting_is_as_one_by_one(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Runs: what every place takes, who goes where, who is refused and what is said, with and without counting."""
+async def _no_shapes(*_: object) -> None:
+    """Make an evaluation try every member in every domain."""
+
+
+@pytest.mark.parametrize("alike", [True, False], ids=["alike", "mixed"])
+def test_surveys_of_runs_equal_one_by_one(seed: int, monkeypatch: pytest.MonkeyPatch, *, alike: bool) -> None:
+    """Both ways agree on what every domain takes, who goes where, who is refused and what is said."""
     for number in range(200):
-        world = World(Random(f"{seed}/counted/{number}"), alike=True)
-        counted = evaluated(world.state, world.server)
+        world = World(Random(f"{seed}/surveyed/{number}"), alike=alike)
         with monkeypatch.context() as patch:
-            patch.setattr(evaluation, "alike", lambda *_: None)
-            assert evaluated(world.state, world.server) == counted, f"world {seed}/counted/{number}"
+            patch.setattr(lockstep, "MIN_MERGED", 2 + number % 3)
+            surveyed = evaluated(world.state, world.server)
+            patch.setattr(evaluation, "shapes_of", _no_shapes)
+            assert evaluated(world.state, world.server) == surveyed, f"world {seed}/surveyed/{number}"
 
 
-def test_pods_that_are_alike_are_counted_right(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Pods: the same, on random Nodes with several resources, taints, and Pods of others."""
+@pytest.mark.parametrize("alike", [True, False], ids=["alike", "mixed"])
+def test_surveys_of_pods_equal_one_by_one(seed: int, monkeypatch: pytest.MonkeyPatch, *, alike: bool) -> None:
+    """The same holds on Nodes with several resources and taints, spreading or packing, however the work is cut."""
     count = 0
     for number in range(150):
         rng = Random(f"{seed}/pods/{number}")
-        state, tree = pods_alike(rng)
-        one = engines_evaluated(state, tree)
-        count += one.fits
+        state, tree = pod_gangs(rng, alike=alike)
+        strategy = rng.choice(("LeastAllocated", "MostAllocated"))
         with monkeypatch.context() as patch:
-            patch.setattr(evaluation, "alike", lambda *_: None)
-            assert engines_evaluated(state, tree) == one, f"world {seed}/pods/{number}"
+            patch.setattr(lockstep, "MIN_MERGED", rng.choice((2, 8)))
+            patch.setattr(lockstep, "_MAX_MERGED", rng.choice((9, 999)))
+            patch.setattr(survey, "_MAX_CELLS", rng.choice((20, 999)))
+            got = engines_evaluated(state, tree, strategy)
+            patch.setattr(evaluation, "shapes_of", _no_shapes)
+            want = engines_evaluated(state, tree, strategy)
+        if not alike:
+            got, want = _one_reason_a_shape(got), _one_reason_a_shape(want)
+        assert got == want, f"world {seed}/pods/{number}"
+        count += got.fits
     assert count > 20
+
+
+def _one_reason_a_shape(outcome: Outcome) -> Outcome:
+    """Give each refused member the reason of the first one of its shape, as a survey does."""
+    whys: dict[object, object] = {}
+    refused = tuple(replace(each, why=whys.setdefault(each.item.requests, each.why)) for each in outcome.refused)
+    return replace(outcome, refused=refused, children=tuple(map(_one_reason_a_shape, outcome.children)))
 
 
 def test_a_tree_that_was_decided_can_be_taken(seed: int) -> None:

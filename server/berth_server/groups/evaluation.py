@@ -10,14 +10,15 @@ from dataclasses import replace
 from typing import Final
 
 from berth_server.framework.contracts import PluginError
-from berth_server.groups.alike import Alike, alike
-from berth_server.groups.counting import count
-from berth_server.groups.feasibility import Prospect, prospect
+from berth_server.groups.counting import CountingSurvey
+from berth_server.groups.feasibility import Prospect, is_unresolvable, prospect
 from berth_server.groups.filling import Explain, fill, unexplained
-from berth_server.groups.ground import Ground, PinnedError
+from berth_server.groups.ground import CHUNK, Ground, PinnedError, chunks
 from berth_server.groups.outcome import Outcome, Placed, Region, Tried, Verdict
 from berth_server.groups.scores import Load, best_of, load_of, scores
+from berth_server.groups.shapes import IncomparableError, shapes_of
 from berth_server.groups.shortfall import failed, leaf_outcome, short
+from berth_server.groups.survey import MixedSurvey, Subject, Survey
 from berth_server.groups.tree import Composite, Leaf, Tree, seats
 
 NOBODY: Final = "no pods were schedulable"
@@ -29,11 +30,11 @@ async def evaluate(ground: Ground, root: Tree, explain: Explain = unexplained) -
 
     It waits only where the ground pauses, and then goes on with the state as it is by then.
 
-    `explain` is asked about every member that is refused in some place, first or not.
+    `explain` is asked about the members that a place refuses, at least once for each shape.
     """
     mark = ground.trial.mark()
     try:
-        outcome = await _Evaluation(ground, explain).group(root, (), keep=False)
+        outcome = await _Evaluation(ground, explain).root(root)
     except (PinnedError, PluginError) as error:
         return Outcome(root, Verdict.ERROR, message=str(error))
     finally:
@@ -49,50 +50,76 @@ class _Evaluation:
         self._ground = ground
         self._explain = explain
 
+    async def root(self, root: Tree) -> Outcome:
+        """Decide on a tree, and leave nothing of it in the trial."""
+        mark = self._ground.trial.mark()
+        outcome = await self._nominated(root) or await self.group(root, (), keep=False)
+        await self._undo(mark)
+        return outcome
+
+    async def _nominated(self, root: Tree) -> Outcome | None:
+        """Try a PodGroup without a parent in the domain where room was made for it. That comes before all scores."""
+        if not (isinstance(root, Leaf) and root.key and any(item.nominated for item in root.pending)):
+            return None
+        place = self._ground.nominated(root, self._ground.placements(root, ()))
+        outcome = None if place is None else await self._within(root, place)
+        return replace(outcome, tried=_tried([outcome], {})) if outcome is not None and outcome.placed else None
+
     async def group(self, group: Tree, region: Region, *, keep: bool = True) -> Outcome:
-        """Decide on one group within a region. What it places stays in the trial, if somebody is to `keep` it."""
+        """Decide on one group within a region. With `keep`, what it places stays in the trial."""
         await self._ground.pause()
         places = self._ground.placements(group, region)
         if not places:
             return failed(group, NOWHERE)
-        members = alike(self._ground, group.pending) if isinstance(group, Leaf) else None
-        if isinstance(group, Leaf) and members is not None:
-            return await self._alike(group, members, places, keep=keep)
-        if not group.key:
-            return await self._within(group, region)
-        mark = self._ground.trial.mark()
-        outcomes = []
-        for place in places:
-            outcomes.append(await self._within(group, place))
-            self._ground.trial.undo(mark)
-        taken = self._taken(group, outcomes, [load_of(self._ground, each.placed) for each in outcomes])
-        self._place(taken.placed)
+        taken = await self._surveyed(group, places) if isinstance(group, Leaf) else None
+        if taken is None:
+            if not group.key:
+                return await self._within(group, region)
+            taken = await self._taken(group, [await self._tentative(group, place) for place in places])
+        for some in chunks(taken.placed if keep else ()):
+            await self._ground.pause()
+            for each in some:
+                self._ground.trial.place(each.item, each.candidate)
         return taken
 
-    async def _alike(self, leaf: Leaf, members: Alike, places: list[Region], *, keep: bool) -> Outcome:
-        """Decide on a leaf whose members are alike: count what every place takes, then say who goes where in one."""
-        counted = count(self._ground, leaf, members, places, self._explain)
-        loads = [Load() for _ in places]
-        for load, outcome in zip(loads, counted.outcomes, strict=True):
-            load.add(self._ground, leaf.pending[0], outcome.found)
-        taken = self._taken(leaf, counted.outcomes, loads) if leaf.key else counted.outcomes[0]
-        taken = counted.with_all_refused(leaf, taken)
-        if not taken.fits:
-            return taken
-        placed = counted.placed(leaf, taken)
-        if placed is None:
-            # One by one, as if nobody had counted: the place is the same.
-            return replace(await self._within(leaf, taken.region), tried=taken.tried)
-        if keep:
-            self._place(placed)
-        return replace(taken, placed=placed)
+    async def _surveyed(self, leaf: Leaf, places: list[Region]) -> Outcome | None:
+        """Decide on a leaf in all places at once, without the trial; None: its members must be tried one by one."""
+        ground = self._ground
+        shapes = None if is_unresolvable(leaf) else await shapes_of(ground, leaf.pending)
+        if shapes is None:
+            return None
+        rows = {place: ground.rows(shapes.view, place) for place in places}
+        subject = Subject(ground, leaf, shapes, rows, self._explain)
+        survey: Survey = CountingSurvey(subject) if len(shapes.distinct) == 1 else MixedSurvey(subject)
+        try:
+            found = await survey.outcomes()
+        except IncomparableError:
+            return None
+        taken = await self._taken(leaf, found) if leaf.key else found[0][0]
+        try:
+            return await survey.completed(taken)
+        except IncomparableError:
+            # The counts hold, and so does the choice of the place.
+            outcome, _ = await self._tentative(leaf, taken.region)
+            return replace(outcome, tried=taken.tried)
 
-    def _place(self, placed: Sequence[Placed]) -> None:
-        for each in placed:
-            self._ground.trial.place(each.item, each.candidate)
+    async def _tentative(self, group: Tree, place: Region) -> tuple[Outcome, Load]:
+        """Try a group in one place, and take it out of the trial again."""
+        await self._ground.pause()
+        mark = self._ground.trial.mark()
+        outcome = await self._within(group, place)
+        await self._undo(mark)
+        return outcome, await load_of(self._ground, outcome.placed)
 
-    def _taken(self, group: Tree, outcomes: list[Outcome], loads: Sequence[Load]) -> Outcome:
+    async def _undo(self, mark: int) -> None:
+        trial = self._ground.trial
+        while trial.mark() > mark:
+            trial.undo(max(trial.mark() - CHUNK, mark))
+            await self._ground.pause()
+
+    async def _taken(self, group: Tree, found: Sequence[tuple[Outcome, Load]]) -> Outcome:
         """Return the outcome of the best place, else of the first, with all that were tried."""
+        outcomes = [outcome for outcome, _ in found]
         feasible = [number for number, each in enumerate(outcomes) if each.fits]
         if not feasible:
             first = outcomes[0]
@@ -101,10 +128,10 @@ class _Evaluation:
         if len(feasible) == 1:
             return replace(outcomes[feasible[0]], tried=_tried(outcomes, {}))
         there = len(seats(group))
-        points = scores(
+        points = await scores(
             self._ground,
             [there + outcomes[number].found for number in feasible],
-            {outcomes[number].region: loads[number] for number in feasible},
+            {outcomes[number].region: found[number][1] for number in feasible},
         )
         best = outcomes[feasible[best_of(points)]]
         return replace(best, tried=_tried(outcomes, dict(zip(feasible, points, strict=True))))
@@ -114,7 +141,7 @@ class _Evaluation:
         mark = self._ground.trial.mark()
         outcome = await (self._leaf(group, region) if isinstance(group, Leaf) else self._composite(group, region))
         if not outcome.fits:
-            self._ground.trial.undo(mark)
+            await self._undo(mark)
         return outcome
 
     async def _leaf(self, leaf: Leaf, region: Region) -> Outcome:
@@ -129,7 +156,7 @@ class _Evaluation:
         for child in group.children:
             if so_far is Prospect.HOPELESS:
                 break
-            outcome = await self.group(child, region)
+            outcome = await self.group(child, region, keep=left > 1 or not group.key)
             children.append(outcome)
             left -= 1
             succeeded += outcome.fits

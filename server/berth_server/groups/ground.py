@@ -4,8 +4,8 @@ One ground serves one evaluation. Between two members that may pause, so that ot
 is kept over a pause, and what is remembered of rows ends with it.
 """
 
-from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, Final
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Final, TypeVar
 
 import numpy as np
 
@@ -13,7 +13,7 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.engine import Engine
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.outcome import Region
-from berth_server.groups.tree import Tree, leaves, seats
+from berth_server.groups.tree import Leaf, Tree, leaves, seats
 from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
 from berth_server.state.domains import topology_value
@@ -24,6 +24,9 @@ if TYPE_CHECKING:
     from berth_server.objects.candidate import PoolKey
 
 
+T = TypeVar("T")
+CHUNK: Final = 64
+"""Members, or domains, that are handled between two chances to pause."""
 _NOWHERE: Final = np.zeros(0, np.intp)
 Pause = Callable[[], Awaitable[bool]]
 """Lets others have their turn if it is time for that, and says whether they had it."""
@@ -32,6 +35,11 @@ Pause = Callable[[], Awaitable[bool]]
 async def never() -> bool:
     """Do not pause: for whoever decides in one step."""
     return False
+
+
+def chunks(things: Sequence[T]) -> Iterator[Sequence[T]]:
+    """Cut a sequence into pieces that each take a few milliseconds at most."""
+    return (things[start : start + CHUNK] for start in range(0, len(things), CHUNK))
 
 
 class PinnedError(Exception):
@@ -55,11 +63,12 @@ class Ground:
         self._state = state
         self._engines = engines
         self._pause = pause
-        self._rows: dict[tuple[PoolKey, Region, str], Mapping[str, Rows]] = {}
+        self._rows: dict[tuple[PoolKey, int, Region, str], Mapping[str, Rows]] = {}
 
     async def pause(self) -> None:
         """Let others have their turn now and then."""
-        if await self._pause():
+        generation = self._state.generation
+        if await self._pause() and generation != self._state.generation:
             self._rows.clear()
 
     def cycle(self, item: Item) -> Cycle:
@@ -70,12 +79,12 @@ class Ground:
         """Return the rows of a pool that are in the region, ascending."""
         if not region:
             return np.arange(len(view.columns))
-        *around, (label, value) = region
-        return self._domains(view, tuple(around), label).get(value, _NOWHERE)
+        label, value = region[-1]
+        return self._domains(view, region[:-1], label).get(value, _NOWHERE)
 
     def _domains(self, view: View, region: Region, label: str) -> Mapping[str, Rows]:
         """Return the rows of each domain of a label that has any in the region."""
-        key = (view.pool.key, region, label)
+        key = (view.pool.key, view.columns.epoch, region, label)
         found = self._rows.get(key)
         if found is None:
             inside, domains = self.rows(view, region), view.topology(label)
@@ -107,10 +116,21 @@ class Ground:
             found = {pinned} if pinned in found or not views else set()
         return [(*region, (group.key, value)) for value in sorted(found)]
 
+    def nominated(self, leaf: Leaf, places: Sequence[Region]) -> Region | None:
+        """Return the one place that has candidates on which room was made for members; None: no place, or several."""
+        found: set[Region] = set()
+        for pool, name in {(item.pool, self.kinds.of(item).nominated(item)) for item in leaf.pending}:
+            candidate = self._state.candidate_named(pool, name)
+            value = None if candidate is None else topology_value(candidate, leaf.key, self._state.related)
+            if value is not None:
+                found.add(((leaf.key, value),))
+        found.intersection_update(places)
+        return found.pop() if len(found) == 1 else None
+
     def _pinned(self, group: Tree) -> str | None:
         """Return the domain that scheduled members are in; None: there are none."""
         found: set[str] = set()
-        for uid in seats(group):
+        for uid in set(seats(group)):
             candidate = self._state.candidates.get(uid)
             value = None if candidate is None else topology_value(candidate, group.key, self._state.related)
             if value is None:

@@ -1,89 +1,80 @@
-"""Whether a decision on a tree of groups still stands: it was made in steps between which the cluster went on.
+"""Checks that a decision on a tree of groups still holds. It was made in steps, and the cluster went on between them.
 
-Looked at is what it rests on and nothing else: the members that go, each on its own candidate, and the shape of the
-tree. A heartbeat, or room that others took elsewhere, must never undo it, or a large group would never be placed.
+Only what the decision rests on is checked: each member on its own candidate, and the shape of the tree. A heartbeat, or
+room that others took elsewhere, must never undo it, or a large group would never be placed.
 """
 
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 
 import numpy as np
 
-from berth_server.groups.alike import alike
+from berth_server.groups.assembly import seat_of
+from berth_server.groups.counting import judge_after
 from berth_server.groups.ground import Ground
 from berth_server.groups.outcome import Outcome, Placed, Region
-from berth_server.groups.tree import Composite, Leaf, Tree, leaves
+from berth_server.groups.shapes import Shapes
+from berth_server.groups.tree import Leaf, leaves
+from berth_server.objects.group import Group
 from berth_server.objects.item import Item
+from berth_server.state.cluster import ClusterState
 
 
-def stands(ground: Ground, tree: Tree, outcome: Outcome) -> bool:
-    """Whether all that an outcome places can be placed there now, in its order. `tree`: the same one as it is now.
-
-    Raises PluginError. What was looked at stays in the trial.
-    """
-    if not _same_shape(outcome.group, tree):
-        return False
-    now = {item.uid: item for leaf in leaves(tree) for item in leaf.pending}
-    return all(_fit(ground, region, placed, now) for region, placed in _leaves(outcome))
-
-
-def _leaves(outcome: Outcome) -> Iterator[tuple[Region, Sequence[Placed]]]:
-    """Yield what is placed of each leaf that goes, in order, and where."""
+def placed_leaves(outcome: Outcome) -> Iterator[Outcome]:
+    """Yield the outcomes of the leaves that a decision counts on, in order."""
     if isinstance(outcome.group, Leaf):
-        yield outcome.region, outcome.placed
-        return
+        yield outcome
     for child in outcome.children:
         if child.fits:
-            yield from _leaves(child)
+            yield from placed_leaves(child)
 
 
-def _fit(ground: Ground, region: Region, placed: Sequence[Placed], now: dict[str, Item]) -> bool:
-    members = [now.get(each.item.uid) for each in placed]
-    found = [member for member, each in zip(members, placed, strict=True) if member and _is_same(member, each.item)]
-    if len(found) < len(placed):
-        return False
-    together = _fit_together(ground, region, placed, found)
-    if together is not None:
-        return together
-    for member, each in zip(found, placed, strict=True):
-        cycle = ground.cycle(member)
-        row = cycle.view.columns.row_of_uid.get(each.candidate)
-        if row is None or row not in ground.rows(cycle.view, region) or cycle.judge(row):
+def tree_holds(state: ClusterState, objects: Mapping[str, Group], outcome: Outcome) -> bool:
+    """Whether the groups are unchanged, no other member got a place, and enough of those that had one still do.
+
+    `objects`: the groups that were evaluated, by UID. The members that the outcome places are not looked at.
+    """
+    for group in objects.values():
+        now = state.groups.get(group.uid)
+        if now is None or replace(now, version=group.version) != group:
             return False
-        ground.trial.place(member, each.candidate)
+        if any(child.uid not in objects for child in state.groups.children(group)):
+            return False
+    ours = {each.item.uid for each in outcome.placed}
+    needed = {leaf.group.uid: leaf.group.minimum - len(leaf.placed) for leaf in placed_leaves(outcome)}
+    for leaf in leaves(outcome.group):
+        seats = Counter(seat_of(state, state.items[uid]) for uid in state.groups.linked(objects[leaf.uid]) - ours)
+        del seats[None]
+        if seats.total() < needed.get(leaf.uid, 0) or seats.keys() - set(leaf.seats):
+            return False
     return True
 
 
-def _fit_together(ground: Ground, region: Region, placed: Sequence[Placed], now: Sequence[Item]) -> bool | None:
-    """Do as `_fit` for members that are alike, in one pass; None: they are not."""
-    members = alike(ground, now)
-    if members is None:
-        return None
-    columns = members.cycle.view.columns
-    found = [columns.row_of_uid.get(each.candidate, -1) for each in placed]
-    rows, counts = np.unique(np.array(found, np.intp), return_counts=True)
-    if rows[0] < 0 or not np.isin(rows, ground.rows(members.cycle.view, region)).all():
-        return False
-    if not members.fit(rows, counts):
-        return False
-    for member, each in zip(now, placed, strict=True):
-        ground.trial.place(member, each.candidate)
-    return True
-
-
-def _is_same(now: Item, then: Item) -> bool:
-    """Whether a member still is what was decided on; our own message on it is no change."""
+def is_same(now: Item, then: Item) -> bool:
+    """Whether a member still is what was decided on. Our own message on it is no change."""
     return now is then or (
-        (now.spec, now.labels, now.requests, now.pool, now.attempt)
-        == (then.spec, then.labels, then.requests, then.pool, then.attempt)
+        (now.spec, now.labels, now.requests, now.pool, now.attempt, now.group)
+        == (then.spec, then.labels, then.requests, then.pool, then.attempt, then.group)
     )
 
 
-def _same_shape(then: Tree, now: Tree) -> bool:
-    """Whether the groups are the same, with the same rules, and the members that were somewhere still are there."""
-    if (then.uid, then.minimum, then.key) != (now.uid, now.minimum, now.key):
-        return False
-    if isinstance(then, Leaf) and isinstance(now, Leaf):
-        return then.seats == now.seats
-    if isinstance(then, Composite) and isinstance(now, Composite):
-        return len(then.children) == len(now.children) and all(map(_same_shape, then.children, now.children))
-    return False
+def still_fit(ground: Ground, members: Sequence[tuple[Region, Placed]]) -> bool:
+    """Whether one or more members fit their candidates now, in their order, and each candidate is in its region.
+
+    Raises PluginError. The trial is of no use afterwards.
+    """
+    (region, *others), placed = {region for region, _ in members}, [each for _, each in members]
+    shapes = Shapes(ground, placed[0].item)
+    if not others and shapes.extend(each.item for each in placed) and len(shapes.distinct) == 1:
+        counts = Counter(shapes.view.columns.row_of_uid.get(each.candidate, -1) for each in placed)
+        if not counts.keys() <= set(ground.rows(shapes.view, region).tolist()):
+            return False
+        return not judge_after(shapes, np.array(list(counts)), np.array(list(counts.values())) - 1).any()
+    for region, each in members:
+        cycle = ground.cycle(each.item)
+        row = cycle.view.columns.row_of_uid.get(each.candidate)
+        if row is None or row not in ground.rows(cycle.view, region) or cycle.judge(row):
+            return False
+        ground.trial.place(each.item, each.candidate)
+    return True

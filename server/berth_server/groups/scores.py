@@ -10,12 +10,12 @@ from typing import Final
 
 import numpy as np
 
-from berth_server.groups.ground import Ground
+from berth_server.groups.ground import Ground, chunks
 from berth_server.groups.outcome import Placed, Region
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
-from berth_server.state.view import View
+from berth_server.state.view import Rows, View
 
 MAX_SCORE: Final = 100
 _SAFE: Final = 2**62
@@ -36,53 +36,66 @@ class Load:
             self.amounts[key] = self.amounts.get(key, 0) + share.amount * times
 
 
-def load_of(ground: Ground, placed: Sequence[Placed]) -> Load:
+async def load_of(ground: Ground, placed: Sequence[Placed]) -> Load:
     """Sum up what members add."""
     load = Load()
-    for each in placed:
-        load.add(ground, each.item)
+    for some in chunks(placed):
+        await ground.pause()
+        for each in some:
+            load.add(ground, each.item)
     return load
 
 
-def scores(ground: Ground, counts: Sequence[int], loads: Mapping[Region, Load]) -> list[int]:
+async def scores(ground: Ground, counts: Sequence[int], loads: Mapping[Region, Load]) -> list[int]:
     """Return the score of each domain, before any of the loads is in the trial.
 
     `counts`: members scheduled and placed there, in the order of `loads`.
     """
     most = max(counts, default=0)
     one = {pool: item for load in loads.values() for pool, item in load.one.items()}
-    views = {pool: ground.trial.view(item) for pool, item in one.items()}
-    return [
-        (count * MAX_SCORE // most if most else 0) + _fullness(ground, views, region, load)
-        for count, (region, load) in zip(counts, loads.items(), strict=True)
-    ]
+    fullness: list[int] = []
+    for some in chunks(list(loads.items())):
+        await ground.pause()
+        views = {pool: ground.trial.view(item) for pool, item in one.items()}
+        fullness += _fullness(ground, views, some)
+    return [(count * MAX_SCORE // most if most else 0) + full for count, full in zip(counts, fullness, strict=True)]
 
 
-def _fullness(ground: Ground, views: Mapping[PoolKey, View], region: Region, load: Load) -> int:
-    """Return how full the domain would be, 0 to 100."""
-    asked: dict[tuple[str, str], int] = {}
-    have: dict[tuple[str, str], int] = {}
-    for (pool, resource, use), amount in load.amounts.items():
-        view = views[pool]
-        rows, resources = ground.rows(view, region), view.columns.resources
-        key = (pool.kind, resource)
-        asked[key] = asked.get(key, 0) + amount
-        if resource not in resources:
-            continue
-        capacity = view.columns.capacity[resources[resource], rows]
-        # A candidate that has nothing of a resource adds nothing, its use included.
-        present = capacity > 0
-        have[key] = have.get(key, 0) + _sum(capacity[present])
-        if use in resources:
-            asked[key] += _sum(view.used[resources[use], rows[present]])
-    each = [min(asked[key], there) * MAX_SCORE // there for key, there in have.items() if there]
-    return sum(each) // len(each) if each else 0
+def _fullness(ground: Ground, views: Mapping[PoolKey, View], loads: Sequence[tuple[Region, Load]]) -> list[int]:
+    """Return how full each domain would be, 0 to 100."""
+    rows = {pool: [ground.rows(view, region) for region, _ in loads] for pool, view in views.items()}
+    totals = {
+        (pool, resource, use): _totals(views[pool], rows[pool], resource, use)
+        for pool, resource, use in {key for _, load in loads for key in load.amounts}
+    }
+    found = []
+    for number, (_, load) in enumerate(loads):
+        asked: dict[tuple[str, str], int] = {}
+        have: dict[tuple[str, str], int] = {}
+        for (pool, resource, use), amount in load.amounts.items():
+            key, (capacity, used) = (pool.kind, resource), totals[pool, resource, use]
+            asked[key] = asked.get(key, 0) + used[number] + amount
+            have[key] = have.get(key, 0) + capacity[number]
+        each = [min(asked[key], there) * MAX_SCORE // there for key, there in have.items() if there]
+        found.append(sum(each) // len(each) if each else 0)
+    return found
 
 
-def _sum(values: Int64s) -> int:
-    """Return the exact sum."""
-    largest = int(values.max(initial=0))
-    return int(values.sum()) if largest * max(len(values), 1) < _SAFE else sum(values.tolist())
+def _totals(view: View, domains: Sequence[Rows], resource: str, use: str) -> tuple[list[int], list[int]]:
+    """Return the capacity and the use of each domain. A candidate without the resource adds to neither."""
+    rows, resources = np.concatenate(domains), view.columns.resources
+    edges, nothing = np.cumsum([0, *map(len, domains)]), np.zeros(len(rows), np.int64)
+    capacity = view.columns.capacity[resources[resource]][rows] if resource in resources else nothing
+    used = view.used[resources[use]][rows] if use in resources else nothing
+    return _sums(capacity * (capacity > 0), edges), _sums(used * (capacity > 0), edges)
+
+
+def _sums(values: Int64s, edges: Int64s) -> list[int]:
+    """Return the exact sums of the stretches between edges."""
+    fits = int(values.max(initial=0)) * len(values) < _SAFE
+    running = np.concatenate(([0], values)).cumsum(dtype=np.int64 if fits else object)
+    sums: list[int] = np.diff(running[edges]).tolist()
+    return sums
 
 
 def best_of(scored: Sequence[int]) -> int:

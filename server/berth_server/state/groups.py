@@ -5,6 +5,7 @@ that can be placed is not asked here. Written by `ClusterState` alone.
 """
 
 from collections.abc import Iterator
+from collections.abc import Set as AbstractSet
 
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP, Group
 from berth_server.objects.item import Item
@@ -74,7 +75,11 @@ class Groups:
 
     def members(self, group: Group) -> list[str]:
         """Return the UIDs of the items that name a PodGroup."""
-        return sorted(self._members.get((group.namespace, group.name), ())) if group.kind == POD_GROUP else []
+        return sorted(self.linked(group))
+
+    def linked(self, group: Group) -> AbstractSet[str]:
+        """Return the same in no order and at no cost. Live until the next await."""
+        return self._members.get((group.namespace, group.name), frozenset()) if group.kind == POD_GROUP else frozenset()
 
     def size(self, group: Group) -> int:
         """Count the items that name a PodGroup, whatever has become of them."""

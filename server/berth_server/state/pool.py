@@ -7,7 +7,7 @@ await.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import count
 from typing import Any, TypeVar
 
@@ -124,10 +124,21 @@ class Pool:
         self.columns()
         return self._candidates
 
+    def snapshot(self) -> "Pool":
+        """Return a pool for plugins to read, with the columns and candidates of now. It may be kept over an await."""
+        now = self.columns()
+        columns = replace(
+            now,
+            availability=_read_only(now.availability.copy()),
+            capacity=_read_only(now.capacity.copy()),
+            used=_read_only(now.used.copy()),
+        )
+        return replace(self, _columns=columns, _candidates=list(self._candidates))
+
     def forget_facets(self) -> None:
         """Labels or status of a candidate, or of the Node that it is on, changed."""
         self.facet_generation += 1
-        self.facets.clear()
+        self.facets = {}  # not cleared: a snapshot may share it
 
     def position(self) -> int:
         """Return the end of the log of changed rows, to ask `changed_since` with later."""
@@ -152,7 +163,7 @@ class Pool:
 
     def _capacity_changed(self) -> None:
         self.capacity_generation += 1
-        self.derived.clear()
+        self.derived = {}  # not cleared: a snapshot may share it
 
     def _lay_out(self) -> Columns:
         self._capacity_changed()
@@ -204,6 +215,11 @@ class Pool:
             self._log_start = self.position()
             self._log = []
         self._log.append(number)
+
+
+def of_rows(values: NDArray[Any], rows: NDArray[np.intp] | slice) -> NDArray[Any]:
+    """Return `values[..., rows]`. `take` is several times faster than an index array, and keeps rows contiguous."""
+    return values[..., rows] if isinstance(rows, slice) else values.take(rows, axis=-1)
 
 
 def _capacity(row: _Row, resource: str) -> int:

@@ -89,6 +89,17 @@ class Seat:
     attempt_id: str = ""
 
 
+@dataclass(frozen=True, slots=True)
+class Terms:
+    """What the reservations of one tree have in common. `group`: its root. The rest as in `Reservations.hold`."""
+
+    group: str
+    owner: str
+    held_until: float
+    wall: int
+    profile: str = ""
+
+
 Ended = Callable[[Reservation, End], None]
 
 
@@ -156,13 +167,10 @@ class Reservations:
         self._hold_until(reservation, held_until)
         return reservation
 
-    def hold_all(
-        self, seats: Sequence[Seat], *, group: str, owner: str, held_until: float, wall: int, profile: str = ""
-    ) -> list[Reservation]:
-        """Take room for all members of a tree that go, in one step; `group`: its root.
+    def hold_some(self, seats: Sequence[Seat], terms: Terms) -> list[Reservation]:
+        """Take room for some members of a tree. It can't be bound before `hold_all` completes it.
 
-        None of them may have any. The filters must have taken each of them in this very step, with those before it in
-        their places. Until `commit`, whatever ends one of these reservations ends all of them.
+        None of them may have any. The filters must take each of them now, with those before it in their places.
         """
         taken = [seat for seat in seats if seat.item.uid in self._by_item]
         assert not taken, f"{taken[0].item.uid} is reserved already"
@@ -171,17 +179,27 @@ class Reservations:
             reservation = self.hold(
                 seat.item,
                 seat.candidate,
-                owner=owner,
+                owner=terms.owner,
                 attempt_id=seat.attempt_id,
-                held_until=held_until,
-                wall=wall,
-                profile=profile,
+                held_until=terms.held_until,
+                wall=terms.wall,
+                profile=terms.profile,
             )
-            reservation.group = group
+            reservation.group = terms.group
             held.append(reservation)
-        for reservation in held:
-            reservation.judged = self._state.generation
-        self._by_group.setdefault(group, {}).update((each.id, each) for each in held)
+        return held
+
+    def hold_all(self, seats: Sequence[Seat], terms: Terms, earlier: Sequence[Reservation] = ()) -> list[Reservation]:
+        """Take room for the members of a tree, or for the last of them after `hold_some`; return the whole hold.
+
+        Until `commit`, whatever ends one of these reservations ends all of them.
+        """
+        held = [*earlier, *self.hold_some(seats, terms)]
+        # Each reservation is one generation. If there were no others, the verdicts of the filters still stand.
+        if self._state.generation - held[0].judged < len(held):
+            for reservation in held:
+                reservation.judged = self._state.generation
+        self._by_group.setdefault(terms.group, {}).update((each.id, each) for each in held)
         return held
 
     def commit(self, root: str, held_until: float) -> None:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from berth_server.objects.candidate import PoolKey
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False)
 class _Placed:
     """One item in the trial. Items without a UID are never the same one."""
 
@@ -64,7 +64,7 @@ class Trial:
         """Take the item out of the trial; of one that is not in it, nothing."""
         for placed in [each for each in self._placed if each.item.uid == uid]:
             self._placed.remove(placed)
-            self._remove(placed)
+            self._remove([placed])
 
     def mark(self) -> int:
         """Return where the trial is now, to come back to by `undo`. An item that is placed again loses its place."""
@@ -72,8 +72,8 @@ class Trial:
 
     def undo(self, mark: int) -> None:
         """Take out all that was placed since."""
-        while len(self._placed) > mark:
-            self._remove(self._placed.pop())
+        self._remove(self._placed[mark:])
+        del self._placed[mark:]
 
     def view(self, item: Item) -> View:
         """Return what a decision on `item` looks at, as if all that was placed here were so. It ends with the await.
@@ -128,18 +128,20 @@ class Trial:
         targets = self._targets.setdefault(placed.presence.place, Targets())
         targets.add(placed.presence.target, placed.candidate)
 
-    def _remove(self, placed: _Placed) -> None:
-        self._uids.discard(placed.item.uid)
-        here = self._on[placed.candidate]
-        here.remove(placed)
-        if not here:
-            del self._on[placed.candidate]
-        for use in self._use.values():
-            self._show(use, placed.candidate)
-        place = placed.presence.place
-        self._targets[place].remove(placed.presence.target, placed.candidate)
-        if not self._targets[place]:
-            del self._targets[place]
+    def _remove(self, gone: list[_Placed]) -> None:
+        for placed in gone:
+            self._uids.discard(placed.item.uid)
+            here = self._on[placed.candidate]
+            here.remove(placed)
+            if not here:
+                del self._on[placed.candidate]
+            place = placed.presence.place
+            self._targets[place].remove(placed.presence.target, placed.candidate)
+            if not self._targets[place]:
+                del self._targets[place]
+        for candidate in {placed.candidate for placed in gone}:
+            for use in self._use.values():
+                self._show(use, candidate)
 
     def __len__(self) -> int:
         return len(self._placed)

@@ -199,6 +199,15 @@ class View:
         self.used = overlay.used.view() if overlay.used is self.columns.used else overlay.used
         return self
 
+    def detached(self) -> "View":
+        """Return this view on a snapshot of its pool, with a `used` that the caller may write.
+
+        Plugins that look at one row at a time may be asked about it after an await.
+        """
+        self.pool = self.pool.snapshot()
+        self.columns, self.used = self.pool.columns(), self.used.copy()
+        return self
+
     def related(self, kind: str, namespace: str, name: str) -> Any:
         """Return what is known of a related object, as its kind made it; None: there is none of that name."""
         found = self._around.related.get((self.pool.key.kind, kind, namespace, name))

@@ -106,6 +106,7 @@ class GroupBinder:
     async def _some(self, left: Iterator[Reservation], results: dict[str, MemberBound]) -> None:
         for each in left:
             results[each.id] = await self._one(each, each.attempt_id)
+            self._core.attempts.extend(each.attempt_id, self._core.clock.monotonic())
 
     async def _one(self, held: Reservation, attempt_id: str = "") -> MemberBound:
         try:

@@ -1,4 +1,4 @@
-"""Places a whole tree of groups: decides on a trial, and takes room for all that goes in one step, or for nobody.
+"""Places a whole tree of groups: decides on a trial, and takes room for all that goes or for nobody.
 
 A large tree is decided in short steps, between which the cluster goes on. So the decision is looked at again before
 room is taken: it stands unless something changed that it rests on, and then it is made anew, a few times at most.
@@ -8,31 +8,27 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from berth_server.framework.contracts import PluginError
 from berth_server.framework.standing import IneligibleReason
 from berth_server.groups.assembly import Broken, Holding, Whole
 from berth_server.groups.evaluation import evaluate
-from berth_server.groups.ground import Ground
+from berth_server.groups.ground import Ground, Pause, chunks
 from berth_server.groups.outcome import Outcome, Verdict
-from berth_server.groups.recheck import stands
 from berth_server.groups.tree import leaves
 from berth_server.objects.group import Group
 from berth_server.placement.core import Core
 from berth_server.placement.decide.described import not_eligible, reservation_info
+from berth_server.placement.decide.group_commit import GroupCommitter, GroupDecision
 from berth_server.placement.decide.group_holds import GroupHolds
 from berth_server.placement.decide.groups import GroupPlanner
-from berth_server.placement.decide.quota import check_quota
 from berth_server.placement.decide.rejections import Rejections
 from berth_server.placement.decide.steps import ShortSteps
 from berth_server.placement.decide.trees import Trees
-from berth_server.placement.decisions import Basis
 from berth_server.placement.failures import PlacementError, Reason
 from berth_server.placement.group_answers import GroupOutcome, PlanGroupAnswer, ReserveGroupAnswer
-from berth_server.placement.history import results
 from berth_server.placement.questions import ReserveGroupQuestion
 from berth_server.placement.work import attempts
 from berth_server.placement.work.attempts import Attempt
-from berth_server.state.reservations import Reservation, Seat
+from berth_server.state.reservations import Reservation
 from berth_server.state.trial import Trial
 
 if TYPE_CHECKING:
@@ -54,6 +50,7 @@ class GroupPlacer:
         self._decided = decided
         self._trees = trees
         self._planner = planner
+        self._committer = GroupCommitter(core)
         self._holds = GroupHolds(core, trees)
 
     async def reserve(self, question: ReserveGroupQuestion) -> ReserveGroupAnswer:
@@ -75,6 +72,7 @@ class GroupPlacer:
         """Decide once; None: what the decision rests on changed meanwhile."""
         core = self._core
         core.reader.let_time_pass()
+        began = core.clock.wall(), core.clock.monotonic()
         root = self._trees.root(found)
         attempt = core.attempts.of(question.attempt_id, None if root is None else root.uid)
         if attempt is not None:
@@ -82,42 +80,45 @@ class GroupPlacer:
         held = [] if root is None else self._own(root, question.owner, attempt)
         if root is not None and held:
             return await self._renewed(root, held, question)
-        began = core.clock.wall(), core.clock.monotonic()
+        generation, pause = core.state.generation, self._steps(question.attempt_id)
         whole = self._trees.assembled(found)
         if not isinstance(whole, Whole):
             _note(attempt, attempts.Verdict.HELD, *_words(whole))
             return ReserveGroupAnswer(self._planner.not_evaluated(whole))
         self._check_ours(whole, attempt)
-        assert root is not None
         if attempt is not None:
             attempt.size = sum(len(leaf.pending) for leaf in leaves(whole.tree))
         rejections = Rejections(core, self._planner.explain if question.explained else None)
-        generation, ground = core.state.generation, self._ground(question.read.profile)
-        outcome = await evaluate(ground, whole.tree, rejections)
+        outcome = await evaluate(self._ground(question.read.profile, pause), whole.tree, rejections)
+        await self._check_judged(whole, outcome, attempt, pause)
         core.reader.let_time_pass()
-        attempt = core.attempts.of(question.attempt_id)
-        if outcome.fits and not self._stands(found, outcome, generation, question.read.profile):
-            return None
+        core.attempts.of(question.attempt_id)
         plan = self._answer(whole, outcome, explained=question.explained)
-        if plan.outcome is not GroupOutcome.SCHEDULED:
-            self._decided(whole, outcome)
+        decision = GroupDecision(question, whole, outcome, generation, began)
         if not outcome.fits:
             if plan.outcome is not GroupOutcome.SCHEDULED:
-                self._record(root, outcome, question, generation, began)
+                self._decided(whole, outcome)
+                self._committer.record(decision)
             self._failed(attempt, whole, outcome, rejections)
             return ReserveGroupAnswer(plan)
-        unjudged = self._unjudged(outcome)
-        if unjudged:
-            _note(attempt, attempts.Verdict.NOT_JUDGED, (IneligibleReason.NOT_JUDGED.value,), unjudged)
-            why = {"why": IneligibleReason.NOT_JUDGED.value}
-            raise PlacementError(Reason.NOT_ELIGIBLE, f"{unjudged}. Its group is not placed.", metadata=why)
-        if attempt is None:
-            check_quota(core, [each.item for each in outcome.placed], question.owner)
-        decision_id = self._record(root, outcome, question, generation, began)
-        taken = self._take(whole.tree.uid, outcome, question, attempt)
-        for reservation in taken:
-            reservation.decision_id = decision_id
+        await pause()
+        taken = await self._committer.commit(decision)
+        if taken is None:
+            return None
+        self._decided(whole, outcome)
         return self._held_by(plan, taken, question)
+
+    def _steps(self, attempt_id: str) -> Pause:
+        """Return pauses that extend the lease of the attempt: a long decision is not its driver's fault."""
+        steps = ShortSteps(self._core.clock)
+
+        async def pause() -> bool:
+            paused = await steps()
+            if paused:
+                self._core.attempts.extend(attempt_id, self._core.clock.monotonic())
+            return paused
+
+        return pause
 
     def _own(self, root: Group, owner: str, attempt: Attempt | None) -> list[Reservation]:
         try:
@@ -136,18 +137,13 @@ class GroupPlacer:
                 _note(attempt, attempts.Verdict.HELD, (error.metadata["why"],), error.message)
                 raise error
 
-    def _record(
-        self, root: Group, outcome: Outcome, question: ReserveGroupQuestion, generation: int, began: tuple[int, float]
-    ) -> str:
-        """Record a decision whose evaluation began at `generation`, and return its id."""
-        core = self._core
-        basis = Basis.INTERLEAVED if core.state.journal.changed_since(generation) else Basis.SNAPSHOT
-        result = results.of_group(core.state, outcome)
-        profile = question.read.profile or next(iter(core.reader.engines))
-        decision_id = core.decisions.record(root, result, question.owner, profile, basis, began)
-        if (attempt := core.attempts.find(question.attempt_id)) is not None:
-            attempt.decision_id = decision_id
-        return decision_id
+    async def _check_judged(self, whole: Whole, outcome: Outcome, attempt: Attempt | None, pause: Pause) -> None:
+        """Raise PlacementError NOT_ELIGIBLE if a member that would go has a constraint that is not judged."""
+        unjudged, why = await self._unjudged(outcome, pause), IneligibleReason.NOT_JUDGED.value
+        if unjudged:
+            self._decided(whole, Outcome(whole.tree, Verdict.UNSCHEDULABLE, message=unjudged))
+            _note(attempt, attempts.Verdict.NOT_JUDGED, (why,), unjudged)
+            raise PlacementError(Reason.NOT_ELIGIBLE, f"{unjudged}. Its group is not placed.", metadata={"why": why})
 
     def _held_by(
         self, plan: PlanGroupAnswer, held: Sequence[Reservation], question: ReserveGroupQuestion
@@ -155,44 +151,10 @@ class GroupPlacer:
         told = held if question.explained else ()
         return ReserveGroupAnswer(plan, len(held), [reservation_info(self._core, each) for each in told])
 
-    def _ground(self, profile: str) -> Ground:
+    def _ground(self, profile: str, pause: Pause) -> Ground:
         core = self._core
         engines = core.reader.engines_of(profile)
-        return Ground(core.state, engines, core.kinds, Trial(core.state), ShortSteps(core.clock))
-
-    def _stands(self, found: Group | Holding, outcome: Outcome, generation: int, profile: str) -> bool:
-        """Whether a decision can be taken in this step. It was made at `generation`, or since."""
-        if generation == self._core.state.generation:
-            return True
-        whole = self._trees.assembled(found)
-        try:
-            return isinstance(whole, Whole) and stands(self._ground(profile), whole.tree, outcome)
-        except PluginError:
-            return False  # the next evaluation says so
-
-    def _take(
-        self, root: str, outcome: Outcome, question: ReserveGroupQuestion, attempt: Attempt | None
-    ) -> list[Reservation]:
-        core = self._core
-        seats = []
-        for each in outcome.placed:
-            part = None if attempt is None else core.attempts.part(attempt, each.item.uid)
-            _note(part, attempts.Verdict.RESERVED)
-            item, candidate = core.state.items[each.item.uid], core.state.candidates[each.candidate]
-            seats.append(Seat(item, candidate, "" if part is None else part.id))
-        held = core.reservations.hold_all(
-            seats,
-            group=root,
-            owner=question.owner,
-            held_until=core.clock.monotonic() + question.hold,
-            wall=core.clock.wall(),
-            profile=question.read.profile,
-        )
-        _note(attempt, attempts.Verdict.RESERVED)
-        core.ingest.tell()
-        if attempt is not None:
-            core.queue.reserved(attempt.number, core.clock.monotonic())
-        return held
+        return Ground(core.state, engines, core.kinds, Trial(core.state), pause)
 
     async def _renewed(
         self, root: Group, held: Sequence[Reservation], question: ReserveGroupQuestion
@@ -222,16 +184,17 @@ class GroupPlacer:
             case _:
                 _note(attempt, attempts.Verdict.SELECTION_ERROR, (), outcome.message)
 
-    def _unjudged(self, outcome: Outcome) -> str:
+    async def _unjudged(self, outcome: Outcome, pause: Pause) -> str:
         """Return what bears on a member that goes and is judged by nobody here; then nobody goes. Empty: nothing."""
-        views: dict[PoolKey, View] = {}
-        for each in outcome.placed:
-            view = views.get(each.item.pool)
-            if view is None:
-                view = views[each.item.pool] = self._core.state.view(each.item)
-            caveats = self._core.kind(each.item).caveats(each.item, view)
-            if caveats:
-                return f"{each.item.title} is not judged: {', '.join(caveats)}"
+        for some in chunks(outcome.placed):
+            await pause()
+            views: dict[PoolKey, View] = {}
+            for item in (each.item for each in some):
+                if item.pool not in views:
+                    views[item.pool] = self._core.state.view(item)
+                caveats = self._core.kind(item).caveats(item, views[item.pool])
+                if caveats:
+                    return f"{item.title} is not judged: {', '.join(caveats)}"
         return ""
 
     def _conflict(self, found: Group | Holding, question: ReserveGroupQuestion) -> PlacementError:

@@ -67,6 +67,7 @@ class Attempt:
     decision_id: str = ""
     is_group: bool = False
     size: int = 1
+    lease: float = 0.0
     parts: "dict[str, Attempt]" = field(default_factory=dict)
 
 
@@ -82,7 +83,7 @@ class Attempts:
 
     def start(self, number: int, uid: str, *, now: float, lease: float, is_group: bool = False) -> Attempt:
         """Begin an attempt on that item, or on the tree of groups with that root."""
-        attempt = Attempt(secrets.token_hex(16), number, uid, now, now + lease, is_group=is_group)
+        attempt = Attempt(secrets.token_hex(16), number, uid, now, now + lease, is_group=is_group, lease=lease)
         self._attempts[attempt.id] = attempt
         self._leases.push(attempt.id, attempt.lease_until)
         self._nearer(attempt.lease_until)
@@ -90,11 +91,16 @@ class Attempts:
 
     def part(self, whole: Attempt, uid: str) -> Attempt:
         """Begin a member's part of an attempt on a tree of groups. It ends with the whole."""
-        attempt = Attempt(
-            f"{whole.id}/{len(whole.parts)}", whole.number, uid, whole.started, whole.lease_until, trace=whole.trace
-        )
+        attempt = Attempt(f"{whole.id}/{uid}", whole.number, uid, whole.started, whole.lease_until, trace=whole.trace)
         whole.parts[uid] = self._parts[attempt.id] = attempt
         return attempt
+
+    def extend(self, attempt_id: str, now: float) -> None:
+        """Start the lease again: the server has made progress on the attempt, or on that part of it."""
+        attempt = self._attempts.get(attempt_id.partition("/")[0])
+        if attempt is not None:
+            attempt.lease_until = now + attempt.lease
+            self._leases.push(attempt.id, attempt.lease_until)
 
     def end(self, attempt_id: str) -> Attempt:
         """Take the attempt out, with all its parts. Raises PlacementError ATTEMPT_OVER."""

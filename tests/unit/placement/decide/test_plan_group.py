@@ -222,7 +222,8 @@ async def test_a_recreated_group() -> None:
 
 
 async def test_others_have_their_turn(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A long decision pauses, and goes on with the state as it is by then: nobody new goes to a Node that went."""
+    """Members that are tried one by one see the state as it is after each pause: nobody goes to a Node that went."""
+    monkeypatch.setattr("berth_server.groups.shapes.MAX_SHAPES", 1)
     members = [member_pod(f"m{number}", cpu=f"{number + 1}") for number in range(4)]
     harness = await stage(node_json("n1", cpu="99"), node_json("n2", cpu="99"), pod_group("g", 4), *members)
     paused = 0
@@ -237,7 +238,8 @@ async def test_others_have_their_turn(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr(ShortSteps, "__call__", pause)
     answer = await harness.service.plan_group(PlanGroupQuestion(GROUP))
-    assert (answer.outcome, paused) == (GroupOutcome.FITS, 5)
+    assert answer.outcome is GroupOutcome.FITS
+    assert paused > len(members)
     assert [member_of(answer, f"m{number}").candidate for number in range(1, 4)] == [CandidateRef("n2", "node/n2")] * 3
 
 

@@ -14,7 +14,6 @@ from berth_server.kinds.pod.plugins.shares import (
     by_use,
     capacities,
     mean_score,
-    of_rows,
     quotient,
     used,
     used_of,
@@ -23,7 +22,7 @@ from berth_server.kinds.pod.requests import CPU, EPHEMERAL_STORAGE, MEMORY, PODS
 from berth_server.kinds.pod.spec import needs_of
 from berth_server.objects.item import Item, Requests
 from berth_server.queue.events import Cures
-from berth_server.state.pool import Int64s
+from berth_server.state.pool import Int64s, of_rows
 from berth_server.state.view import Rows, View
 
 LEAST: Final = "LeastAllocated"
@@ -201,7 +200,8 @@ class NodeResourcesFit(Flat):
 
 def _free_now(view: View, rows: Rows | slice) -> Int64s:
     """int64[R, rows]; at most -1 where a Node does not have the resource."""
-    return view.columns.capacity[:, rows] - view.used[:, rows]
+    free: Int64s = of_rows(view.columns.capacity, rows) - of_rows(view.used, rows)
+    return free
 
 
 def _left_now(view: View, rows: Rows | slice) -> Float64s:

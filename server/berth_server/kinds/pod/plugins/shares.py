@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 
 from berth_server.framework.contracts import MAX_NODE_SCORE
 from berth_server.kinds.pod.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, MEMORY
-from berth_server.state.pool import Int64s
+from berth_server.state.pool import Int64s, of_rows
 from berth_server.state.view import Rows, View
 
 Float64s = NDArray[np.float64]
@@ -75,11 +75,6 @@ def by_use(view: View, name: str, compute: Callable[[View, Rows | slice], NDArra
         kept.values[..., some] = compute(view, some)
         kept.position = pool.position()
     return of_rows(kept.values, rows)
-
-
-def of_rows(values: NDArray[Any], rows: Rows | slice) -> NDArray[Any]:
-    """Return `values[..., rows]`. `take` is several times faster than an index array, and keeps rows contiguous."""
-    return values[..., rows] if isinstance(rows, slice) else values.take(rows, axis=-1)
 
 
 def used(view: View, indexes: tuple[int, int], rows: Rows | slice) -> Int64s:

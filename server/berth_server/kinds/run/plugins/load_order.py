@@ -17,7 +17,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.objects.quantity import MAX_UNITS
-from berth_server.state.pool import Columns, Int64s
+from berth_server.state.pool import Columns, Int64s, of_rows
 from berth_server.state.view import Rows, View
 
 _DENOMINATOR_BOUND: Final = 2**50
@@ -62,13 +62,13 @@ class LoadOrder:
 
     def measure(self, rows: Rows | slice) -> list[NDArray[Any]]:
         """Return (largest, total) per row: int64 and exact, or float64 where the pool has no common denominator."""
-        units = self._used[:, rows] + self._asked
+        units = of_rows(self._used, rows) + self._asked
         if self._scale is None:
             capacity = self._columns.capacity[:, rows]
             ratios = np.divide(units, capacity, out=np.zeros(units.shape), where=capacity > 0)
             return [ratios.max(axis=0, initial=0.0), ratios.sum(axis=0)]
         if (units.max(axis=1, initial=0) <= self._scale.limit_of_all).all():
-            ratios = units * self._scale.factor[:, rows]
+            ratios = units * of_rows(self._scale.factor, rows)
             return [ratios.max(axis=0, initial=0), ratios.sum(axis=0)]
         beyond = units > self._scale.limit[:, rows]
         ratios = np.where(beyond, 0, units) * self._scale.factor[:, rows]

@@ -15,7 +15,7 @@ from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import amount
 from berth_server.queue.events import ADDED, Cure, Cures, Scope
-from berth_server.state.pool import Int64s
+from berth_server.state.pool import Int64s, of_rows
 from berth_server.state.view import Rows, View
 
 _NOT_ADVERTISED = len(Availability)
@@ -66,7 +66,7 @@ class RuntimePodAvailability:
         state = view.columns.availability[rows]
         if prepared.indexes is None:
             return np.where(state, state, np.uint8(_NOT_ADVERTISED))
-        capacity, used = view.columns.capacity[:, rows], view.used[:, rows]
+        capacity, used = of_rows(view.columns.capacity, rows), of_rows(view.used, rows)
         if len(prepared.indexes) != len(capacity):
             capacity, used = capacity[prepared.indexes], used[prepared.indexes]
         # A resource that is not advertised has capacity -1, and so is short as well.

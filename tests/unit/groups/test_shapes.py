@@ -1,4 +1,4 @@
-"""Members that are alike: who is counted and who is tried one by one, and in which order they are put on rows."""
+"""Shapes of members: who is alike, how many a row takes, and in which order they are put on rows."""
 
 import json
 from collections.abc import Sequence
@@ -8,8 +8,10 @@ import numpy as np
 import pytest
 
 from berth_server.framework.engine import Engine
-from berth_server.groups.alike import Alike, alike
+from berth_server.groups.counting import room
 from berth_server.groups.ground import Ground
+from berth_server.groups.lockstep import NO_ROW, Lockstep
+from berth_server.groups.shapes import IncomparableError, Shapes
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
@@ -28,6 +30,23 @@ def ground(state: ClusterState) -> Ground:
     return Ground(state, {"Run": Engine(DEFAULT_PROFILE)}, KINDS, Trial(state))
 
 
+def alike(where: Ground, found: Sequence[Item]) -> Shapes | None:
+    """Return the shapes of members that all have one; else None."""
+    shapes = Shapes(where, found[0])
+    return shapes if shapes.extend(found) and len(shapes.distinct) == 1 else None
+
+
+async def sequence(them: Shapes | None) -> list[str] | None:
+    """Return the candidates of the members that find one, in order; None: they must be tried one by one."""
+    assert them is not None
+    names = them.view.columns.names
+    try:
+        rows = await Lockstep(ground(state_of()), [np.arange(len(names))]).place(them.distinct[0], len(them.of_member))
+    except IncomparableError:
+        return None
+    return [names[row] for row in rows[0].tolist() if row != NO_ROW]
+
+
 def members(*specs: dict[str, Any]) -> list[Item]:
     """Build members by what is special about each."""
     return [item(f"m{number}", **spec) for number, spec in enumerate(specs)]
@@ -43,7 +62,6 @@ def members(*specs: dict[str, Any]) -> list[Item]:
         pytest.param(members({"affinity": JOINS}, {"affinity": JOINS}), False, id="affinity"),
         pytest.param(members({"affinity": AVOIDS}, {"affinity": AVOIDS}), False, id="terms of its own"),
         pytest.param(members({}, {"affinity": JOINS}), False, id="one with affinity"),
-        pytest.param([], False, id="nobody"),
     ],
 )
 def test_who_is_alike(found: Sequence[Item], *, want: bool) -> None:
@@ -83,17 +101,11 @@ HARD = [{"key": "no", "effect": "NoSchedule"}]
         pytest.param((SOFT, None), None, id="a score that is scaled by who still takes some"),
     ],
 )
-def test_pods_on_tainted_nodes(taints: Sequence[Any], want: list[str] | None) -> None:
+async def test_pods_on_tainted_nodes(taints: Sequence[Any], want: list[str] | None) -> None:
     """A score that is scaled by its ends is told row by row only while all have the same."""
     nodes = [node_json(f"n{number}", cpu="3", taints=each) for number, each in enumerate(taints)]
     where, found = pods(*nodes, *(pod_json(f"m{number}") for number in range(4)))
-    them = alike(where, found)
-    assert them is not None
-    rows = np.arange(2)
-    room = them.room(rows)
-    sequence = them.sequence(rows, room, min(4, int(room.sum())))
-    names = them.cycle.view.columns.names
-    assert (None if sequence is None else [names[row] for row in sequence.tolist()]) == want
+    assert await sequence(alike(where, found)) == want
 
 
 def test_a_nomination_is_for_one() -> None:
@@ -118,8 +130,7 @@ def test_room(capacity: int, used: int, want: int) -> None:
         state.put_item(item(f"x{number}", on="p1"))
     them = alike(ground(state), members(*[{}] * 40))
     assert them is not None
-    assert them.room(np.array([0])).tolist() == [want, 0]
-    assert isinstance(them, Alike)
+    assert room(them, np.array([0])).tolist() == [want]
     assert state.view(item("z")).used.tolist() == [[used, 0]]
 
 
@@ -129,27 +140,23 @@ def test_a_large_request_does_not_wrap() -> None:
     state = state_of(candidate("p1", capacity={"runs": 9000, "mem": 5 * huge}))
     them = alike(ground(state), members(*[{"requests": {"mem": huge}}] * 1000))
     assert them is not None
-    assert them.room(np.array([0])).tolist() == [5]
+    assert room(them, np.array([0])).tolist() == [5]
 
 
-def test_many_on_few() -> None:
+async def test_many_on_few() -> None:
     """A row may take hundreds: levels are looked at as far as they are needed."""
     state = state_of(candidate("p1", capacity={"runs": 300}), candidate("p2", capacity={"runs": 100}))
     them = alike(ground(state), members(*[{}] * 350))
-    assert them is not None
-    rows = np.arange(2)
-    found = them.sequence(rows, them.room(rows), 350)
+    found = await sequence(them)
     assert found is not None
     # Evenly loaded at all times: three on the large one for each on the small one.
-    assert (found[:200] == 0).sum() == 150
-    assert found[:5].tolist() == [0, 0, 0, 1, 0]
+    assert found[:200].count("p1") == 150
+    assert found[:5] == ["p1", "p1", "p1", "p2", "p1"]
 
 
-def test_loads_that_cannot_be_compared_as_integers() -> None:
+async def test_loads_that_cannot_be_compared_as_integers() -> None:
     """Capacities without a common denominator: then nobody is told a row, and filling goes one by one."""
     primes = (1_000_003, 1_000_033, 1_000_037, 1_000_039)
     state = state_of(*(candidate(f"p{number}", capacity={"mem": prime}) for number, prime in enumerate(primes)))
     them = alike(ground(state), members(*[{"requests": {"mem": 5}}] * 3))
-    assert them is not None
-    rows = np.arange(len(primes))
-    assert them.sequence(rows, them.room(rows), 3) is None
+    assert await sequence(them) is None
