@@ -21,4 +21,5 @@ async def upkeep(service: PlacementService, *, rescues: bool = True) -> None:
         count += 1
         if count % rounds == 0:
             sweeper.sweep()
+            await service.group_sweeper.sweep()
         await asyncio.sleep(gauges.PERIOD_SECONDS)

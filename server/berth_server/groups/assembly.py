@@ -4,12 +4,13 @@ An invalid tree is told as kube-scheduler 1.38 tells it, an unready one is held.
 is bounded, whatever the objects say.
 """
 
-from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
 from enum import Enum
+from operator import attrgetter
 from typing import Final
 
-from berth_server.groups.feasibility import Prospect, prospect
 from berth_server.groups.tree import Composite, Leaf, Tree
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item, Stage
@@ -55,6 +56,41 @@ Judge = Callable[[Item], bool]
 """Says something of one member."""
 
 
+@dataclass(slots=True)
+class _Members:
+    """Of one PodGroup. `pending` and `seats` as in a Leaf, unsorted. `count`: all that have not ended or given up."""
+
+    pending: list[Item] = field(default_factory=list)
+    seats: list[str] = field(default_factory=list)
+    count: int = 0
+
+
+class Roster:
+    """The members of a tree, added a few at a time. `groups`: by name of their PodGroup. `aside`: as in Whole."""
+
+    def __init__(self, state: ClusterState, *, takes_part: Judge, is_gated: Judge) -> None:
+        """`takes_part`: whether a member without a place can be placed now. `is_gated`: whether it has gates."""
+        self._state = state
+        self._takes_part = takes_part
+        self._is_gated = is_gated
+        self.groups: defaultdict[str | None, _Members] = defaultdict(_Members)
+        self.aside: list[Item] = []
+        self.gated: list[Item] = []
+
+    def add(self, uids: Iterable[str]) -> None:
+        """Add these members as they are now. Those that are gone are left out."""
+        for item in filter(None, map(self._state.items.get, uids)):
+            members, seat = self.groups[item.group], seat_of(self._state, item)
+            counts = item.stage is not Stage.TERMINAL and not item.cancelled
+            members.count += counts
+            if seat is not None:
+                members.seats.append(seat)
+            elif self._is_gated(item):
+                self.gated.append(item)
+            elif counts:
+                (members.pending if self._takes_part(item) else self.aside).append(item)
+
+
 def root_of(state: ClusterState, group: Group) -> Group | Holding | Broken:
     """Follow a group's parents up to the root of its tree."""
     at = group
@@ -63,50 +99,43 @@ def root_of(state: ClusterState, group: Group) -> Group | Holding | Broken:
             return at
         parent = state.groups.parent(at)
         if parent is None:
-            missing = f"CompositePodGroup {at.namespace}/{at.parent}"
-            return Holding(Held.GROUP_NOT_FOUND, f"{at.title} names {missing}, which is not there")
+            absent = f"CompositePodGroup {at.namespace}/{at.parent}"
+            return Holding(Held.GROUP_NOT_FOUND, f"{at.title} names {absent}, which is not there")
         at = parent
     return Broken(f"its tree has more than {MAX_DEPTH} levels, or a cycle of parents")
 
 
 def assemble(state: ClusterState, root: Group, *, takes_part: Judge, is_gated: Judge) -> Whole | Holding | Broken:
-    """Build the tree of a root as of now.
+    """Build the tree of a root as of now, in one step. See Roster for the arguments."""
+    roster = Roster(state, takes_part=takes_part, is_gated=is_gated)
+    roster.add(members_below(state, root))
+    return assemble_from(state, root, roster)
 
-    `takes_part`: whether a member that is nowhere can be placed now. `is_gated`: whether one waits for its gates.
-    """
+
+def assemble_from(state: ClusterState, root: Group, roster: Roster) -> Whole | Holding | Broken:
+    """Build the tree of a root from its groups as of now, and from the members in a roster."""
     fault = fault_of(state, root)
     if fault:
         return Broken(fault)
-    gated = [item for group in _walk(state, root) for item in _items(state, group) if is_gated(item)]
-    if gated:
-        return Holding(Held.GATED, f"{gated[0].title} has scheduling gates, and holds its whole group")
-    if not _is_ready(state, root):
-        return Holding(Held.WAITING_FOR_MEMBERS, _waiting(state, root))
-    aside: list[Item] = []
-    objects: dict[str, Group] = {}
-    tree = _tree(state, root, takes_part, aside, objects)
-    return Whole(tree, objects, tuple(aside))
+    if roster.gated:
+        first = min(roster.gated, key=attrgetter("name"))
+        return Holding(Held.GATED, f"{first.title} has scheduling gates, and holds its whole group")
+    lacking = missing(state, root, lambda leaf: roster.groups[leaf.name].count)
+    if lacking:
+        return Holding(Held.WAITING_FOR_MEMBERS, lacking)
+    objects = {group.uid: group for group in below(state, root)}
+    return Whole(_tree(state, root, roster), objects, tuple(sorted(roster.aside, key=attrgetter("uid"))))
 
 
-def _tree(state: ClusterState, group: Group, takes_part: Judge, aside: list[Item], objects: dict[str, Group]) -> Tree:
-    objects[group.uid] = group
+def _tree(state: ClusterState, group: Group, roster: Roster) -> Tree:
     if group.kind != POD_GROUP:
-        children = tuple(_tree(state, child, takes_part, aside, objects) for child in state.groups.children(group))
+        children = tuple(_tree(state, child, roster) for child in state.groups.children(group))
         return Composite(group.name, group.minimum, children, group.key, group.uid)
-    pending: list[Item] = []
-    seats: list[str] = []
-    for item in _items(state, group):
-        seat = seat_of(state, item)
-        if seat is not None:
-            seats.append(seat)
-        elif _counts(item):
-            (pending if takes_part(item) else aside).append(item)
-    pending.sort(key=lambda item: (-item.priority, item.arrival, item.name, item.kind))
-    return Leaf(group.name, group.minimum, tuple(pending), tuple(sorted(seats)), group.key, group.uid)
-
-
-def _items(state: ClusterState, group: Group) -> list[Item]:
-    return [state.items[uid] for uid in state.groups.members(group)]
+    members = roster.groups[group.name]
+    # By age, then name; all have their group's priority. Three stable sorts are faster than one by tuples.
+    for key in ("kind", "name", "arrival"):
+        members.pending.sort(key=attrgetter(key))
+    return Leaf(group.name, group.minimum, tuple(members.pending), tuple(sorted(members.seats)), group.key, group.uid)
 
 
 def seat_of(state: ClusterState, item: Item) -> str | None:
@@ -118,35 +147,32 @@ def seat_of(state: ClusterState, item: Item) -> str | None:
     return state.holds.get(item.uid)
 
 
-def _counts(item: Item) -> bool:
-    """Whether the group is the larger for it: a member that has ended, or has given up, is out."""
-    return item.stage is not Stage.TERMINAL and not item.cancelled
-
-
-def _walk(state: ClusterState, group: Group) -> Iterator[Group]:
-    """Yield a valid tree's groups, each before its children."""
+def below(state: ClusterState, group: Group, depth: int = MAX_DEPTH) -> Iterator[Group]:
+    """Yield a group and all below it, each before its children, to the depth that a tree may have."""
     yield group
-    for child in state.groups.children(group):
-        yield from _walk(state, child)
+    for child in state.groups.children(group) if depth > 1 else ():
+        yield from below(state, child, depth - 1)
+
+
+def members_below(state: ClusterState, group: Group) -> list[str]:
+    """Return the UIDs of the members of a group and of all below it, in no order."""
+    return [uid for each in below(state, group) for uid in state.groups.linked(each)]
 
 
 # --- readiness ------------------------------------------------------------------------------------------------------
 
 
-def _is_ready(state: ClusterState, group: Group) -> bool:
-    return prospect(group.minimum, _strength(state, group), 0) is Prospect.ENOUGH
+def missing(state: ClusterState, root: Group, size: Callable[[Group], int]) -> str:
+    """Say what a valid tree lacks before it can be decided; empty: nothing. `size` counts a PodGroup's members."""
 
+    def strength(group: Group) -> int:
+        if group.kind == POD_GROUP:
+            return size(group)
+        return sum(strength(child) >= child.minimum for child in state.groups.children(group))
 
-def _strength(state: ClusterState, group: Group) -> int:
-    """Count the members of a PodGroup, wherever they are, or the ready children of a composite."""
-    if group.kind == POD_GROUP:
-        return sum(_counts(item) for item in _items(state, group))
-    return sum(_is_ready(state, child) for child in state.groups.children(group))
-
-
-def _waiting(state: ClusterState, group: Group) -> str:
-    what = "members" if group.kind == POD_GROUP else "groups that have their members"
-    return f"{group.title} has {_strength(state, group)} of {group.minimum} {what}"
+    found = strength(root)
+    what = "members" if root.kind == POD_GROUP else "groups that have their members"
+    return "" if found >= root.minimum else f"{root.title} has {found} of {root.minimum} {what}"
 
 
 # --- validity -------------------------------------------------------------------------------------------------------
@@ -156,15 +182,15 @@ def fault_of(state: ClusterState, root: Group) -> str:
     """Return what is wrong with a tree; empty: nothing."""
     level: list[tuple[Group, Group | None]] = [(root, None)]
     for _ in range(MAX_DEPTH):
-        below: list[tuple[Group, Group | None]] = []
+        lower: list[tuple[Group, Group | None]] = []
         for group, parent in level:
             fault = group.fault or _mismatch(group, root, parent)
             if fault:
                 return f"{group.title}: {fault}"
-            below.extend((child, group) for child in state.groups.children(group))
-        if not below:
+            lower.extend((child, group) for child in state.groups.children(group))
+        if not lower:
             return ""
-        level = below
+        level = lower
     return f"{root.title}: its tree has more than {MAX_DEPTH} levels"
 
 

@@ -40,7 +40,7 @@ def headcount(state: ClusterState, group: Group) -> Headcount:
     if group.kind != POD_GROUP:
         return _of_children(group, [headcount(state, child) for child in state.groups.children(group)])
     there = coming = active = waiting = 0
-    for uid in state.groups.members(group):
+    for uid in state.groups.linked(group):
         item = state.items[uid]
         if item.stage is Stage.TERMINAL:
             there += item.succeeded

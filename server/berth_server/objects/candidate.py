@@ -67,6 +67,11 @@ class Candidate:
         return self.pool.namespace
 
     @property
+    def traits(self) -> object:
+        """What decisions look at besides capacity and availability. The Node gives it its topology domains."""
+        return self.labels, self.status, self.node
+
+    @property
     def ref(self) -> CandidateRef:
         """Its name and UID."""
         return CandidateRef(self.name, self.uid)

@@ -48,6 +48,7 @@ from berth_server.placement.show.inspect import Inspector
 from berth_server.placement.timekeeper import Timekeeper
 from berth_server.placement.work.attempts import Attempts
 from berth_server.placement.work.group_reporter import GroupReporter
+from berth_server.placement.work.group_sweep import GroupSweeper
 from berth_server.placement.work.partial import PartialGroups
 from berth_server.placement.work.reporter import Reporter
 from berth_server.placement.work.rescue import Rescuer
@@ -131,6 +132,7 @@ class PlacementService:
         trees = Trees(self.core)
         self._group_planner = GroupPlanner(self.core, trees)
         self._group_placer = GroupPlacer(self.core, trees, self._group_planner, self.group_reporter.decided)
+        self.group_sweeper = GroupSweeper(self.core, self.work.groups, self._group_placer.would_fit)
         self._reserver = Reserver(self.core, self._planner)
         self.settler = Settler(self.core, given.jitter, self._bind_landed)
         self._binder = Binder(self.core, self._reserver, self.settler.take)

@@ -76,7 +76,8 @@ class Places:
                 self._retry_delay.push(key.uid, entry.order)
                 self._nearer(entry.retry_at)
             case PendingState.UNSCHEDULABLE:
-                self.waiting.add(key, entry.class_id, entry.backoff_until)
+                # Groups that are alike all wait out the backoff of the first: else each cure would try another one.
+                self.waiting.add(key, entry.class_id, -inf if key.is_group else entry.backoff_until)
             case PendingState.IN_FLIGHT:
                 entry.attempt = next(self._attempt_ids)
                 self.in_flight[entry.attempt] = entry

@@ -49,7 +49,7 @@ class ClusterState:
         """item UID -> UID of the candidate that it is reserved on."""
         self._hold_names: dict[str, Named] = {}
         """Of holds whose write names a candidate by its name: it lands on whoever bears that by then."""
-        self.nominations = Nominations()
+        self.nominations = Nominations(self.groups.priority_of)
         self.occupancy = Occupancy(self.candidate_uids.get, self._occupied)
         self.overcommits = Overcommits()
         self._around = Surroundings(
@@ -144,10 +144,15 @@ class ClusterState:
         known = self.groups.named(group.kind, group.namespace, group.name)
         self._changing(Table.GROUPS, group.uid, known)
         self.groups.put(group)
+        if known is None or known.priority != group.priority:
+            self._reprioritized(group)
 
     def remove_group(self, uid: str) -> None:
         """The group is gone. Its members stay what they are."""
-        self._changing(Table.GROUPS, uid, self.groups.get(uid))
+        known = self.groups.get(uid)
+        self._changing(Table.GROUPS, uid, known)
+        if known is not None:
+            self._reprioritized(known)
         self.groups.remove(uid)
 
     def advance(self, *, monotonic: float, wall: int) -> None:
@@ -249,6 +254,11 @@ class ClusterState:
         freed = self.nominations.forget(item.uid) if item.uid in self.holds else self.nominations.follow(item)
         self._tell_of_room(freed)
 
+    def _reprioritized(self, group: Group) -> None:
+        """The members of a group have another priority now, so room that is kept for them may be open to others."""
+        for name in self.nominations.where(self.groups.linked(group)):
+            self._tell_of_room(name)
+
     def _tell_of_room(self, name: Named | None) -> None:
         uid = None if name is None else self.candidate_uids.get(name)
         if uid is not None:
@@ -284,7 +294,7 @@ class ClusterState:
                 kinds.append(ChangeKind.CANDIDATE_UNAVAILABLE if now else ChangeKind.CANDIDATE_AVAILABLE)
             if before.capacity != candidate.capacity:
                 kinds.append(ChangeKind.CANDIDATE_CAPACITY)
-            if before.labels != candidate.labels or before.status != candidate.status:
+            if before.traits != candidate.traits:
                 kinds.append(ChangeKind.CANDIDATE_CHANGED)
         self._facts.extend(Fact(kind, candidate.pool, candidate.uid) for kind in kinds)
 
@@ -295,12 +305,7 @@ def _name_of(candidate: Candidate) -> Named:
 
 def _differ(before: Candidate, after: Candidate) -> bool:
     """Whether anything changed that a decision looks at, besides availability."""
-    return (before.capacity, before.labels, before.status, before.tallied) != (
-        after.capacity,
-        after.labels,
-        after.status,
-        after.tallied,
-    )
+    return (before.capacity, before.traits, before.tallied) != (after.capacity, after.traits, after.tallied)
 
 
 def _less(before: Presence, after: Presence | None) -> bool:

@@ -81,6 +81,11 @@ class Groups:
         """Return the same in no order and at no cost. Live until the next await."""
         return self._members.get((group.namespace, group.name), frozenset()) if group.kind == POD_GROUP else frozenset()
 
+    def priority_of(self, item: Item) -> int:
+        """Return the priority that counts for an item: its PodGroup's if that is known, else its own."""
+        group = self.named(POD_GROUP, item.namespace, item.group) if item.group else None
+        return item.priority if group is None else group.priority
+
     def size(self, group: Group) -> int:
         """Count the items that name a PodGroup, whatever has become of them."""
         return len(self._members.get((group.namespace, group.name), ()))

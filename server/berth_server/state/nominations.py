@@ -6,7 +6,9 @@ for whoever has no higher priority, and free for the item itself and for those b
 is not in view.
 """
 
+from collections.abc import Callable
 from collections.abc import Set as AbstractSet
+from operator import attrgetter
 from typing import Final
 
 import numpy as np
@@ -24,9 +26,11 @@ _MOST: Final = MAX_UNITS - 1
 class Nominations:
     """Who is nominated where. An item that is reserved or assigned anywhere must not be followed here."""
 
-    __slots__ = ("_by_name", "_known")
+    __slots__ = ("_by_name", "_known", "_priority")
 
-    def __init__(self) -> None:
+    def __init__(self, priority: Callable[[Item], int] = attrgetter("priority")) -> None:
+        """`priority` returns the one that counts for an item."""
+        self._priority = priority
         self._by_name: dict[Named, dict[str, Item]] = {}
         self._known: dict[str, Named] = {}
 
@@ -65,12 +69,13 @@ class Nominations:
         `besides`: UIDs of items that have room of their own in a trial.
         """
         found: Int64s | None = None
+        priority = self._priority(item)
         for (kind, namespace, name), items in self._by_name.items():
             row = columns.row_of_name.get(name) if (kind, namespace) == pool[:2] else None
             if row is None:
                 continue
             for uid, nominated in items.items():
-                if uid == item.uid or uid in besides or nominated.priority < item.priority:
+                if uid == item.uid or uid in besides or self._priority(nominated) < priority:
                     continue
                 if found is None:
                     found = np.zeros(columns.used.shape, np.int64)
@@ -81,6 +86,10 @@ class Nominations:
         if found is not None:
             found.flags.writeable = False
         return found
+
+    def where(self, uids: AbstractSet[str]) -> list[Named]:
+        """Return the names of the candidates on which room is kept for any of these items."""
+        return sorted({name for uid, name in self._known.items() if uid in uids})
 
     def _kept(self, uid: str) -> Item | None:
         name = self._known.get(uid)

@@ -91,7 +91,7 @@ class Pool:
         elif row is not None:
             if row.candidate.capacity != candidate.capacity:
                 self._capacity_changed()
-            if row.candidate.labels != candidate.labels or row.candidate.status != candidate.status:
+            if row.candidate.traits != candidate.traits:
                 self.forget_facets()
         self._refresh(candidate.name)
 

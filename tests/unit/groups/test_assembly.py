@@ -66,7 +66,7 @@ def test_members_whichever_came_first() -> None:
     state.put_item(held)
     state.hold(held, "ns/p2")
     leaf = leaf_of(assembled(state))
-    assert [each.name for each in leaf.pending] == ["first", "early", "late"]
+    assert [each.name for each in leaf.pending] == ["early", "late", "first"]
     assert leaf.seats == ("ns/p1", "ns/p2")
     assert (leaf.minimum, leaf.key) == (2, RACK)
 

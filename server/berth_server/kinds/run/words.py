@@ -58,6 +58,7 @@ WORDS: Final = Words(
         ChangeKind.CANDIDATE_ADDED: "runtime_pod",
         ChangeKind.CANDIDATE_AVAILABLE: "runtime_pod",
         ChangeKind.CANDIDATE_CAPACITY: "runtime_pod",
+        ChangeKind.CANDIDATE_CHANGED: "runtime_pod",
         ChangeKind.CANDIDATE_REMOVED: "runtime_pod",
         ChangeKind.CANDIDATE_UNAVAILABLE: "runtime_pod",
         ChangeKind.CAPACITY_RELEASED: "capacity_released",

@@ -6,7 +6,7 @@ A hold stands or falls as one. This module must not take room, and must not writ
 from collections.abc import Sequence
 from collections.abc import Set as AbstractSet
 
-from berth_server.groups.assembly import Whole
+from berth_server.groups.assembly import Broken, Holding, Whole, members_below
 from berth_server.groups.ground import Ground, PinnedError
 from berth_server.groups.headcount import headcount
 from berth_server.groups.tree import Leaf, Tree
@@ -45,7 +45,7 @@ class GroupHolds:
         """
         reservations = self._core.reservations
         whole = reservations.of_group(root.uid)
-        some = whole or filter(None, (reservations.of_item(item.uid) for item in self.members(root)))
+        some = whole or filter(None, map(reservations.of_item, members_below(self._core.state, root)))
         first = next((each for each in some if each.state is State.HELD), None)
         if first is not None and owner not in (None, first.owner):
             raise reserved_by_other(root)
@@ -75,7 +75,7 @@ class GroupHolds:
             for each in held:
                 await pause()
                 self._check_member(each)
-            self._check_tree(root, held)
+            self._check_tree(await self._trees.assembled_in_steps(root, pause), held)
         except _OutdatedError as error:
             core.metrics.reservation_conflicts[stage].inc()
             if self._is_whole(held[0]):
@@ -97,11 +97,10 @@ class GroupHolds:
             reason = rejection_at(cycle, row, code).reason
             raise _OutdatedError(f"{item.title} no longer fits on {held.candidate.name} ({reason})")
 
-    def _check_tree(self, root: Group, held: Sequence[Reservation]) -> None:
+    def _check_tree(self, whole: Whole | Holding | Broken, held: Sequence[Reservation]) -> None:
         core = self._core
         if not self._is_whole(held[0]):
             raise _OutdatedError("it ended while it was checked")
-        whole = self._trees.assembled(root)
         if not isinstance(whole, Whole):
             raise _OutdatedError(whole.message)
         ground = Ground(core.state, core.reader.engines_of(held[0].profile), core.kinds, Trial(core.state))

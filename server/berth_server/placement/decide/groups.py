@@ -40,7 +40,7 @@ class GroupPlanner:
         else:
             found = await self._trees.find(question.what, read)
             core.reader.let_time_pass()
-            whole, state = self._trees.assembled(found), core.state
+            whole, state = await self._trees.assembled_in_steps(found, ShortSteps(core.clock)), core.state
         if not isinstance(whole, Whole):
             return self.not_evaluated(whole)
         on = Trial(core.state) if trial is None else trial

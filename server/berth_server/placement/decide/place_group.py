@@ -66,6 +66,17 @@ class GroupPlacer:
                     return answer
         raise self._conflict(found, question)
 
+    async def would_fit(self, root: Group) -> bool:
+        """Whether an attempt on the tree would reserve room now. Changes nothing."""
+        core, pause = self._core, ShortSteps(self._core.clock)
+        whole = await self._trees.assembled_in_steps(root, pause)
+        if not isinstance(whole, Whole):
+            return False
+        if not all(core.kind(item).is_ours(item) for leaf in leaves(whole.tree) for item in leaf.pending):
+            return False
+        outcome = await evaluate(self._ground("", pause), whole.tree)
+        return outcome.fits and not await self._unjudged(outcome, pause)
+
     # --- one decision ---------------------------------------------------------------------------------------------
 
     async def _decide(self, found: Group | Holding, question: ReserveGroupQuestion) -> ReserveGroupAnswer | None:
@@ -81,7 +92,7 @@ class GroupPlacer:
         if root is not None and held:
             return await self._renewed(root, held, question)
         generation, pause = core.state.generation, self._steps(question.attempt_id)
-        whole = self._trees.assembled(found)
+        whole = await self._trees.assembled_in_steps(found, pause)
         if not isinstance(whole, Whole):
             _note(attempt, attempts.Verdict.HELD, *_words(whole))
             return ReserveGroupAnswer(self._planner.not_evaluated(whole))

@@ -2,7 +2,19 @@
 
 from collections.abc import Iterator
 
-from berth_server.groups.assembly import MAX_DEPTH, Broken, Held, Holding, Whole, assemble, root_of
+from berth_server.groups.assembly import (
+    Broken,
+    Held,
+    Holding,
+    Roster,
+    Whole,
+    assemble,
+    assemble_from,
+    below,
+    members_below,
+    root_of,
+)
+from berth_server.groups.ground import Pause, chunks
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.placement.core import Core
@@ -47,12 +59,24 @@ class Trees:
 
     def assembled(self, found: Group | Holding) -> Whole | Holding | Broken:
         """Build the tree that a group belongs to, as of now."""
+        return self._assembled(self._core.state, self._root_now(found))
+
+    async def assembled_in_steps(self, found: Group | Holding, pause: Pause) -> Whole | Holding | Broken:
+        """Do the same with pauses. Members that arrive meanwhile are left out, and the others may have changed."""
+        state, root = self._core.state, self._root_now(found)
+        roster = Roster(state, takes_part=self._takes_part, is_gated=self._is_gated)
+        for some in chunks(members_below(state, root) if isinstance(root, Group) else ()):
+            roster.add(some)
+            await pause()
+        root = self._root_now(root) if isinstance(root, Group) else root
+        return assemble_from(state, root, roster) if isinstance(root, Group) else root
+
+    def _root_now(self, found: Group | Holding) -> Group | Holding | Broken:
         if isinstance(found, Group):
             # As it is by now: this may be asked again about a group that was found a while ago.
             now = self._core.state.groups.get(found.uid)
             found = now or Holding(Held.GROUP_NOT_FOUND, f"{found.title} is gone")
-        root = root_of(self._core.state, found) if isinstance(found, Group) else found
-        return self._assembled(self._core.state, root)
+        return root_of(self._core.state, found) if isinstance(found, Group) else found
 
     def _assembled(self, state: ClusterState, root: Group | Holding | Broken) -> Whole | Holding | Broken:
         if not isinstance(root, Group):
@@ -61,16 +85,12 @@ class Trees:
 
     def root(self, found: Group | Holding) -> Group | None:
         """Return the root of the tree that a group is in, as of now; None: there is none."""
-        now = self._core.state.groups.get(found.uid) if isinstance(found, Group) else None
-        root = None if now is None else root_of(self._core.state, now)
+        root = self._root_now(found)
         return root if isinstance(root, Group) else None
 
-    def below(self, group: Group, depth: int = MAX_DEPTH) -> Iterator[Group]:
+    def below(self, group: Group) -> Iterator[Group]:
         """Yield a group and all below it, to the depth that a tree may have."""
-        yield group
-        if depth > 1:
-            for child in self._core.state.groups.children(group):
-                yield from self.below(child, depth - 1)
+        return below(self._core.state, group)
 
     def check_followed(self) -> None:
         """Raise PlacementError INVALID_FIELD unless this server follows groups."""

@@ -7,10 +7,9 @@ groups of another scheduler.
 from collections.abc import Sequence
 from typing import Final
 
-from berth_server.groups.assembly import Broken, Holding, fault_of, root_of
+from berth_server.groups.assembly import Broken, Holding, fault_of, missing, root_of
 from berth_server.groups.conditions import INITIALLY_SCHEDULED, MIN_COUNT_SATISFIED, SCHEDULED_IN_V1ALPHA2
 from berth_server.groups.headcount import headcount
-from berth_server.groups.rank import missing
 from berth_server.objects.clock import SECOND
 from berth_server.objects.conditions import FALSE, TRUE, OwnCondition, read_conditions, transition_time
 from berth_server.objects.group import POD_GROUP, Group
@@ -74,7 +73,7 @@ def _of_members(core: Core, group: Group, first: OwnCondition) -> tuple[GroupSta
         what = "members" if group.kind == POD_GROUP else "groups"
         state = GroupState.DEGRADED if first.status == TRUE else GroupState.PARTIALLY_BOUND
         return state, f"{count.there} of the {count.minimum} {what} that it needs are scheduled"
-    if message := missing(core.state, group):
+    if message := missing(core.state, group, core.state.groups.size):
         return GroupState.INCOMPLETE, message
     return (GroupState.UNSCHEDULABLE, first.message) if first.status == FALSE else (GroupState.PENDING, "")
 

@@ -51,8 +51,7 @@ class GroupEndings:
         """Tell the members that wait why they do. Those of a group that is not complete are told nothing."""
         is_final = attempt.verdict is Verdict.UNSCHEDULABLE or (isinstance(outcome, Error) and outcome.refused)
         if is_final and isinstance(outcome, (Unschedulable, Error)):
-            for item in self._groups.waiting(attempt.uid):
-                self._reporter.waits(item, outcome.message, decision_id=attempt.decision_id)
+            self._reporter.group_waits(attempt.uid, outcome.message, attempt.decision_id)
 
     def _bound(self, attempt: Attempt, *, is_whole: bool) -> Outcome:
         """Room was taken: look what came of it. `is_whole`: nobody waits any more."""

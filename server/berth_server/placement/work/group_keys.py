@@ -5,13 +5,13 @@ group of the tree is a change of the key: it ends the waiting for a cure. Change
 somebody looks at the queue next, so a thousand members that come together cost one look.
 """
 
-from collections.abc import Iterator
+from collections.abc import Collection
 from dataclasses import replace
 from math import inf
 
 from berth_server.framework.standing import Ineligible
-from berth_server.groups.assembly import MAX_DEPTH, Broken, Held, root_of, seat_of
-from berth_server.groups.rank import missing, rank_of
+from berth_server.groups.assembly import MAX_DEPTH, Broken, Held, below, fault_of, missing, root_of, seat_of
+from berth_server.groups.rank import rank_of
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.heap import LazyHeap
@@ -41,7 +41,9 @@ class GroupKeys:
         self._changed: dict[str, None] = {}
         """UIDs of PodGroups of whose tree something changed."""
         self._delays: LazyHeap[str, float] = LazyHeap()
-        """PodGroup -> when the retry delay of a member ends."""
+        """UID of a member -> when its retry delay ends."""
+        self._incomplete: dict[str, QueueKey] = {}
+        """Keys that wait for more members. They are not worked out again for each member that arrives."""
         self.news: set[str] = set()
         """UIDs of the trees in which something changed; for whoever empties it now and then."""
 
@@ -55,18 +57,21 @@ class GroupKeys:
 
     def member_changed(self, before: Item | None, after: Item | None, held: str | None) -> None:
         """An item was observed, or is gone. `held`: the candidate on which it was reserved until then."""
+        was_delayed = before is not None and before.uid in self._delays
         for item in (before, after):
             if item is not None and item.group:
                 kind = self._core.kind(item)
-                self._note(item, waits=item is after and kind.is_queued(item) and kind.settled(item) is None)
+                waits = item is after and kind.is_queued(item) and kind.settled(item) is None
+                self._note(item, waits=waits)
+                self._time_delay(item, waits=waits)
         was, now = self._bearing(before, held), self._bearing(after, None)
-        if was != now:
+        if was != now or was_delayed:
             for item in (before, after):
                 if item is not None and item.group:
                     self._touch(self._core.state.groups.named(POD_GROUP, item.namespace, item.group))
 
     def freed(self, item: Item) -> None:
-        """The reservation of a member ended without an assignment."""
+        """A member can be placed again: its retry delay ended, or its reservation did without an assignment."""
         self._touch(self._core.state.groups.named(POD_GROUP, item.namespace, item.group or ""))
 
     def group_changed(self, uid: str) -> list[Item]:
@@ -79,7 +84,8 @@ class GroupKeys:
             return []
         moved: list[Item] = []
         for group in filter(None, (before, after)):
-            for leaf in self._leaves(group):
+            # The rest of the tree, too: a composite without leaves can make it invalid.
+            for leaf in self._leaves(group) or self._leaves(self._top_of(group)):
                 self._touch(leaf)
             if group.kind == POD_GROUP and (before is None or after is None):
                 uids = self._waiting.get((group.namespace, group.name), ())
@@ -123,8 +129,9 @@ class GroupKeys:
     def pass_time(self, now: float) -> None:
         """See Timed: bring the keys up to date of all trees in which something changed."""
         while (head := self._delays.head()) is not None and head[0] <= now:
-            self._delays.discard(head[1])
-            self._changed[head[1]] = None
+            item = self._core.state.items[head[1]]
+            self._time_delay(item, waits=True)  # a step of the wall clock may have made it longer
+            self.freed(item)
         if not self._changed:
             return
         changed, self._changed = self._changed, {}
@@ -142,19 +149,22 @@ class GroupKeys:
 
     def waiting(self, uid: str) -> list[Item]:
         """Return the members that the key of that UID has to place now, in no order."""
-        top, state = self._core.state.groups.get(uid), self._core.state
+        state = self._core.state
+        return [state.items[each] for uids in self._waiting_by_leaf(uid) for each in uids if each not in state.holds]
+
+    def _waiting_by_leaf(self, uid: str) -> list[Collection[str]]:
+        top = self._core.state.groups.get(uid)
         leaves = [] if top is None else [leaf for leaf in self._leaves(top) if self._top.get(leaf.uid) == uid]
-        named = (self._waiting.get((leaf.namespace, leaf.name), ()) for leaf in leaves)
-        return [state.items[each] for uids in named for each in uids if each not in state.holds]
+        return [self._waiting.get((leaf.namespace, leaf.name), ()) for leaf in leaves]
 
     def key(self, uid: str) -> QueueKey | None:
         """Return the key that a tree should have as of now; None: none, because it has nobody to place yet."""
         top, waiting = self._core.state.groups.get(uid), self.waiting(uid)
-        waiting = [item for item in waiting if self._delay(item) is None]
+        waiting = [item for item in waiting if item.uid not in self._delays]
         if top is None or not waiting:
             return None
         pools = {item.pool for item in waiting}
-        if any(group.key for group in self._below(top)):
+        if any(group.key for group in below(self._core.state, top)):
             # What a Node says of topology domains concerns no pool, but the kind.
             pools |= {PoolKey(pool.kind, "", "") for pool in pools}
         first, *others = sorted(pools, reverse=True)
@@ -167,45 +177,50 @@ class GroupKeys:
         Raises PluginError.
         """
         top, waiting = self._core.state.groups.get(uid), self.waiting(uid)
-        if top is None or any(self._delay(item) is not None for item in waiting):
+        if top is None or fault_of(self._core.state, top) or any(item.uid in self._delays for item in waiting):
             return None
         return likeness(self._core, top, waiting)
 
-    def _delay(self, item: Item) -> float | None:
-        """Return when the retry delay of a member ends, in monotonic seconds; None: it has none, or that is over."""
+    def retry_now(self, uid: str) -> None:
+        """Activate the key of a tree, and end its backoff."""
+        self._core.queue.activate(uid, self._core.clock.monotonic(), reset=True)
+        self._news.tell()
+
+    def _time_delay(self, item: Item, *, waits: bool) -> None:
+        """Note when the retry delay of a member ends, if it has one."""
         clock = self._core.clock
-        delay = self._core.kind(item).delayed(item, wall=clock.wall(), monotonic=clock.monotonic())
-        return delay.retry_at if isinstance(delay, Ineligible) else None
+        self._delays.discard(item.uid)
+        delay = self._core.kind(item).delayed(item, wall=clock.wall(), monotonic=clock.monotonic()) if waits else None
+        if isinstance(delay, Ineligible) and delay.retry_at is not None:
+            self._delays.push(item.uid, delay.retry_at)
+            self._core.time.nearer(delay.retry_at)
 
     def _bring_up(self, uid: str, now: float) -> None:
-        self._wait_for_delays(uid)
-        queue, key = self._core.queue, self.key(uid)
+        queue, top = self._core.queue, self._core.state.groups.get(uid)
+        why, key = None if top is None else self._held(top), self._incomplete.pop(uid, None)
+        if why is None or key is None or not any(self._waiting_by_leaf(uid)):
+            key = self.key(uid)
         if key is None:
             # An attempt in flight may be what has placed them all: its end decides.
-            if queue.state_of(uid) is not PendingState.IN_FLIGHT or self._core.state.groups.get(uid) is None:
+            if queue.state_of(uid) is not PendingState.IN_FLIGHT or top is None:
                 queue.remove(uid, now)
             return
-        why = self._held(self._core.state.groups.get(uid))
         if why is None:
             queue.add(key, now)
+            # It gets an attempt of its own even if others like it wait: the status of its groups comes from that.
+            queue.activate(uid, now)
         else:
+            self._incomplete[uid] = key
             queue.hold(key, *why, now)
 
-    def _held(self, top: Group | None) -> tuple[str, str] | None:
+    def _held(self, top: Group) -> tuple[str, str] | None:
         """Return why a tree can't be decided yet, as far as that can be told at a glance."""
-        assert top is not None
-        root = root_of(self._core.state, top)
+        state = self._core.state
+        root = root_of(state, top)
         if not isinstance(root, (Group, Broken)):
             return root.why.value, root.message
-        message = missing(self._core.state, top) if isinstance(root, Group) else ""
+        message = missing(state, top, state.groups.size) if root is top and not fault_of(state, top) else ""
         return (Held.WAITING_FOR_MEMBERS.value, message) if message else None
-
-    def _wait_for_delays(self, uid: str) -> None:
-        for item in self.waiting(uid):
-            ends, leaf = self._delay(item), self._core.state.groups.named(POD_GROUP, item.namespace, item.group or "")
-            if ends is not None and leaf is not None:
-                self._delays.push(leaf.uid, ends)
-                self._core.time.nearer(ends)
 
     # --- trees ----------------------------------------------------------------------------------------------------
 
@@ -219,14 +234,8 @@ class GroupKeys:
             at = parent
         return leaf
 
-    def _below(self, group: Group, depth: int = MAX_DEPTH) -> Iterator[Group]:
-        yield group
-        if depth > 1:
-            for child in self._core.state.groups.children(group):
-                yield from self._below(child, depth - 1)
-
     def _leaves(self, group: Group) -> list[Group]:
-        return [each for each in self._below(group) if each.kind == POD_GROUP]
+        return [each for each in below(self._core.state, group) if each.kind == POD_GROUP]
 
 
 def _rules(group: Group) -> object:

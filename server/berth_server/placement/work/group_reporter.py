@@ -9,14 +9,16 @@ from collections.abc import Iterable, Iterator
 from math import inf
 from typing import Final
 
-from berth_server.groups.assembly import MAX_DEPTH, Broken, Holding, Whole, fault_of, root_of
+from berth_server.groups.assembly import Broken, Holding, Whole, below, fault_of, members_below, root_of
 from berth_server.groups.conditions import INITIALLY_SCHEDULED, SCHEDULED_IN_V1ALPHA2, invalid, wanted
 from berth_server.groups.outcome import Outcome
 from berth_server.groups.verdicts import Failure, failures
 from berth_server.objects.conditions import OwnCondition
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.heap import LazyHeap
+from berth_server.objects.item import Item, Stage
 from berth_server.placement.core import Core
+from berth_server.placement.decide.steps import STEP_SECONDS
 from berth_server.placement.events.ingest import Change
 from berth_server.placement.work.group_conditions import GroupConditions, ref_of
 
@@ -25,7 +27,7 @@ GATHER_SECONDS: Final = 0.5
 ELSEWHERE_SECONDS: Final = 5.0
 """How soon a replica that does not lead looks whether it does."""
 LOOKS: Final = 20
-"""Trees that are looked at in one step: a few milliseconds, also if each has a thousand members."""
+"""Trees that are looked at in one step at most."""
 _LOOK_PAUSE: Final = 0.01
 
 
@@ -107,8 +109,8 @@ class GroupReporter:
         while self.next_due() <= now:
             if not self._core.reader.identity.leader:
                 self._not_before = now + ELSEWHERE_SECONDS
-            elif not left:
-                self._not_before = now + _LOOK_PAUSE
+            elif not left or self._core.clock.monotonic() > now + STEP_SECONDS:
+                self._not_before = self._core.clock.monotonic() + _LOOK_PAUSE
             else:
                 left -= 1
                 uid = self._looks.pop()
@@ -127,26 +129,24 @@ class GroupReporter:
         state = self._core.state
         root = root_of(state, group)
         if isinstance(root, Broken):
-            return invalid(self._below(group), root.message, self._words)
+            return invalid(below(state, group), root.message, self._words)
         if isinstance(root, Holding):
             return ()
         if root is not group:
             self._look(root.uid, 0.0)
             return ()
-        fault = fault_of(state, root)
-        return (
-            invalid(self._below(root), fault, self._words)
-            if fault
-            else wanted(state, root, self._failures, self._words)
-        )
+        fault = fault_of(state, root) or self._mixed_schedulers(root)
+        if fault:
+            return invalid(below(state, root), fault, self._words)
+        return wanted(state, root, self._failures, self._words)
 
     def _is_ours(self, group: Group) -> bool:
-        state = self._core.state
-        members = (state.items[uid] for each in self._below(group) for uid in state.groups.members(each))
-        return any(self._core.kind(item).is_ours(item) for item in members)
+        return any(self._core.kind(item).is_ours(item) for item in self._members(group))
 
-    def _below(self, group: Group, depth: int = MAX_DEPTH) -> Iterator[Group]:
-        """Yield a group and all below it, to the depth that a tree may have."""
-        yield group
-        for child in self._core.state.groups.children(group) if depth > 1 else ():
-            yield from self._below(child, depth - 1)
+    def _mixed_schedulers(self, root: Group) -> str:
+        """Say so if waiting members name different schedulers: then none of those places the tree."""
+        owners = {self._core.kind(item).is_ours(item) for item in self._members(root) if item.stage is Stage.PENDING}
+        return f"{root.title}: its members must all name the same scheduler" if len(owners) > 1 else ""
+
+    def _members(self, group: Group) -> Iterator[Item]:
+        return map(self._core.state.items.__getitem__, members_below(self._core.state, group))

@@ -22,7 +22,7 @@ def likeness(core: Core, top: Group, waiting: Sequence[Item]) -> Likeness:
     if len(waiting) < _size(core, top):
         return None  # some are somewhere, or have ended
     found = _of(core, top)
-    return None if None in found else found
+    return None if None in found else (top.priority, *found)
 
 
 def _of(core: Core, group: Group) -> tuple[Hashable, ...]:

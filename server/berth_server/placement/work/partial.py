@@ -8,7 +8,8 @@ after a while, the least important gives back what it has, and the others are tr
 import asyncio
 from typing import Final
 
-from berth_server.groups.rank import leaves_of, rank_of
+from berth_server.groups.assembly import members_below
+from berth_server.groups.rank import rank_of
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.placement.bind.outgoing import outgoing
@@ -54,8 +55,11 @@ class PartialGroups:
         self._since = {group.uid: self._since.get(group.uid, now) for group in found}
         late = [group for group in found if now >= self._since[group.uid] + self._timeout]
         leads = core.reader.identity.leader and self._timeout > 0
-        if late and leads and self._work is None and now >= self._not_before:
-            least = min(late, key=lambda group: (group.priority, -group.arrival, group.uid))
+        if not leads or self._work is not None or now < self._not_before:
+            return
+        late.sort(key=lambda group: (group.priority, -group.arrival, group.uid))
+        least = next(filter(self._unclaimed, late), None)
+        if least is not None:
             self._work = asyncio.create_task(self._let_go(least), name=f"let go of {least.title}")
 
     def _partly_bound(self, uid: str) -> Group | None:
@@ -82,24 +86,29 @@ class PartialGroups:
                 note = f"{returned} members that nobody had begun with were given back"
                 self._core.recorder.record(ref, REASON, note)
                 self._core.log.warning("a group was partly bound for too long", group=group.title, members=returned)
+                # The backoff of a large group is longer than its turn.
+                for uid in sorted(self._since.keys() - {group.uid}):
+                    self._groups.retry_now(uid)
         finally:
             self._work = None
             self._not_before = self._core.clock.monotonic() + TURN_SECONDS
 
     def _unclaimed(self, group: Group) -> list[Item]:
-        """Return the members that are assigned, and that nobody has begun."""
+        """Return the members whose assignment can be taken back: nobody has begun them, and their kind allows it."""
         core = self._core
-        members = (
-            core.state.items[uid] for leaf in leaves_of(core.state, group) for uid in core.state.groups.members(leaf)
-        )
-        return [item for item in members if item.holds_capacity and core.kind(item).is_unclaimed(item)]
+        kinds = {kind.NAME for kind in core.kinds if kind.unassigned(REASON, "") is not None}
+        members = (core.state.items[uid] for uid in members_below(core.state, group))
+        return [
+            item
+            for item in members
+            if item.kind in kinds and item.holds_capacity and core.kind(item).is_unclaimed(item)
+        ]
 
     async def _take_back(self, item: Item, message: str) -> bool:
         """Undo one assignment, unless somebody begins with it first: that write and this one exclude each other."""
         core = self._core
         write = core.kind(item).unassigned(REASON, message)
-        if write is None:
-            return False
+        assert write is not None
         core.budget.other(core.clock.monotonic())
         try:
             await core.writer.write(outgoing(item), write)

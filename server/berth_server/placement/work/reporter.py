@@ -11,6 +11,7 @@ budget of writes lets it be written, so a hundred thousand that wait cost no mor
 
 import asyncio
 import re
+from collections import OrderedDict
 from contextvars import Context
 from math import inf
 from typing import TYPE_CHECKING, Final
@@ -45,10 +46,20 @@ class Reporter:
         self._tasks: set[asyncio.Task[None]] = set()
         self.members: Callable[[str], Iterable[Item]] = lambda _: ()
         """Who waits under the key of a group, by its UID."""
+        self._untold: OrderedDict[str, tuple[str, str]] = OrderedDict()
+        """UID of a member -> the message of its group, which it was not given yet, and the id of that decision."""
+
+    @property
+    def _has_untold(self) -> bool:
+        return bool(self._untold) or self._core.queue.has_untold
+
+    def group_waits(self, uid: str, message: str, decision_id: str = "") -> None:
+        """The tree of that root waits. Its members are told a few at a time, since there may be thousands."""
+        self._untold.update((item.uid, (message, decision_id)) for item in self.members(uid))
 
     def look(self) -> None:
         """The queue may have somebody who was not told."""
-        if self._core.queue.has_untold:
+        if self._has_untold:
             self._core.time.nearer(self.next_due())
 
     def waits(self, item: Item, message: str, note: str = "", *, decision_id: str = "") -> None:
@@ -66,12 +77,13 @@ class Reporter:
         """The item waits no more."""
         self._drop(uid)
         self._noted_at.pop(uid, None)
+        self._untold.pop(uid, None)
 
     def next_due(self) -> float:
         """Monotonic time at which something is to be written; infinity: never."""
         head = self._due.head()
         due = inf if head is None else head[0]
-        if self._core.queue.has_untold:
+        if self._has_untold:
             due = min(due, self._look_at)
         return due if due == inf else max(due, self._core.budget.free_at(self._core.clock.monotonic()))
 
@@ -82,7 +94,7 @@ class Reporter:
             head = self._due.head()
             if head is not None and head[0] <= now:
                 self._write(head[1], now)
-            elif self._core.queue.has_untold and self._look_at <= now:
+            elif self._has_untold and self._look_at <= now:
                 self._ask()
                 looks += 1
                 self._look_at = now + _LOOK_PAUSE if looks == LOOKS else now
@@ -90,12 +102,16 @@ class Reporter:
                 return
 
     def _ask(self) -> None:
-        found = self._core.queue.take_untold()
-        if found is None:
-            return
-        item = self._core.state.items.get(found[0])
-        for each in self.members(found[0]) if item is None else (item,):
-            self.waits(each, found[1])
+        state = self._core.state
+        if self._untold:
+            uid, (message, decision_id) = self._untold.popitem(last=False)
+            if uid in state.items and uid not in state.holds:
+                self.waits(state.items[uid], message, decision_id=decision_id)
+        elif (found := self._core.queue.take_untold()) is not None:
+            if found[0] in state.items:
+                self.waits(state.items[found[0]], found[1])
+            else:
+                self.group_waits(*found)
 
     def _write(self, uid: str, now: float) -> None:
         self._due.discard(uid)
@@ -131,7 +147,7 @@ class Reporter:
 
     def _owe(self, uid: str, message: str) -> None:
         """Its write failed: try again, unless another message has taken its place or nobody waits for it."""
-        if uid in self._wanted or uid not in self._core.queue:
+        if uid in self._wanted or uid not in self._noted_at:
             return
         self._wanted[uid] = message
         self._put_off(uid)

@@ -234,7 +234,8 @@ async def test_a_group_of_another_scheduler_is_planned_and_never_placed(first: s
     assert await refusal(reserve(harness)) is Reason.NOT_ELIGIBLE
     await harness.drive()
     await harness.advance(60)
-    assert (harness.reservations, harness.store.written) == ([], 0)
+    # The one write is the condition of a group with members of two schedulers.
+    assert (harness.reservations, harness.store.written) == ([], int(first == "berth"))
 
 
 @pytest.mark.parametrize("call", [reserve, bind, release])

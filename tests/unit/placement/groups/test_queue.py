@@ -4,7 +4,6 @@ from typing import Any
 
 import pytest
 
-from berth_server.driver.loop import BATCH
 from berth_server.placement.questions import BindGroupQuestion, GroupRef, ReserveGroupQuestion
 from berth_server.queue.key import PendingState
 from tests.builders import Json, pod, run
@@ -87,8 +86,7 @@ async def test_a_lower_minimum_wakes(objects: list[Json], lowered: Json) -> None
     """A gang that waits for members goes when it needs fewer."""
     harness = await stage(*objects, *gang(2), room(9))
     assert await harness.drive() == 0
-    await harness.delete(lowered["kind"], lowered["metadata"]["name"])
-    harness.put(lowered)
+    await harness.change(lowered["kind"], lowered["metadata"]["name"], {"spec": lowered["spec"]})
     harness.pump()
     await harness.drive()
     assert len(harness.placements()) == 2
@@ -115,10 +113,10 @@ async def test_a_group_that_waits_holds_up_nobody() -> None:
 
 
 async def test_alike_gangs_cost_one_attempt_a_cure() -> None:
-    """A hundred gangs wait for room: what is taken at once is tried, and from then on one for each cure."""
+    """A hundred gangs wait for room: each is tried once, and from then on one for each cure."""
     groups = [thing for number in range(100) for thing in (pod_group(f"g{number}", 2), *gang(2, f"g{number}"))]
     harness = await stage(*groups, room(1))
-    assert await harness.drive() == BATCH
+    assert await harness.drive() == 100
     await harness.advance(30)
     assert await harness.drive() == 0
     harness.put(room(1, "p2"))

@@ -1,0 +1,128 @@
+"""What must wake a tree of groups, and how often it is tried while it waits."""
+
+import pytest
+
+from berth_server.objects.changes import ChangeKind
+from berth_server.queue.pending import PendingQueue
+from tests.builders import ago, node, pod, run
+from tests.group_objects import RACK, composite, member_pod, pod_group, stage
+from tests.harness import Harness
+from tests.pods import node_json
+from tests.unit.placement.groups.test_queue import gang, reasons, room
+from tests.unit.placement.work.test_group_reporter import LEAF, conditions
+
+
+async def after(harness: Harness, seconds: float) -> int:
+    """Show the view what happened, let time pass and drive; return the number of attempts."""
+    harness.pump()
+    await harness.advance(seconds)
+    return await harness.drive()
+
+
+async def alike_gangs(count: int) -> Harness:
+    """Start with gangs of two, oldest first, that were tried and wait beside one free slot."""
+    groups = [pod_group(f"g{number}", 2, age=100 - number) for number in range(count)]
+    harness = await stage(*groups, *(each for number in range(count) for each in gang(2, f"g{number}")), room(1))
+    assert await harness.drive() == count
+    return harness
+
+
+async def test_alike_gangs_share_one_backoff() -> None:
+    """Fifty cures in five seconds try the oldest gang twice and no other; it is the first to get room."""
+    harness = await alike_gangs(40)
+    attempts = await after(harness, 30)
+    for number in range(50):
+        harness.put(run(f"short-{number}", on=room(1)))
+        harness.pump()
+        await harness.delete("Run", f"short-{number}")
+        attempts += await after(harness, 0.1)
+    assert attempts == 2
+    harness.put(room(1, "p2"))
+    assert await after(harness, 15) == 2
+    assert set(harness.placements()) == {"ns/g0-0", "ns/g0-1"}
+
+
+async def test_every_waiting_gang_has_its_condition() -> None:
+    """That includes gangs that arrive while others like them wait."""
+    harness = await alike_gangs(1)
+    for thing in (pod_group("late", 2), *gang(2, "late")):
+        harness.put(thing)
+    await after(harness, 0)
+    await after(harness, 5)
+    assert conditions(harness, "late")[LEAF][:2] == ("False", "Unschedulable")
+    assert "minimum threshold (2)" in harness.status("late-0")["message"]
+
+
+@pytest.mark.parametrize("soonest", range(3))
+async def test_each_retry_delay_wakes_the_group(soonest: int) -> None:
+    """The member whose delay ends first does not wait for the others."""
+    members = gang(3)
+    for number, member in enumerate(members):
+        ended = {"type": "Running", "status": "False", "lastTransitionTime": ago(0)}
+        member["status"] = {"phase": "Pending", "attempt": 2 if number == soonest else 9, "conditions": [ended]}
+    harness = await stage(pod_group(minimum=None), *members, room(3))
+    assert await harness.drive() == 0
+    await after(harness, 20)
+    assert set(harness.placements()) == {f"ns/g-{soonest}"}
+
+
+async def test_a_runtime_pod_that_gets_its_node_joins_that_domain() -> None:
+    """Runtime Pods are first seen before they are scheduled, when they are in no domain."""
+    rack = node("n", labels={RACK: "r1"})
+    harness = await stage(pod_group(key=RACK), *gang(2), rack, pod("p1", capacity={"runs": 2}, node=""))
+    await harness.drive()
+    assert harness.placements() == {}
+    await harness.change("Pod", "p1", {"spec": {"nodeName": "n"}})
+    await after(harness, 1)
+    assert len(harness.placements()) == 2
+
+
+async def test_every_change_can_be_counted_as_a_wake_up() -> None:
+    """Groups wait for changes that no single item of their kind waits for."""
+    for kind in (await stage()).kinds:
+        assert {*kind.WORDS.wakeups, *kind.WORDS.causes} == set(ChangeKind), kind.NAME
+
+
+@pytest.mark.parametrize("depth", [1, 1500], ids=["another priority", "a very long chain"])
+async def test_deleting_what_made_the_tree_invalid_wakes_it(depth: int) -> None:
+    """The offending composites have no members below them."""
+    chain = [composite(f"c{at + 1}", 1, parent=f"c{at}", priority=int(depth == 1)) for at in range(depth)]
+    harness = await stage(composite("c0", 1), pod_group(parent="c0"), *gang(2), *chain, room(2))
+    await harness.drive()
+    assert await reasons(harness, "CompositePodGroup/ns/c0") == ["PodGroupError"]
+    await harness.delete("CompositePodGroup", "c1")
+    await after(harness, 0)
+    assert len(harness.placements()) == 2
+
+
+async def test_a_parent_that_closes_a_cycle() -> None:
+    """The former top of the tree is in the cycle, and is still looked at."""
+    harness = await stage(composite("a", 1, parent="b"), pod_group(parent="a"), *gang(2), room(2))
+    await harness.drive()
+    harness.put(composite("b", 1, parent="a"))
+    await after(harness, 0)
+    harness.service.partial_groups.look()
+    assert await reasons(harness) == ["PodGroupError"]
+
+
+async def test_members_of_two_schedulers() -> None:
+    """Nobody is placed, and the group says why."""
+    harness = await stage(pod_group(), member_pod("a"), member_pod("b", scheduler="other"), node_json())
+    await after(harness, 1)
+    assert len(harness.core.state.occupancy.ledger) == 0
+    assert conditions(harness)[LEAF][1:] == (
+        "PodGroupError",
+        "PodGroup ns/g: its members must all name the same scheduler",
+    )
+
+
+async def test_the_sweep_finds_a_group_whose_wake_up_was_lost(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It leaves a group alone that does not fit, so sweeps never lengthen a backoff."""
+    harness = await alike_gangs(1)
+    assert await harness.service.group_sweeper.sweep() == 0
+    monkeypatch.setattr(PendingQueue, "happened", lambda *_: 0)
+    harness.put(room(1, "p2"))
+    assert await after(harness, 30) == 0
+    assert await harness.service.group_sweeper.sweep() == 1
+    await harness.drive()
+    assert len(harness.placements()) == 2
