@@ -143,6 +143,9 @@ async def reason(client: Client, run: RunSummary) -> str:
         return f"{run.phase}: {run.message}"
     answer = await client.plan(f"{run.key.namespace}/{run.key.name}", dry_run=True)
     match answer.WhichOneof("result"):
+        case "fits" if answer.fits.group:
+            group = await client.plan_group(f"{run.key.namespace}/{answer.fits.group}")
+            return f"its group {answer.fits.group} is {group.reason}: {group.root.nearest_miss.message}"
         case "unschedulable":
             return answer.diagnosis.message
         case "ineligible":

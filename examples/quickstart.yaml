@@ -5,6 +5,7 @@
 #   data       gpu      gpu-1 ... gpu-4         training, inference
 #   web        nodejs   nodejs-1 ... nodejs-6   rendering
 #   web        python   python-1, python-2      mail
+#   lab        mpi      mpi-1 ... mpi-3         a gang of four Runs
 #
 # Namespace shop has no Runs: its Pods are placed on the Nodes. (The Runtime Pods are there already, and take no room.)
 #
@@ -1073,3 +1074,90 @@ kind: Pod
 metadata: {name: mailer-0, namespace: shop, creationTimestamp: "2025-12-31T23:56:30Z"}
 spec:
   containers: [{name: mailer, image: shop/mailer:1, resources: {requests: {cpu: 500m}}}]
+---
+
+# --- A gang in namespace lab: four Runs of 2 gpu in one rack. mpi-1 and mpi-2 share a rack ----------------------------
+
+apiVersion: v1
+kind: Pod
+metadata:
+  name: mpi-1
+  namespace: lab
+  uid: lab-mpi-1
+  labels: {runtime: mpi}
+  annotations: {kruntimes.io/capacity.runs: "4", kruntimes.io/capacity.gpu: "4"}
+spec: {nodeName: worker-1}
+status:
+  phase: Running
+  conditions:
+    - {type: Ready, status: "True"}
+    - {type: kruntimes.io/RuntimedReady, status: "True", lastProbeTime: "2025-12-31T23:59:58Z"}
+---
+apiVersion: v1
+kind: Pod
+metadata:
+  name: mpi-2
+  namespace: lab
+  uid: lab-mpi-2
+  labels: {runtime: mpi}
+  annotations: {kruntimes.io/capacity.runs: "4", kruntimes.io/capacity.gpu: "4"}
+spec: {nodeName: worker-2}
+status:
+  phase: Running
+  conditions:
+    - {type: Ready, status: "True"}
+    - {type: kruntimes.io/RuntimedReady, status: "True", lastProbeTime: "2025-12-31T23:59:58Z"}
+---
+apiVersion: v1
+kind: Pod
+metadata:
+  name: mpi-3
+  namespace: lab
+  uid: lab-mpi-3
+  labels: {runtime: mpi}
+  annotations: {kruntimes.io/capacity.runs: "4", kruntimes.io/capacity.gpu: "4"}
+spec: {nodeName: worker-3}
+status:
+  phase: Running
+  conditions:
+    - {type: Ready, status: "True"}
+    - {type: kruntimes.io/RuntimedReady, status: "True", lastProbeTime: "2025-12-31T23:59:58Z"}
+---
+# Takes the room of one member. With `--play` it ends after 10 s, and the whole gang starts.
+apiVersion: kruntimes.io/v1alpha1
+kind: Run
+metadata: {name: calibrate, namespace: lab, creationTimestamp: "2025-12-31T23:56:40Z",
+  annotations: {berth.dev/play-duration: 10s}}
+spec: {runtime: mpi, resources: {requests: {gpu: "2"}}}
+status: {phase: Running, attempt: 1, assignedPod: mpi-1, assignedPodUID: lab-mpi-1}
+---
+apiVersion: scheduling.k8s.io/v1beta1
+kind: PodGroup
+metadata: {name: solver, namespace: lab, creationTimestamp: "2025-12-31T23:57:00Z"}
+spec:
+  schedulingPolicy: {gang: {minCount: 4}}
+  schedulingConstraints: {topology: [{key: topology.example.com/rack}]}
+---
+apiVersion: kruntimes.io/v1alpha1
+kind: Run
+metadata: {name: solver-1, namespace: lab, creationTimestamp: "2025-12-31T23:57:00Z",
+  annotations: {berth.dev/pod-group-name: solver}}
+spec: {runtime: mpi, resources: {requests: {gpu: "2"}}}
+---
+apiVersion: kruntimes.io/v1alpha1
+kind: Run
+metadata: {name: solver-2, namespace: lab, creationTimestamp: "2025-12-31T23:57:00Z",
+  annotations: {berth.dev/pod-group-name: solver}}
+spec: {runtime: mpi, resources: {requests: {gpu: "2"}}}
+---
+apiVersion: kruntimes.io/v1alpha1
+kind: Run
+metadata: {name: solver-3, namespace: lab, creationTimestamp: "2025-12-31T23:57:00Z",
+  annotations: {berth.dev/pod-group-name: solver}}
+spec: {runtime: mpi, resources: {requests: {gpu: "2"}}}
+---
+apiVersion: kruntimes.io/v1alpha1
+kind: Run
+metadata: {name: solver-4, namespace: lab, creationTimestamp: "2025-12-31T23:57:00Z",
+  annotations: {berth.dev/pod-group-name: solver}}
+spec: {runtime: mpi, resources: {requests: {gpu: "2"}}}

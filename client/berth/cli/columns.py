@@ -56,6 +56,13 @@ def _reservation_state(row: "pb.Reservation", _now: datetime) -> str:
     return word(messages.ReservationState, row.state)
 
 
+def group_state(row: "inspection_pb.GroupSummary") -> str:
+    """Write the state of a group as its conditions spell it: `PartiallyBound`."""
+    from berth.v1 import inspection_service_pb2 as messages  # noqa: PLC0415 - brings protobuf
+
+    return word(messages.GroupState, row.state).title().replace("_", "")
+
+
 def use(row: "inspection_pb.CandidateSummary") -> str:
     """Write use and capacity of every resource: `gpu 3/4, memory 24Gi/64Gi`."""
     return ", ".join(
@@ -96,6 +103,21 @@ PODS: Final = (
     Column("REQUESTS", lambda row, _: listed(row.requests, "Pod"), wide=True),
     _UID,
     Column("MESSAGE", _message),
+)
+GROUPS: Final = (
+    Column("NAMESPACE", lambda row, _: row.key.namespace),
+    Column("NAME", lambda row, _: row.key.name),
+    Column("KIND", lambda row, _: row.kind),
+    Column("STATE", lambda row, _: group_state(row)),
+    Column("SINCE", lambda row, _: span(row.state_age.seconds) if row.HasField("state_age") else "", ticks=True),
+    Column("MIN", lambda row, _: str(row.minimum) if row.gang else ""),
+    Column("ASSIGNED", lambda row, _: f"{row.assigned}/{row.assigned + row.reserved + row.pending}"),
+    Column("PARENT", lambda row, _: row.parent),
+    _AGE,
+    Column("TOPOLOGY", lambda row, _: row.topology_key, wide=True),
+    Column("PRIORITY", lambda row, _: str(row.priority), wide=True),
+    _UID,
+    Column("MESSAGE", lambda row, _: row.message, wide=True),
 )
 CANDIDATES: Final = (
     Column("NAMESPACE", lambda row, _: row.namespace),
@@ -144,6 +166,7 @@ def table_of(columns: Sequence[Column], rows: Sequence[Any], now: datetime, *, w
 NAMES: Final[Mapping[str, Callable[[Any], str]]] = {
     "runs": lambda row: f"run/{row.key.name}",
     "pods": lambda row: f"pod/{row.key.name}",
+    "groups": lambda row: f"{row.kind.lower()}/{row.key.name}",
     "candidates": lambda row: f"candidate/{row.candidate.name}",
     "nodes": lambda row: f"node/{row.candidate.name}",
     "reservations": lambda row: f"reservation/{row.id}",

@@ -9,12 +9,12 @@ import click
 
 from berth.cli import options
 from berth.cli.amounts import listed, of_item
-from berth.cli.columns import age
+from berth.cli.columns import age, group_state
+from berth.cli.durations import span
 from berth.cli.failures import CliError, ServerError
 from berth.cli.printing import print_lines
 from berth.cli.session import Session, now
 from berth.cli.table import Table
-from berth.cli.why import paragraph
 
 if TYPE_CHECKING:
     from berth.client import Client
@@ -24,10 +24,11 @@ _EXAMPLES = """\b
 Examples:
   berth describe run/train-7 -n team-a
   berth describe pod/web-1
+  berth describe group/training
   berth describe candidate/gpu-2 -n team-a
   berth describe node/worker-1
 """
-_KINDS: Final = ("run", "pod", "candidate", "node")
+_KINDS: Final = ("run", "pod", "group", "candidate", "node")
 
 
 @click.command(epilog=_EXAMPLES)
@@ -35,7 +36,10 @@ _KINDS: Final = ("run", "pod", "candidate", "node")
 @options.namespaced
 @options.reads
 def describe(session: Session, what: str) -> None:
-    """Show everything about a Run, a Pod, a candidate (Runtime Pod) or a node."""
+    """Show everything about a Run, a Pod, a group, a candidate (Runtime Pod) or a node."""
+    if named := options.group_name(what):
+        print_lines(session.call(lambda client: _group(client, session, named)))
+        return
     kind, slash, name = what.partition("/")
     if not slash or kind not in _KINDS or not name:
         raise click.UsageError(f"{what!r}: write {', '.join(f'{each}/NAME' for each in _KINDS)}")
@@ -47,14 +51,16 @@ def describe(session: Session, what: str) -> None:
 
 
 async def _item(client: "Client", session: Session, kind: str, name: str) -> list[str]:
+    from berth.cli.explanation import explained  # noqa: PLC0415 - brings gRPC
+
     namespace = session.settings.namespace
     listing = client.list_pods if kind == "pod" else client.list_runs
     page, moment = await asyncio.gather(listing(namespace=namespace, names=[name]), now(client))
     found = next((row for row in getattr(page, f"{kind}s") if row.key.name == name), None)
     if found is None:
         raise ServerError("UNKNOWN_ITEM", f"there is no {kind.capitalize()} {namespace}/{name}")
-    told = await client.explain(session.item(kind.capitalize(), name))
-    return [*_pairs(_fields(found, kind, moment)), "", *paragraph(told)]
+    told = await explained(client, session, session.item(kind.capitalize(), name))
+    return [*_pairs(_fields(found, kind, moment)), "", *told.lines]
 
 
 def _fields(row: Any, kind: str, moment: datetime) -> Iterator[tuple[str, str]]:
@@ -72,6 +78,31 @@ def _fields(row: Any, kind: str, moment: datetime) -> Iterator[tuple[str, str]]:
     yield "Age", age(row.created_at, moment)
     yield "Message", row.message
     yield "Fault", row.fault
+
+
+async def _group(client: "Client", session: Session, named: tuple[str, str]) -> list[str]:
+    from berth.cli import group_text, groups  # noqa: PLC0415 - brings gRPC
+
+    row, moment = await asyncio.gather(groups.listed(client, session, named), now(client))
+    plan = await client.plan_group(row)
+    since = f" for {span(row.state_age.seconds)}" if row.HasField("state_age") else ""
+    fields = [
+        ("Name", row.key.name),
+        ("Namespace", row.key.namespace),
+        ("Kind", row.kind),
+        ("UID", row.key.uid),
+        ("Parent", row.parent),
+        ("Policy", f"gang of {row.minimum}" if row.gang else "basic"),
+        ("Topology", row.topology_key),
+        ("Priority", str(row.priority)),
+        ("State", group_state(row) + since),
+        ("Members", f"{row.assigned} assigned, {row.reserved} reserved, {row.pending} pending"),
+        ("Age", age(row.created_at, moment)),
+        ("Message", row.message),
+    ]
+    lines = [*_pairs(iter(fields)), "", *group_text.paragraph(plan, most=None)]
+    members = group_text.members_table(plan)
+    return [*lines, "", *members.lines()] if members.rows else lines
 
 
 async def _candidate(client: "Client", namespace: str, kind: str, name: str) -> list[str]:

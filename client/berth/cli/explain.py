@@ -8,12 +8,12 @@ import click
 from berth.cli import options
 from berth.cli.explain_page import page
 from berth.cli.failures import UNSCHEDULABLE
+from berth.cli.item_text import paragraph
 from berth.cli.manifests import one_item
 from berth.cli.matrices import left_out, matrices
 from berth.cli.printing import fields_of, print_data, print_lines
 from berth.cli.session import Session
 from berth.cli.table import Table
-from berth.cli.why import paragraph
 
 if TYPE_CHECKING:
     from berth.v1 import inspection_service_pb2 as inspection_pb

@@ -39,6 +39,7 @@ class _Thing:
 _THINGS: Final = {
     "runs": _Thing(columns.RUNS, "runs", "runs"),
     "pods": _Thing(columns.PODS, "pods", "pods"),
+    "groups": _Thing(columns.GROUPS, "groups", "groups", ("namespace", "names")),
     "candidates": _Thing(columns.CANDIDATES, "candidates", "candidates"),
     "nodes": _Thing(columns.NODES, "candidates", "candidates", ("names", "label_selector"), {"kind": "Pod"}),
     "reservations": _Thing(columns.RESERVATIONS, "reservations", "reservations", ("namespace", "label_selector")),
@@ -48,6 +49,7 @@ _ALIASES: Final = {
     "run": "runs",
     "pod": "pods",
     "po": "pods",
+    "group": "groups",
     "candidate": "candidates",
     "node": "nodes",
     "no": "nodes",
@@ -76,7 +78,7 @@ def get(
     watch: bool,
     no_headers: bool,
 ) -> None:
-    """List Runs, Pods, candidates (Runtime Pods), nodes, reservations, or what waits in the queue."""
+    """List Runs, Pods, groups, candidates (Runtime Pods), nodes, reservations, or what waits in the queue."""
     what = _ALIASES.get(what, what)
     thing = _THINGS[what]
     if names and "names" not in thing.takes:

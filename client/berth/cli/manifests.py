@@ -6,19 +6,51 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from berth.cli.failures import CliError
+from berth.cli.printing import fields_of
 from berth.cli.session import Session
 
 if TYPE_CHECKING:
     from berth.v1 import resources_pb2 as pb
+    from berth.v1.group_service_pb2 import PlanGroupRequest
 
 
 def one_item(session: Session, item: tuple[str, str] | None, filename: str | None) -> "pb.Item":
     """Return the item named, or the only object of the file. Raises UsageError and CliError."""
+    return _only(_given(session, item, filename), filename)
+
+
+def one_item_or_tree(
+    session: Session, item: tuple[str, str] | None, filename: str | None
+) -> "pb.Item | PlanGroupRequest":
+    """Do as `one_item`, but return a file that defines a group as an inline group."""
+    found = _given(session, item, filename)
+    return tree_of(found) or _only(found, filename)
+
+
+def tree_of(items: "list[pb.Item]") -> "PlanGroupRequest | None":
+    """Return manifests as an inline group if one of them is a group, or a Job that brings its own."""
+    from berth.items import inline_group  # noqa: PLC0415 - brings protobuf
+
+    bodies = [fields_of(each.manifest) for each in items]
+    return inline_group(*bodies) if any(map(_defines_group, bodies)) else None
+
+
+def _defines_group(body: Any) -> bool:
+    match body:
+        case {"kind": "PodGroup" | "CompositePodGroup"} | {"kind": "Job", "spec": {"scheduling": {}}}:
+            return True
+        case {"kind": "CronJob", "spec": {"jobTemplate": {"spec": {"scheduling": {}}}}}:
+            return True
+    return False
+
+
+def _given(session: Session, item: tuple[str, str] | None, filename: str | None) -> "list[pb.Item]":
     if (item is None) == (filename is None):
         raise click.UsageError("name one item, or give its manifest with -f")
-    if item is not None:
-        return session.item(*item)
-    found = items_of(session, filename or "")
+    return items_of(session, filename or "") if item is None else [session.item(*item)]
+
+
+def _only(found: "list[pb.Item]", filename: str | None) -> "pb.Item":
     if len(found) != 1:
         raise CliError(f"{filename}: has {len(found)} objects; give one here, or all of them to `berth plan --dry-run`")
     return found[0]

@@ -16,6 +16,12 @@ KINDS: Final = {
     **dict.fromkeys(("run", "runs"), "Run"),
     **dict.fromkeys(("pod", "pods", "po"), "Pod"),
 }
+ANY_GROUP: Final = "group"
+GROUP_KINDS: Final = {
+    prefix: kind
+    for kind in (ANY_GROUP, "PodGroup", "CompositePodGroup")
+    for prefix in (kind.lower(), f"{kind.lower()}s")
+}
 
 
 def seconds(value: str) -> float:
@@ -35,6 +41,25 @@ def item_name(value: str) -> tuple[str, str]:
     if not name:
         raise click.BadParameter(f"{value!r} names nothing; write run/NAME or pod/NAME")
     return kind, name
+
+
+def group_name(value: str) -> tuple[str, str] | None:
+    """Read `group/NAME`, `podgroup/NAME` or `compositepodgroup/NAME`; None for anything else. Raises BadParameter."""
+    prefix, _, name = value.rpartition("/")
+    kind = GROUP_KINDS.get(prefix.lower())
+    if kind is not None and not name:
+        raise click.BadParameter(f"{value!r} names nothing; write group/NAME")
+    return None if kind is None else (kind, name)
+
+
+def item_or_group(value: str) -> tuple[str, str]:
+    """Read what `group_name` or `item_name` reads."""
+    return group_name(value) or item_name(value)
+
+
+def is_group(named: tuple[str, str]) -> bool:
+    """Whether a kind and name are those of a group."""
+    return named[0] in GROUP_KINDS.values()
 
 
 def connected(command: F) -> F:
@@ -74,7 +99,6 @@ def output(*forms: str, default: str) -> Callable[[F], F]:
     )
 
 
-item_argument = click.argument("item", type=item_name, metavar="[run/|pod/]NAME")
 optional_item = click.argument("item", type=item_name, metavar="[[run/|pod/]NAME]", required=False)
 profile_option = click.option("--profile", default="", metavar="NAME", help="A profile of the server's configuration.")
 file_option = click.option(

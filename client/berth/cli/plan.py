@@ -6,11 +6,11 @@ import click
 
 from berth.cli import options
 from berth.cli.failures import UNSCHEDULABLE, CliError
+from berth.cli.item_text import violation
 from berth.cli.lookup import with_uid
-from berth.cli.manifests import items_of
+from berth.cli.manifests import items_of, tree_of
 from berth.cli.printing import fields_of, print_data
 from berth.cli.session import Session
-from berth.cli.why import violation
 
 if TYPE_CHECKING:
     from berth.client import Client
@@ -22,12 +22,13 @@ Examples:
   berth plan train-7 -n team-a --hold 60s        decide, and hold the room
   berth plan train-7 -n team-a --dry-run         only say where it would go
   berth plan -f runs.yaml --dry-run --exit-code  will all of these fit together?
+  berth plan group/training --dry-run            where each member of a group would go
 """
 _FORMS: Final = ("text", "json", "yaml", "name")
 
 
 @click.command(epilog=_EXAMPLES)
-@click.argument("items", type=options.item_name, nargs=-1, metavar="[[run/|pod/]NAME]...")
+@click.argument("items", type=options.item_or_group, nargs=-1, metavar="[[run/|pod/|group/]NAME]...")
 @options.file_option
 @options.namespaced
 @click.option("--dry-run", is_flag=True, help="Reserve nothing. Each sees those before it as placed.")
@@ -49,7 +50,7 @@ def plan(
     dry_run: bool,
     exit_code: bool,
 ) -> None:
-    """Decide where items go, one after another, and reserve the room for each."""
+    """Decide where items go, one after another, and reserve the room for each; or for a whole group."""
     if bool(items) == (filename is not None):
         raise click.UsageError("name items, or give manifests with -f")
     if filename is not None and not dry_run:
@@ -57,6 +58,19 @@ def plan(
     if session.cluster and not dry_run:
         raise click.UsageError("--cluster: files hold no room; ask with --dry-run")
     asked = [session.item(*each) for each in items] if filename is None else items_of(session, filename)
+    named = next(filter(options.is_group, items), None)
+    if named is not None and len(items) > 1:
+        raise click.UsageError("a group is planned by itself: leave out the other names")
+    if tree := named or tree_of(asked):
+        from berth.cli import groups  # noqa: PLC0415 - brings gRPC
+
+        if named is None or dry_run:
+            fits = groups.dry_run(session, tree, profile=profile, form=form)
+        else:
+            fits = groups.reserve(
+                session, named, hold=hold, owner_token=owner_token, profile=profile, form=form, must_fit=False
+            )
+        raise click.exceptions.Exit(UNSCHEDULABLE if exit_code and not fits else 0)
     names = [_name(each, number) for number, each in enumerate(asked, 1)]
 
     async def ask(client: "Client") -> "list[placement_pb.PlanBatchResult]":

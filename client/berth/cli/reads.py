@@ -7,11 +7,11 @@ import click
 
 from berth.cli import options
 from berth.cli.failures import UNSCHEDULABLE
+from berth.cli.item_text import reasons_of
 from berth.cli.manifests import one_item
 from berth.cli.printing import fields_of, print_data, print_lines
 from berth.cli.session import Session
 from berth.cli.table import Table
-from berth.cli.why import reasons_of
 
 if TYPE_CHECKING:
     from berth.client import Client

@@ -1,4 +1,4 @@
-"""`berth reserve`, `berth release`, `berth bind`: one item, one candidate, by name. Uids are looked up."""
+"""`berth reserve`, `berth release`, `berth bind`: an item and a candidate, or a group, by name. Uids are looked up."""
 
 from typing import TYPE_CHECKING, Final
 
@@ -17,14 +17,17 @@ _RESERVE_EXAMPLES = """\b
 Examples:
   berth reserve train-7 gpu-2 -n team-a --hold 60s
   berth reserve train-7 gpu-2 -n team-a -o name
+  berth reserve group/training
 """
 _RELEASE_EXAMPLES = """\b
 Examples:
   berth release 7d2a4e5e-2f5c-4a0e-9b53-1f4f5f0f8a11
+  berth release group/training
 """
 _BIND_EXAMPLES = """\b
 Examples:
   berth bind train-7 gpu-2 -n team-a                     an item to a candidate
+  berth bind group/training                              all members of a group
   berth bind --reservation 7d2a4e5e-2f5c-4a0e-9b53-1f4f5f0f8a11
 """
 _FORMS: Final = ("text", "json", "yaml", "name")
@@ -34,8 +37,8 @@ _owner_token = click.option(
 
 
 @click.command(epilog=_RESERVE_EXAMPLES)
-@options.item_argument
-@click.argument("candidate")
+@click.argument("item", type=options.item_or_group, metavar="[run/|pod/]NAME")
+@click.argument("candidate", metavar="CANDIDATE | group/NAME", default="")
 @options.namespaced
 @click.option("--hold", type=options.seconds, metavar="TIME", help="How long it is held.  [default: 30s]")
 @_owner_token
@@ -51,7 +54,14 @@ def reserve(
     profile: str,
     form: str,
 ) -> None:
-    """Take room for an item on a candidate that you name. The same again holds it for longer."""
+    """Take room for an item on a candidate that you name, or for a group. The same again holds it for longer."""
+    if options.is_group(item) == bool(candidate):
+        raise click.UsageError("name an item and a candidate, or a group alone")
+    if options.is_group(item):
+        from berth.cli import groups  # noqa: PLC0415 - brings gRPC
+
+        groups.reserve(session, item, hold=hold, owner_token=owner_token, profile=profile, form=form, must_fit=True)
+        return
 
     async def ask(client: "Client") -> "placement_pb.ReserveResponse":
         named = await with_uid(client, session.item(*item))
@@ -69,19 +79,25 @@ def reserve(
 
 
 @click.command(epilog=_RELEASE_EXAMPLES)
-@click.argument("reservation", metavar="ID")
+@click.argument("reservation", metavar="ID | group/NAME")
+@options.namespaced
 @_owner_token
 @options.connected
 def release(session: Session, reservation: str, owner_token: str) -> None:
-    """Give the room of a reservation back. That there is nothing any more is no error."""
+    """Give the room of a reservation or a group back. That there is nothing any more is no error."""
+    if named := options.group_name(reservation):
+        from berth.cli import groups  # noqa: PLC0415 - brings gRPC
+
+        groups.release(session, named, owner_token=owner_token)
+        return
     identity = reservation.removeprefix("reservation/")
     released = session.call(lambda client: client.release(identity, owner_token=owner_token))
     click.echo(f"reservation/{identity}: {'released' if released else 'there was nothing to release'}")
 
 
 @click.command(epilog=_BIND_EXAMPLES)
-@click.argument("item", type=options.item_name, metavar="[[run/|pod/]NAME", required=False)
-@click.argument("candidate", metavar="CANDIDATE]", required=False)
+@click.argument("item", type=options.item_or_group, metavar="[[run/|pod/]NAME", required=False)
+@click.argument("candidate", metavar="CANDIDATE | group/NAME]", required=False)
 @click.option("--reservation", metavar="ID", help="Bind what this reservation names.")
 @options.namespaced
 @_owner_token
@@ -95,10 +111,17 @@ def bind(
     owner_token: str,
     form: str,
 ) -> None:
-    """Assign an item to a candidate, or what a reservation names to its candidate.
+    """Assign an item to a candidate, what a reservation names, or the members of a group.
 
     Looks again before it writes, and answers when the outcome is known. The same again is no error.
     """
+    if item is not None and options.is_group(item):
+        if candidate is not None or reservation is not None:
+            raise click.UsageError("name the group alone: the server chooses its candidates")
+        from berth.cli import groups  # noqa: PLC0415 - brings gRPC
+
+        groups.bind(session, item, owner_token=owner_token, form=form)
+        return
     if (reservation is None) == (item is None) or (item is None) != (candidate is None):
         raise click.UsageError("name an item and a candidate, or a --reservation")
 

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from berth_server.app.amounts import use_of
+from berth_server.app.console_groups import roots, started, waiting_row
 from berth_server.app.layout import WIDTH, paragraph, some, table
 from berth_server.app.wiring import Parts
 from berth_server.config.addresses import ListenAddress, TcpAddress
@@ -24,6 +25,7 @@ from berth_server.kinds.pod.candidate import facts_of
 from berth_server.kinds.pod.objects import POD
 from berth_server.kinds.run.objects import RUN
 from berth_server.placement import answers
+from berth_server.placement.group_answers import GroupSummary
 from berth_server.placement.questions import ExistingItem, PlanQuestion
 
 TICK_SECONDS: Final = 1.0
@@ -33,6 +35,7 @@ QUIET_LIMIT: Final = 10.0
 ROWS: Final = 60
 PAGE: Final = 1000
 READER: Final = "console"
+_WHERE_OR_WHY: Final = "WHERE IT WOULD GO, OR WHY IT WAITS"
 _OVER: Final = frozenset({"Succeeded", "Failed", "Timeout", "Cancelled"})
 
 Items = Sequence[answers.ItemSummary]
@@ -61,12 +64,14 @@ class Console:
         """
         if driven:
             await self._quiet()
-        items = await self._items()
-        await self._picture(items, driven=driven)
+        items, groups = await self._items(), await roots(self._service)
+        await self._picture(items, groups, driven=driven)
         while self._parts.play is not None:
             await asyncio.sleep(TICK_SECONDS)
             before, items = items, await self._items()
-            for line in news(before, items, time.strftime("%H:%M:%S")):
+            groups_before, groups = groups, await roots(self._service)
+            clock = time.strftime("%H:%M:%S")
+            for line in (*news(before, items, clock), *(f"{clock}  {each}" for each in started(groups_before, groups))):
                 self._out(line)
 
     async def _quiet(self) -> None:
@@ -95,10 +100,13 @@ class Console:
 
     # --- the picture ----------------------------------------------------------------------------------------------
 
-    async def _picture(self, items: Items, *, driven: bool) -> None:
+    async def _picture(self, items: Items, groups: Sequence[GroupSummary], *, driven: bool) -> None:
         self._out(f"\n{paragraph(f'Berth serves {self._parts.origin}')}\n")
         for kind in self._service.core.kinds:
             await self._picture_of(kind.NAME, [item for item in items if item.kind == kind.NAME], driven=driven)
+        trees = [each for each in groups if each.pending]
+        rows = [await waiting_row(self._service, each) for each in trees[:ROWS]]
+        self._table(("WAITING GROUP", "MEMBERS", _WHERE_OR_WHY), rows, left_out=len(trees) - len(rows))
         runs = [item for item in items if item.kind == RUN] or items
         waiting = [item for item in runs if item.phase == "Pending"]
         if runs:
@@ -110,7 +118,7 @@ class Console:
         self._table((candidate, "USE", many), rows, left_out=total - len(rows), widest=60)
         waiting = [item for item in items if item.phase == "Pending" and item.assigned is None]
         # Pods of other schedulers wait, too, whoever takes keys here.
-        why = "WHY IT WAITS" if driven and kind == RUN else "WHERE IT WOULD GO, OR WHY IT WAITS"
+        why = "WHY IT WAITS" if driven and kind == RUN else _WHERE_OR_WHY
         verdicts = [(_key(item), await self._verdict(item)) for item in waiting[:ROWS]]
         self._table((f"WAITING {one}", why), verdicts, left_out=len(waiting) - len(verdicts))
         failed = [(_key(item), item.message) for item in items if item.phase == "Failed" and item.message]
@@ -152,7 +160,7 @@ class Console:
         match answer.result:
             case answers.Fits(candidate=candidate, group=group):
                 caveats = answer.diagnosis.caveats
-                where = f"would go to {candidate.name}" + (f", with its group {group}" if group else "")
+                where = f"waits with its group {group}" if group else f"would go to {candidate.name}"
                 return self._held_back(item) + where + (f" (not judged: {', '.join(caveats)})" if caveats else "")
             case answers.Unschedulable():
                 return answer.diagnosis.message

@@ -13,13 +13,16 @@ import pytest
 
 from berth_server.app.console import Console, news
 from berth_server.app.layout import WIDTH
+from berth_server.app.play import Play
 from berth_server.app.wiring import Parts, build_parts
 from berth_server.config.addresses import TcpAddress, UnixAddress
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
 from berth_server.driver.loop import Driver
+from berth_server.kube.embedded import EmbeddedStore
 from berth_server.objects.candidate import CandidateRef, PoolKey
 from berth_server.placement.answers import ItemSummary
+from berth_server.placement.ports import ObjectRef
 from tests.fakes.log import NullLog
 from tests.pods import node_json, pod_json
 
@@ -67,6 +70,31 @@ async def test_it_tells_where_everything_is_and_why_the_rest_waits() -> None:
     assert "more\n" in text, "not all names of a busy Pod fit"
 
 
+async def test_the_gang_waits_and_then_starts_whole(monkeypatch: pytest.MonkeyPatch) -> None:
+    """What `make run` shows, with the Run that is in the gang's way ending when the picture is printed."""
+    monkeypatch.setattr("berth_server.app.console.TICK_SECONDS", 0.05)
+    said = asyncio.Queue[str]()
+
+    async def line_with(text: str) -> str:
+        while text not in (line := await said.get()):
+            pass
+        return line
+
+    async with asyncio.timeout(60), placed() as parts, asyncio.TaskGroup() as tasks:
+        core = parts.service.core
+        assert isinstance(core.store, EmbeddedStore)
+        console = Console(replace(parts, play=Play(core.store, core.clock)), (PORT,), said.put_nowait)
+        running = [
+            tasks.create_task(each)
+            for each in (console.run(driven=True), core.time.keep(), Driver(parts.service, NullLog()).run())
+        ]
+        assert (await line_with("lab/solver ")).endswith("  rack-a1 lacks 1 member: gpu 6 of 8 free")
+        await core.store.delete(ObjectRef("Run", "lab", "calibrate"))
+        assert (await line_with("group lab/solver")).endswith("starts with 4 of 4 members")
+        for task in running:
+            task.cancel()
+
+
 async def test_it_tells_what_is_wrong_with_a_node(tmp_path: Path) -> None:
     """A Node that is cordoned, and one that others filled beyond what it has; memory is rounded, counts are not."""
     whole, cordoned = node_json("n1", cpu="3920m"), node_json("n2", unschedulable=True)
@@ -102,8 +130,8 @@ async def test_a_long_list_ends_with_what_was_left_out(monkeypatch: pytest.Monke
         lines = await picture(parts)
     start = next(number for number, line in enumerate(lines) if line.startswith("WAITING RUN"))
     assert lines[start + 1].startswith("data/aggregate-decade ")
-    assert lines[start + 3] == "and 9 more"
-    assert "and 18 more" in lines, "Pods"
+    assert lines[start + 3] == "and 13 more"
+    assert "and 21 more" in lines, "Pods"
 
 
 @pytest.mark.parametrize(

@@ -177,4 +177,7 @@ def test_describes_nothing_that_is_not_there(cluster: Cluster, what: str, want: 
 def test_describe_needs_a_kind(what: str) -> None:
     """A usage error that shows how to write it."""
     result = berth("describe", what)
-    assert (result.exit_code, "write run/NAME, pod/NAME, candidate/NAME, node/NAME" in result.stderr) == (2, True)
+    assert (result.exit_code, "write run/NAME, pod/NAME, group/NAME, candidate/NAME, node/NAME" in result.stderr) == (
+        2,
+        True,
+    )

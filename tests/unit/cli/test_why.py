@@ -9,7 +9,7 @@ import pytest
 from google.protobuf.json_format import ParseDict
 
 import berth
-from berth.cli.why import paragraph
+from berth.cli.item_text import paragraph
 from berth.embedded import serving
 from berth.v1.inspection_service_pb2 import PENDING_STATE_UNSCHEDULABLE, ExplainResponse
 from berth_server.placement.advice import ExplainQuestion
@@ -203,7 +203,7 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             "two",
             [
                 waiting(),
-                "MemberOfGroup: Run ns/two fits on p2, and waits to be placed with its group g.",
+                "GroupNotFound: Run ns/two names PodGroup ns/g, which is not there",
             ],
             id="member-of-a-group",
         ),

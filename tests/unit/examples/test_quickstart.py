@@ -41,6 +41,7 @@ WANT_INELIGIBLE = {
     "data/in-nothing": "InvalidAffinity",
     "data/workspace-no-name": "InvalidWorkspaceReference",
     "data/one-per-zone": "UnsupportedField",
+    **{f"lab/solver-{number}": "MemberOfGroup" for number in range(1, 5)},
 }
 
 

@@ -7,6 +7,9 @@ import asyncio
 from dataclasses import replace
 from datetime import datetime
 
+from berth_server.framework.standing import Member
+from berth_server.groups.assembly import root_of
+from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.timestamps import format_time, instant, micros
 from berth_server.placement.advice import ExplainAnswer, ExplainQuestion, QueuePlace
@@ -62,9 +65,10 @@ class Explainer:
         return replace(answer, expected_start=await expected_start(core, cycle, now, queued=is_known))
 
     async def _place(self, item: Item) -> QueuePlace | None:
-        """Return its place in the queue, as far as this replica has one."""
+        """Return its place in the queue, or that of its tree of groups, as far as this replica has one."""
         core = self._core
-        if not core.reader.identity.leader or item.uid not in core.queue:
+        uid = self._key(item)
+        if not core.reader.identity.leader or uid not in core.queue:
             return None
         mine, of, pool_of = None, 0, 0
         for found in core.queue.listed():
@@ -74,11 +78,19 @@ class Explainer:
             entry, position, pool_position = found
             if mine is not None and entry.state is not mine[0].state:
                 break
-            if entry.key.uid == item.uid:
+            if entry.key.uid == uid:
                 mine = found
             of = position
             if entry.key.pool == item.pool:
                 pool_of = pool_position
-        if mine is None or item.uid not in core.state.items:
+        if mine is None or item.uid not in core.state.items or uid != self._key(item):
             return None
         return QueuePlace(shown_row(core, core.queue.row(*mine)), of, pool_of)
+
+    def _key(self, item: Item) -> str:
+        """Return the UID under which an item waits: that of its tree's root if it waits as a member."""
+        core = self._core
+        group = core.state.groups.named(POD_GROUP, item.namespace, item.group or "")
+        waits = isinstance(core.standing(item), Member) and item.uid not in core.state.holds
+        root = root_of(core.state, group) if group is not None and waits else None
+        return root.uid if isinstance(root, Group) else item.uid

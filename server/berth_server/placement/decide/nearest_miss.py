@@ -68,7 +68,8 @@ class NearestMisses:
         if tried.verdict is not Verdict.UNSCHEDULABLE:
             return None
         key, value = tried.region[-1]
-        where = f"{key.rpartition('/')[2]} {value}"
+        level = key.rpartition("/")[2]
+        where = value if value.startswith(level) else f"{level} {value}"
         if isinstance(group, Leaf):
             miss = self._of_leaf(group, tried.placed, tried.first)
         else:

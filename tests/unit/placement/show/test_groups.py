@@ -56,7 +56,8 @@ async def test_partially_bound_has_its_age_on_any_replica() -> None:
     harness.core.reader.identity.leader = False
     await harness.advance(88)
     found = await row(harness)
-    assert (found.state, found.state_age) == (GroupState.PARTIALLY_BOUND, pytest.approx(90, abs=1))
+    assert found.state is GroupState.PARTIALLY_BOUND
+    assert found.state_age == pytest.approx(90, abs=1)
     assert found.message == "1 of the 2 members that it needs are scheduled"
 
 

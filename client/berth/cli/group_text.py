@@ -1,0 +1,135 @@
+"""The decision on a tree of groups as text for a terminal. It must not call a server or print."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from berth.cli.table import Table
+from berth.v1 import group_service_pb2 as pb
+
+MOST_DOMAINS: Final = 5
+"""Shown by `why`; `describe` shows all."""
+_NO_DOMAIN: Final = "no feasible placements found"
+"""The words of kube-scheduler, which the server uses too."""
+
+
+def is_blocked(plan: pb.PlanGroupResponse) -> bool:
+    """Whether the tree can't be placed now, for whatever reason."""
+    return plan.outcome not in (pb.GROUP_OUTCOME_FITS, pb.GROUP_OUTCOME_SCHEDULED)
+
+
+def groups_of(group: pb.GroupResult) -> Iterator[pb.GroupResult]:
+    """Yield a group and all below it."""
+    yield group
+    for child in group.children:
+        yield from groups_of(child)
+
+
+def members_of(plan: pb.PlanGroupResponse) -> Iterator[pb.MemberResult]:
+    """Yield all members of the tree."""
+    return (member for group in groups_of(plan.root) for member in group.members)
+
+
+def counted(number: int, noun: str = "member") -> str:
+    """Write `1 member`, `2 members`."""
+    return f"{number} {noun}{'' if number == 1 else 's'}"
+
+
+def verdict(plan: pb.PlanGroupResponse) -> str:
+    """Say in one line what becomes of the tree."""
+    root = plan.root
+    if plan.outcome == pb.GROUP_OUTCOME_FITS:
+        return f"fits, {root.placed} of {counted(root.pending)}{where(root)}"
+    if plan.outcome == pb.GROUP_OUTCOME_SCHEDULED:
+        return f"already scheduled{where(root)}"
+    if plan.outcome == pb.GROUP_OUTCOME_UNSCHEDULABLE:
+        return f"does not fit: {root.nearest_miss.message or plan.message}"
+    return f"{plan.reason}: {plan.message}"
+
+
+def where(group: pb.GroupResult) -> str:
+    """Write ` in rack r1`; nothing for a group without a domain."""
+    return f" in {_domain(group, group.domain)}" if group.domain else ""
+
+
+def paragraph(plan: pb.PlanGroupResponse, *, most: int | None = MOST_DOMAINS) -> Iterator[str]:
+    """Yield what the tree needs, and where it would go or what it lacks in the `most` nearest domains."""
+    if not plan.HasField("root"):
+        yield verdict(plan)
+        return
+    root = plan.root
+    needs = counted(root.minimum, "member" if root.kind == "PodGroup" else "group")
+    within = f" in one {_level(root)}" if root.topology_key else ""
+    counts = f"{counted(root.pending)} waiting, {root.scheduled} scheduled"
+    yield f"{root.kind} {root.namespace}/{root.name} needs {needs}{within}: {counts}"
+    if root.HasField("nearest_miss"):
+        yield from _misses(root, most)
+    elif is_blocked(plan):
+        yield f"{plan.reason}: {plan.message}"
+        yield from _obstacle(plan)
+    elif plan.outcome == pb.GROUP_OUTCOME_FITS:
+        yield f"It fits: {counted(root.placed)} would be placed{where(root)}"
+    else:
+        yield f"It is scheduled{where(root)}"
+    yield from caveats(plan)
+
+
+def caveats(plan: pb.PlanGroupResponse) -> Iterator[str]:
+    """Yield a line for each thing that bears on a member and was not judged."""
+    for caveat in dict.fromkeys(each for member in members_of(plan) for each in member.caveats):
+        yield f"Not judged: {caveat.removeprefix('not_judged: ')}"
+
+
+def members_table(plan: pb.PlanGroupResponse) -> Table:
+    """Build a row for each member: where it is or would go, or why it goes nowhere."""
+    rows = [
+        [
+            f"{member.kind.lower()}/{member.item.name}",
+            group.name,
+            group.domain,
+            member.candidate.name,
+            "scheduled" if member.scheduled else member.message or "fits",
+        ]
+        for group in groups_of(plan.root)
+        for member in group.members
+    ]
+    return Table(("MEMBER", "GROUP", "DOMAIN", "CANDIDATE", "VERDICT"), rows)
+
+
+def _misses(root: pb.GroupResult, most: int | None) -> Iterator[str]:
+    nearest, level = root.nearest_miss, _level(root)
+    if root.domains:
+        yield f"No {level} fits: {len(root.domains)} considered"
+        ranked = sorted(root.domains, key=lambda each: (not each.nearest_miss.members, each.nearest_miss.members))
+        for each in ranked[:most]:
+            yield f"  {each.nearest_miss.message or f'{_domain(root, each.value)}: {each.message}'}"
+        if most is not None and len(ranked) > most:
+            yield f"  and {len(ranked) - most} more"
+    else:
+        yield f"It does not fit: {nearest.message}"
+    # Below a composite the next child may fail once this one fits, so no promise is made there.
+    if root.kind == "PodGroup":
+        place = f"{_domain(root, nearest.domain)} has" if nearest.domain else "there is"
+        yield f"Would fit if: {place} room for {counted(nearest.members, 'more member')}"
+
+
+def _obstacle(plan: pb.PlanGroupResponse) -> Iterator[str]:
+    """Yield what can be told without a nearest miss: the first member that is refused, or that can't take part."""
+    for group in groups_of(plan.root):
+        if group.message == _NO_DOMAIN:
+            yield f"  no candidate that {group.name} may use has the label {group.topology_key}"
+            return
+        # Members that can't take part are listed last, and are in neither count.
+        aside = group.members[group.scheduled + group.pending :]
+        first = next((each for each in group.members if each.HasField("diagnosis")), next(iter(aside), None))
+        if first is not None:
+            yield f"  {first.kind.lower()}/{first.item.name}: {first.message}"
+            return
+
+
+def _domain(group: pb.GroupResult, value: str) -> str:
+    """Write `rack r7`, or `rack-7` by itself."""
+    return value if value.startswith(_level(group)) else f"{_level(group)} {value}"
+
+
+def _level(group: pb.GroupResult) -> str:
+    return group.topology_key.rpartition("/")[2]

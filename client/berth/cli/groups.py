@@ -1,0 +1,142 @@
+"""What `plan`, `reserve`, `bind` and `release` do for a group, and how every verb finds the group that is meant.
+
+It imports gRPC, so verbs must import it only once they are about to call a server.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+import click
+from google.protobuf.message import Message
+
+from berth.cli import group_text
+from berth.cli.failures import CliError, ServerError
+from berth.cli.options import ANY_GROUP
+from berth.cli.printing import fields_of, print_data, print_lines
+from berth.cli.session import Session
+from berth.client import Client
+from berth.errors import BerthError
+from berth.items import composite_pod_group, pod_group
+from berth.v1 import group_service_pb2 as pb
+from berth.v1 import placement_service_pb2 as placement_pb
+from berth.v1.inspection_service_pb2 import GroupSummary
+
+Named = tuple[str, str]
+"""Kind and name as on the command line. `group/NAME` is the PodGroup of that name, else the CompositePodGroup."""
+_REQUESTS: Final[dict[str, Callable[..., pb.PlanGroupRequest]]] = {
+    "PodGroup": pod_group,
+    "CompositePodGroup": composite_pod_group,
+}
+
+
+async def planned(
+    client: Client, session: Session, what: Named | pb.PlanGroupRequest, profile: str
+) -> pb.PlanGroupResponse:
+    """Return the dry run of a tree; it needs no right to list. Raises ServerError UNKNOWN_ITEM."""
+    if not isinstance(what, tuple):
+        return await client.plan_group(what, profile=profile)
+    for kind in _kinds(what):
+        try:
+            return await client.plan_group(
+                _REQUESTS[kind](what[1], namespace=session.settings.namespace), profile=profile
+            )
+        except BerthError as error:
+            if error.reason != "UNKNOWN_ITEM":
+                raise
+    raise _unknown(session, what)
+
+
+async def listed(client: Client, session: Session, named: Named) -> GroupSummary:
+    """Return the group as it is now, with its uid. Raises ServerError UNKNOWN_ITEM."""
+    page = await client.list_groups(namespace=session.settings.namespace, names=[named[1]])
+    found = next((row for kind in _kinds(named) for row in page.groups if row.kind == kind), None)
+    if found is None:
+        raise _unknown(session, named)
+    return found
+
+
+def dry_run(session: Session, what: Named | pb.PlanGroupRequest, *, profile: str, form: str) -> bool:
+    """Print where the members would go, and return whether the tree fits."""
+    plan = session.call(lambda client: planned(client, session, what, profile))
+    title = _title(what if isinstance(what, tuple) else (plan.root.kind or ANY_GROUP, plan.root.name))
+    table = group_text.members_table(plan).lines() if plan.root.placed else ()
+    _print(plan, [f"{title}: {group_text.verdict(plan)}", *table, *group_text.caveats(plan)], form)
+    return not group_text.is_blocked(plan)
+
+
+def reserve(
+    session: Session, named: Named, *, hold: float | None, owner_token: str, profile: str, form: str, must_fit: bool
+) -> bool:
+    """Hold room for the tree, and return whether it fits. Raises CliError instead if it `must_fit`."""
+
+    async def ask(client: Client) -> pb.ReserveGroupResponse:
+        group = await listed(client, session, named)
+        return await client.reserve_group(group, hold=hold, owner_token=owner_token, profile=profile)
+
+    answer = session.call(ask)
+    blocked, said = group_text.is_blocked(answer.plan), group_text.verdict(answer.plan)
+    if blocked and must_fit:
+        raise CliError(f"{_title(named)}: {said}")
+    if answer.held:
+        verb = "renewed the hold" if answer.renewed else "reserved room"
+        said = f"{verb} for {group_text.counted(answer.held)}{group_text.where(answer.plan.root)}"
+        if form == "name":
+            click.echo(_title(named))
+    _print(answer, [f"{_title(named)}: {said}"], form)
+    return not blocked
+
+
+def bind(session: Session, named: Named, *, owner_token: str, form: str) -> None:
+    """Bind the tree, reserving it first if need be. Raises CliError unless every member of the hold is bound."""
+    answer = session.call(lambda client: _bound(client, session, named, owner_token))
+    again = all(each.bound.outcome == placement_pb.BIND_OUTCOME_ALREADY_BOUND for each in answer.members)
+    count = group_text.counted(len(answer.members) - answer.failed)
+    _print(answer, [f"{_title(named)}: {count} {'already bound' if again else 'bound'}"], form)
+    if answer.failed:
+        first = next(each.failure for each in answer.members if each.HasField("failure"))
+        failed = f"{answer.failed} of {group_text.counted(len(answer.members))} not bound"
+        raise ServerError(first.reason, f"{failed}; bind the group again. The first: {first.message}")
+
+
+def release(session: Session, named: Named, *, owner_token: str) -> None:
+    """Give the hold of the tree back."""
+
+    async def ask(client: Client) -> int:
+        return await client.release_group(await listed(client, session, named), owner_token=owner_token)
+
+    count = session.call(ask)
+    click.echo(
+        f"{_title(named)}: {f'released {group_text.counted(count)}' if count else 'there was nothing to release'}"
+    )
+
+
+async def _bound(client: Client, session: Session, named: Named, owner_token: str) -> pb.BindGroupResponse:
+    group = await listed(client, session, named)
+    try:
+        plan = (await client.reserve_group(group, owner_token=owner_token)).plan
+    except BerthError as error:
+        if error.reason != "BIND_IN_PROGRESS":
+            raise
+    else:
+        if group_text.is_blocked(plan):
+            raise CliError(f"{_title(named)}: {group_text.verdict(plan)}")
+    return await client.bind_group(group, owner_token=owner_token)
+
+
+def _print(answer: Message, lines: Sequence[str], form: str) -> None:
+    if form == "text":
+        print_lines(lines)
+    elif form != "name":
+        print_data(fields_of(answer), form)
+
+
+def _kinds(named: Named) -> list[str]:
+    return [kind for kind in _REQUESTS if named[0] in (kind, ANY_GROUP)]
+
+
+def _title(named: Named) -> str:
+    return f"{named[0].lower()}/{named[1]}".rstrip("/")
+
+
+def _unknown(session: Session, named: Named) -> ServerError:
+    return ServerError("UNKNOWN_ITEM", f"there is no {named[0]} {session.settings.namespace}/{named[1]}")
