@@ -76,11 +76,8 @@ async def replay_file(source: str, config: str, progress: Callable[[int, int], N
         header = dump.header
         clock = StoppedClock(header.wall, header.monotonic)
         used = replace(header.config, profiles=profiles or header.config.profiles)
-        rows = []
-        async for each in replay(_parts(header, used, clock, structlog.get_logger()).service.core, clock, dump):
-            rows.append(_row(each))
-            progress(len(rows), len(dump.decisions))
-        return rows[::-1]
+        core = _parts(header, used, clock, structlog.get_logger()).service.core
+        return [_row(each) for each in await replay(core, clock, dump, progress)]
 
 
 def _profiles(path: str) -> tuple[ProfileConfig, ...]:

@@ -15,12 +15,13 @@ import structlog
 import uvloop
 
 from berth_server.app.console import Console
+from berth_server.app.dumps import is_dump
 from berth_server.app.leadership import Candidacy, Lead, drive, keep_health
 from berth_server.app.stopping import Stopping, listen_for_signals
 from berth_server.app.wiring import Parts, StartError, build_parts
 from berth_server.config.addresses import TcpAddress
 from berth_server.config.file import Config
-from berth_server.config.settings import Settings
+from berth_server.config.settings import KUBERNETES, Settings
 from berth_server.driver.loop import Driver
 from berth_server.kube.credentials import CredentialsError
 from berth_server.kube.documents import ManifestError
@@ -38,6 +39,8 @@ GRACE_SECONDS: Final = 25.0
 
 def serve(settings: Settings, config: Config) -> None:
     """Serve until SIGINT or SIGTERM. Raises StartError with what the operator can mend."""
+    if settings.cluster not in (KUBERNETES, "-") and is_dump(settings.cluster):
+        raise StartError(f"{settings.cluster}: a dump cannot be served; read it with `berth VERB --cluster FILE`")
     configure_logging(settings.log_format)
     log = structlog.get_logger()
     try:

@@ -52,7 +52,7 @@ class Result(msgspec.Struct, frozen=True, gc=False):
 class Decision(msgspec.Struct, frozen=True, gc=False):
     """One decision on an item or on a tree of groups, which is named by its root.
 
-    `generation`: of the state just before room was reserved. `wall` (microseconds) and `monotonic` (seconds): when
+    `generation`: of the state when it was recorded. `wall` (microseconds) and `monotonic` (seconds): when
     the evaluation began.
     """
 

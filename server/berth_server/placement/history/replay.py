@@ -4,9 +4,11 @@ Items take the full path through every plugin, not the class cache that the live
 that cache. Nothing is reserved: the next state comes from the undo log, and one difference does not cause others.
 """
 
-from collections.abc import AsyncIterator
+from collections import defaultdict
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from enum import Enum
+from operator import itemgetter
 
 import msgspec
 import numpy as np
@@ -22,10 +24,11 @@ from berth_server.placement.decide.diagnosis import summarize
 from berth_server.placement.decide.read import chosen, rejection_at
 from berth_server.placement.decide.rejections import Rejections
 from berth_server.placement.decide.trees import Trees
-from berth_server.placement.decisions import Basis, Decision, Result
+from berth_server.placement.decisions import Basis, Decision, Placement, Result
 from berth_server.placement.history import results
 from berth_server.placement.history.dump import Dump
 from berth_server.placement.history.restore import Restored
+from berth_server.state.journal import Table
 from berth_server.state.trial import Trial
 
 
@@ -49,29 +52,52 @@ class Replayed:
     result: Result | None = None
 
 
-async def replay(core: Core, clock: StoppedClock, dump: Dump) -> AsyncIterator[Replayed]:
-    """Yield the replay of every decision, newest first. `core` must be empty and run on `clock`.
+async def replay(core: Core, clock: StoppedClock, dump: Dump, progress: Callable[[int, int], None]) -> list[Replayed]:
+    """Replay every decision; return them oldest first. `core` must be empty and run on `clock`.
 
     Raises PlacementError INVALID_FIELD if `core` lacks a profile that was used.
     """
-    restored = Restored(core, dump)
-    for decision in reversed(dump.decisions):
-        is_repeatable = decision.basis is Basis.SNAPSHOT
-        if decision.generation < dump.header.horizon or not (is_repeatable or decision.result.placements):
-            yield Replayed(decision, Comparison.SKIPPED)
-            continue
-        restored.rewind(decision.generation)
+    restored, steps = Restored(core, dump), sorted(_steps(dump), key=itemgetter(0), reverse=True)
+    found: dict[str, Result] = {}
+    for done, (generation, decision, placement) in enumerate(steps):
+        progress(done, len(steps))
+        restored.rewind(generation)
         clock.set(decision.wall, decision.monotonic)
-        if not is_repeatable:
-            result = _filter(core, decision)
+        if placement is not None:
+            found[decision.id] = _rejected(core, placement, decision.profile) or found.get(decision.id, decision.result)
         elif (root := core.state.groups.get(decision.uid)) is not None:
-            result = await _decide_group(core, root, decision.profile)
+            found[decision.id] = await _decide_group(core, root, decision.profile)
         else:
-            result = _decide_item(core, decision)
-        if msgspec.json.encode(result) != msgspec.json.encode(decision.result):
-            yield Replayed(decision, Comparison.DIFFERENT, result)
-        else:
-            yield Replayed(decision, Comparison.IDENTICAL if is_repeatable else Comparison.FEASIBLE, result)
+            found[decision.id] = _decide_item(core, decision)
+    return [_compared(each, found.get(each.id)) for each in dump.decisions]
+
+
+def _steps(dump: Dump) -> Iterator[tuple[int, Decision, Placement | None]]:
+    """Yield what to do at which generation: make a decision again, or filter one placement of it.
+
+    A placement is filtered on the state just before its own reservation, because a large group is reserved in steps.
+    """
+    reserved_at = defaultdict(list)
+    for generation, table, uid, before in dump.journal:
+        if table is Table.HOLDS and before is None:
+            reserved_at[uid].append(generation)
+    for decision in dump.decisions:
+        steps: list[tuple[int, Decision, Placement | None]] = [(decision.generation, decision, None)]
+        if decision.basis is not Basis.SNAPSHOT:
+            steps = [
+                (max((at for at in reserved_at[each.uid] if at <= decision.generation), default=-1), decision, each)
+                for each in decision.result.placements
+            ]
+        if all(generation >= dump.header.horizon for generation, _, _ in steps):
+            yield from steps
+
+
+def _compared(decision: Decision, result: Result | None) -> Replayed:
+    if result is None:
+        return Replayed(decision, Comparison.SKIPPED)
+    if msgspec.json.encode(result) != msgspec.json.encode(decision.result):
+        return Replayed(decision, Comparison.DIFFERENT, result)
+    return Replayed(decision, Comparison.IDENTICAL if decision.basis is Basis.SNAPSHOT else Comparison.FEASIBLE, result)
 
 
 def _decide_item(core: Core, decision: Decision) -> Result:
@@ -90,17 +116,13 @@ async def _decide_group(core: Core, root: Group, profile: str) -> Result:
     return results.of_group(core.state, await evaluate(ground, whole.tree, Rejections(core, None)))
 
 
-def _filter(core: Core, decision: Decision) -> Result:
-    """Return the recorded result if the filters accept each placement after those before it."""
-    trial = Trial(core.state)
-    for each in decision.result.placements:
-        item = core.state.items[each.uid]
-        cycle = core.reader.engine(decision.profile, item.kind).cycle(item, trial.view(item))
-        row = cycle.view.columns.row_of_uid[each.candidate_uid]
-        if code := cycle.judge(row):
-            return _refused(f"{each.name} does not fit on {each.candidate}: {rejection_at(cycle, row, code).reason}")
-        trial.place(item, each.candidate_uid)
-    return decision.result
+def _rejected(core: Core, placement: Placement, profile: str) -> Result | None:
+    item = core.state.items[placement.uid]
+    cycle = core.reader.engine(profile, item.kind).cycle(item, core.state.view(item))
+    row = cycle.view.columns.row_of_uid[placement.candidate_uid]
+    if code := cycle.judge(row):
+        return _refused(f"{item.name} does not fit on {placement.candidate}: {rejection_at(cycle, row, code).reason}")
+    return None
 
 
 def _refused(message: str) -> Result:

@@ -51,8 +51,9 @@ class DecisionRing:
         basis: Basis = Basis.SNAPSHOT,
         began: tuple[int, float] | None = None,
     ) -> str:
-        """Keep a decision, put its id on the open span, and return the id. Call it before room is reserved.
+        """Keep a decision, put its id on the open span, and return the id.
 
+        Call it before room is reserved; for Basis.INTERLEAVED, after all of it is.
         `began`: the wall and monotonic time at which the evaluation began, if that is not now.
         """
         self._newest += 1

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from berth import embedded
 from berth_server.objects.faults import InvalidSpec
 from berth_server.placement.decide import steps
 from berth_server.placement.decisions import Basis
@@ -126,3 +127,14 @@ async def test_a_group_that_saw_several_states(
     await deciding
     assert [each.basis for each in harness.core.decisions] == [Basis.INTERLEAVED]
     assert await check_replay(harness, tmp_path) == {want: 1}
+
+
+async def test_a_named_candidate_is_filtered_again(tmp_path: Path) -> None:
+    """In a dump that was edited so that it has no room, the reservation shows as a difference."""
+    harness = await Harness(run("a"), pod(capacity={"runs": 7})).start()
+    await harness.reserve("a")
+    path = await dump_of(harness, tmp_path)
+    path.write_text(path.read_text().replace('"runs":7', '"runs":0'))
+    (row,) = await embedded.replay(str(path))
+    assert row["comparison"] == "different"
+    assert row["replayed"]["summary"].endswith("a does not fit on p1: InsufficientCapacity")
