@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from berth.cli import options
-from berth.cli.failures import UNSCHEDULABLE, CliError
+from berth.cli.failures import UNSCHEDULABLE, CliError, ServerError
 from berth.cli.item_text import violation
 from berth.cli.lookup import with_uid
 from berth.cli.manifests import items_of, tree_of
@@ -79,6 +79,8 @@ def plan(
         return list((await client.plan_batch(plans)).results)
 
     results = session.call(ask)
+    if len(results) == 1 and results[0].HasField("failure"):
+        raise ServerError(results[0].failure.reason, results[0].failure.message)
     _show(names, results, form)
     failed = [each for each in results if each.WhichOneof("result") == "failure"]
     if failed:

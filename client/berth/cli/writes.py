@@ -142,5 +142,6 @@ def bind(
         if item is not None
         else "reservation/" + (reservation or "").removeprefix("reservation/")
     )
-    already = answer.outcome == messages.BIND_OUTCOME_ALREADY_BOUND
-    click.echo(f"{what}: {'already bound' if already else 'bound'} to {answer.candidate.name}")
+    words = {messages.BIND_OUTCOME_BOUND: "bound", messages.BIND_OUTCOME_ALREADY_BOUND: "already bound"}
+    outcome = words.get(answer.outcome, f"unknown outcome {answer.outcome} of the bind")
+    click.echo(f"{what}: {outcome} to {answer.candidate.name}")

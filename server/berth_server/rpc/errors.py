@@ -44,14 +44,17 @@ def _bad_request(error: PlacementError) -> Detail:
     return details_pb.BadRequest(field_violations=_fitting(violations))
 
 
-def _resource_info(resource_type: str, key: str) -> Callable[[PlacementError], Detail]:
-    """Name what is not there; `key`: the metadata value that holds its name."""
+def _resource_info(default_type: str, key: str, **by_kind: str) -> Callable[[PlacementError], Detail]:
+    """Name what is not there; `key`: the metadata value that holds its name.
+
+    `by_kind`: its type for each kind of item that does not have the default one.
+    """
 
     def build(error: PlacementError) -> Detail:
         name = _cut(error.metadata.get(key, ""), _MAX_VALUE)
         namespace = error.metadata.get("namespace")
         return details_pb.ResourceInfo(
-            resource_type=resource_type,
+            resource_type=by_kind.get(error.metadata.get("kind", ""), default_type),
             resource_name=f"{namespace}/{name}" if namespace else name,
             description=_cut(error.message, _MAX_VALUE),
         )
@@ -64,6 +67,11 @@ def _quota_failure(error: PlacementError) -> Detail:
     return details_pb.QuotaFailure(violations=[violation])
 
 
+_ITEM_TYPES: Final = {
+    "Pod": "Pod",
+    "PodGroup": "scheduling.k8s.io/PodGroup",
+    "CompositePodGroup": "scheduling.k8s.io/CompositePodGroup",
+}
 _INVALID: Final = _Rule(StatusCode.INVALID_ARGUMENT, _bad_request)
 _ABORTED: Final = _Rule(StatusCode.ABORTED, retry_after=0.1)
 _PRECONDITION: Final = _Rule(StatusCode.FAILED_PRECONDITION)
@@ -74,8 +82,8 @@ TABLE: Final[Mapping[Reason, _Rule]] = MappingProxyType(
         Reason.INVALID_FIELD: _INVALID,
         Reason.INLINE_NOT_ALLOWED: _INVALID,
         Reason.UID_REQUIRED: _INVALID,
-        Reason.UNKNOWN_ITEM: _Rule(StatusCode.NOT_FOUND, _resource_info("kruntimes.io/Run", "name")),
-        Reason.UNKNOWN_CANDIDATE: _Rule(StatusCode.NOT_FOUND, _resource_info("Pod", "candidate")),
+        Reason.UNKNOWN_ITEM: _Rule(StatusCode.NOT_FOUND, _resource_info("kruntimes.io/Run", "name", **_ITEM_TYPES)),
+        Reason.UNKNOWN_CANDIDATE: _Rule(StatusCode.NOT_FOUND, _resource_info("Pod", "candidate", Pod="Node")),
         Reason.UNKNOWN_RESERVATION: _Rule(
             StatusCode.NOT_FOUND, _resource_info("berth.dev/Reservation", "reservation_id")
         ),

@@ -1,4 +1,4 @@
-"""Every refusal of placement, provoked over the wire on a real service: code, reason, details, one sentence."""
+"""Every error, provoked over the wire on a real service: code, reason, details, one sentence, one line in the CLI."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -13,13 +13,19 @@ from berth import items
 from berth.v1 import placement_service_pb2 as pb
 from berth.v1 import resources_pb2 as resources_pb
 from berth.v1.placement_service_pb2_grpc import PlacementServiceStub
+from berth_server.objects.access import User
 from berth_server.placement.failures import Reason
 from berth_server.placement.ports import RefusedError, ThrottledError
+from berth_server.rpc.access import rights
+from berth_server.rpc.access.doorman import Doorman
 from berth_server.rpc.deadlines import Deadlines
 from berth_server.rpc.server import RpcServer, build_server
 from tests.builders import pod, run
+from tests.fakes.relay import refusing
+from tests.fakes.reviewer import FakeReviewer
 from tests.harness import Harness
-from tests.unit.rpc.rig import details_of, socket_in
+from tests.unit.cli.test_writes import Terminal
+from tests.unit.rpc.rig import ANY_PORT, details_of, socket_in
 
 WORLD = (
     run("a"),
@@ -73,16 +79,25 @@ class Wire:
 
 
 @asynccontextmanager
-async def wire(directory: Path, *, synced: bool = True, call_limit: int = 8) -> AsyncIterator[Wire]:
-    """Serve a small world on a unix socket."""
+async def wire(
+    directory: Path, *, synced: bool = True, call_limit: int = 8, reviewer: FakeReviewer | None = None
+) -> AsyncIterator[Wire]:
+    """Serve a small world on a unix socket; with a `reviewer` on a port, where callers need a token."""
     harness = Harness(*WORLD)
     if synced:
         await harness.start()
     deadlines = Deadlines(clock=harness.clock)
     service = harness.service
-    address = socket_in(directory)
+    address = socket_in(directory) if reviewer is None else ANY_PORT
+    doorman = None if reviewer is None else Doorman(reviewer, harness.clock, harness.log)
     server = build_server(
-        [address], service, service.inspector, harness.metrics, call_limit=call_limit, deadlines=deadlines
+        [address],
+        service,
+        service.inspector,
+        harness.metrics,
+        call_limit=call_limit,
+        deadlines=deadlines,
+        doorman=doorman,
     )
     await server.start()
     try:
@@ -94,6 +109,39 @@ async def wire(directory: Path, *, synced: bool = True, call_limit: int = 8) -> 
 
 
 Provoke = Callable[[Wire], Awaitable[object]]
+
+
+async def invalid_field(w: Wire) -> object:
+    """Ask for too many rows."""
+    return await w.stub.Filter(pb.FilterRequest(item=w.item(), page_size=5000))
+
+
+async def inline_not_allowed(w: Wire) -> object:
+    """Reserve for a manifest."""
+    return await w.stub.Plan(pb.PlanRequest(item=items.manifest(run("new"))))
+
+
+async def uid_required(w: Wire) -> object:
+    """Reserve by name alone."""
+    return await w.stub.Plan(pb.PlanRequest(item=w.item(uid="")))
+
+
+async def not_leader(w: Wire) -> object:
+    """Reserve on a replica that only reads."""
+    w.harness.core.reader.identity.leader = False
+    return await w.reserve()
+
+
+async def no_leader(w: Wire) -> object:
+    """Reserve during an election."""
+    w.harness.core.reader.identity.elects = True
+    return await not_leader(w)
+
+
+async def internal(w: Wire) -> object:
+    """Reserve on a state that a bug has corrupted."""
+    del w.harness.core.state.items["ns/a"]
+    return await w.reserve()
 
 
 async def unknown_item(w: Wire) -> object:
@@ -275,6 +323,12 @@ async def shutting_down(w: Wire) -> object:
 
 
 TABLE: list[tuple[Provoke, Reason, grpc.StatusCode, str, dict[str, str]]] = [
+    (invalid_field, Reason.INVALID_FIELD, grpc.StatusCode.INVALID_ARGUMENT, "BadRequest", {}),
+    (inline_not_allowed, Reason.INLINE_NOT_ALLOWED, grpc.StatusCode.INVALID_ARGUMENT, "BadRequest", {}),
+    (uid_required, Reason.UID_REQUIRED, grpc.StatusCode.INVALID_ARGUMENT, "BadRequest", {}),
+    (not_leader, Reason.NOT_LEADER, grpc.StatusCode.FAILED_PRECONDITION, "", {}),
+    (no_leader, Reason.NO_LEADER, grpc.StatusCode.UNAVAILABLE, "", {}),
+    (internal, Reason.INTERNAL, grpc.StatusCode.INTERNAL, "", {}),
     (unknown_item, Reason.UNKNOWN_ITEM, grpc.StatusCode.NOT_FOUND, "ResourceInfo", {"name": "nobody"}),
     (unknown_candidate, Reason.UNKNOWN_CANDIDATE, grpc.StatusCode.NOT_FOUND, "ResourceInfo", {"candidate": "p9"}),
     (unknown_reservation, Reason.UNKNOWN_RESERVATION, grpc.StatusCode.NOT_FOUND, "ResourceInfo", {}),
@@ -331,7 +385,7 @@ async def test_error(
     async with wire(tmp_path) as running:
         with pytest.raises(grpc.aio.AioRpcError) as caught:
             await provoke(running)
-    check(caught.value, want_reason, want_code, want_detail, want_metadata)
+    await check(caught.value, want_reason, want_code, want_detail, want_metadata)
 
 
 async def test_not_synced(tmp_path: Path) -> None:
@@ -339,7 +393,7 @@ async def test_not_synced(tmp_path: Path) -> None:
     async with wire(tmp_path, synced=False) as running:
         with pytest.raises(grpc.aio.AioRpcError) as caught:
             await running.stub.Filter(pb.FilterRequest(item=running.item()))
-    check(caught.value, Reason.NOT_SYNCED, grpc.StatusCode.UNAVAILABLE, "", {})
+    await check(caught.value, Reason.NOT_SYNCED, grpc.StatusCode.UNAVAILABLE, "", {})
 
 
 async def test_over_limit(tmp_path: Path) -> None:
@@ -350,20 +404,59 @@ async def test_over_limit(tmp_path: Path) -> None:
             await running.reserve("b", "p2")
         await running.let_go(task)
     assert [each.item.name for each in running.harness.reservations] == ["a"]
-    check(caught.value, Reason.OVER_LIMIT, grpc.StatusCode.RESOURCE_EXHAUSTED, "QuotaFailure", {"limit": "1"})
+    await check(caught.value, Reason.OVER_LIMIT, grpc.StatusCode.RESOURCE_EXHAUSTED, "QuotaFailure", {"limit": "1"})
     assert "RetryInfo" in details_of(caught.value)
 
 
-def check(
+OF_CALLERS = (
+    (Reason.UNAUTHENTICATED, "forged", grpc.StatusCode.UNAUTHENTICATED, ""),
+    (Reason.PERMISSION_DENIED, "guest", grpc.StatusCode.PERMISSION_DENIED, ""),
+    (Reason.ACCESS_UNKNOWN, "tenant", grpc.StatusCode.UNAVAILABLE, ""),
+    (Reason.TOO_MANY_HELD, "tenant", grpc.StatusCode.RESOURCE_EXHAUSTED, "QuotaFailure"),
+)
+
+
+@pytest.mark.parametrize(
+    ("want_reason", "token", "want_code", "want_detail"), [pytest.param(*row, id=row[0].name) for row in OF_CALLERS]
+)
+async def test_error_about_the_caller(
+    tmp_path: Path, want_reason: Reason, token: str, want_code: grpc.StatusCode, want_detail: str
+) -> None:
+    """The tenant holds half of the pool already."""
+    users = {name: User(name) for name in ("guest", "tenant")}
+    reviewer = FakeReviewer(users, {("tenant", rights.RESERVE)}, away=want_reason is Reason.ACCESS_UNKNOWN)
+    async with wire(tmp_path, reviewer=reviewer) as running:
+        await running.harness.reserve("b", owner="user:tenant")
+        with pytest.raises(grpc.aio.AioRpcError) as caught:
+            await running.stub.Plan(
+                pb.PlanRequest(item=running.item()), metadata=(("authorization", f"Bearer {token}"),)
+            )
+    await check(caught.value, want_reason, want_code, want_detail, {})
+
+
+def test_every_reason_is_provoked() -> None:
+    """A new reason needs a case in this file."""
+    provoked = {row[1] for row in TABLE} | {row[0] for row in OF_CALLERS}
+    assert provoked | {Reason.NOT_SYNCED, Reason.OVER_LIMIT} == set(Reason)
+
+
+async def check(
     error: grpc.aio.AioRpcError, reason: Reason, code: grpc.StatusCode, detail: str, metadata: dict[str, str]
 ) -> None:
-    """Compare an error with its row."""
+    """Compare an error with its row, then give the same status to the CLI, which cannot cause all of them itself."""
     details = details_of(error)
     info = details.pop("ErrorInfo")
     assert (info.reason, error.code(), info.domain) == (reason.value, code, "berth.dev")
     assert metadata.items() <= dict(info.metadata).items()
     assert (detail in details) if detail else not details
     sentence = error.details() or ""
-    assert sentence.endswith(".")
+    assert sentence.endswith(".") or reason is Reason.PERMISSION_DENIED  # that one has kubectl's wording
     assert "\n" not in sentence
     assert len(sentence) < 300
+    async with refusing(error) as address:
+        result = await Terminal(address)("bind", "--reservation", "any")
+    assert (result.exit_code, result.stdout, result.stderr) == (
+        1,
+        "",
+        f"Error from server ({reason.value}): {sentence}\n",
+    )

@@ -62,6 +62,11 @@ async def test_maps_every_reason(rig: Rig, reason: Reason) -> None:
             ("kruntimes.io/Run", "a/train"),
             id="run",
         ),
+        pytest.param(Reason.UNKNOWN_ITEM, {"kind": "Pod", "namespace": "a", "name": "x"}, ("Pod", "a/x"), id="pod"),
+        pytest.param(
+            Reason.UNKNOWN_ITEM, {"kind": "PodGroup", "name": "g"}, ("scheduling.k8s.io/PodGroup", "g"), id="group"
+        ),
+        pytest.param(Reason.UNKNOWN_CANDIDATE, {"kind": "Pod", "candidate": "n1"}, ("Node", "n1"), id="node"),
         pytest.param(
             Reason.UNKNOWN_CANDIDATE, {"namespace": "a", "candidate": "py-1"}, ("Pod", "a/py-1"), id="candidate"
         ),

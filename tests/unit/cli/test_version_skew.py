@@ -1,0 +1,55 @@
+"""Unknown fields and enum values pass through the server, the SDK and the CLI."""
+
+import pytest
+
+from berth.embedded import serving
+from tests.fakes.relay import FUTURE_VALUE, newer
+from tests.unit.cli.asking import QUICKSTART
+from tests.unit.cli.test_writes import Terminal
+
+
+async def test_unknown_fields_change_nothing() -> None:
+    """Neither in requests nor in answers."""
+    async with serving(str(QUICKSTART)) as target, newer(target, enums=False) as relay:
+        for line in ("get runs -o json", "get pending", "score etl-orders", "plan etl-orders --dry-run", "top"):
+            direct, relayed = [await Terminal(each)(*line.split(), "-n", "data") for each in (target, relay)]
+            assert (relayed.exit_code, relayed.output) == (0, direct.output), line
+
+
+@pytest.mark.parametrize(
+    ("cluster", "namespace", "lines"),
+    [
+        pytest.param(
+            "quickstart.yaml",
+            "data",
+            {
+                "reserve etl-orders python-1 -o json": True,
+                "get reservations": True,
+                "get pending": True,
+                "get pending -o yaml": True,
+                "watch decisions --once": True,
+                "top": True,
+                "plan one-per-zone": True,
+                "why one-per-zone": False,
+                "why aggregate-decade": False,
+                "explain etl-orders": False,
+                "describe run/etl-orders": False,
+                "bind etl-orders python-1": True,
+            },
+            id="items",
+        ),
+        pytest.param(
+            "groups.yaml",
+            "default",
+            {"get groups": True, "why group/training-workers": False, "describe group/training-workers": False},
+            id="groups",
+        ),
+    ],
+)
+async def test_unknown_enum_values_are_shown_as_numbers(cluster: str, namespace: str, lines: dict[str, bool]) -> None:
+    """No command fails, and those that print the value (True) do not pass it off as a known one."""
+    async with serving(str(QUICKSTART.with_name(cluster))) as target, newer(target, enums=True) as relay:
+        for line, want_number in lines.items():
+            result = await Terminal(relay)(*line.split(), "-n", namespace)
+            assert result.exit_code == 0, f"{line}: {result.stderr} {result.exception!r}"
+            assert not want_number or f" {FUTURE_VALUE}" in result.stdout, line
