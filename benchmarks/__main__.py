@@ -14,6 +14,7 @@ from benchmarks.decisions import decisions
 from benchmarks.driving import driving
 from benchmarks.freeing import freeing
 from benchmarks.gangs import gangs
+from benchmarks.history import history
 from benchmarks.latency import latency
 from benchmarks.linting import linting
 from benchmarks.lists import lists
@@ -36,6 +37,7 @@ SUITES: dict[str, Callable[[], Iterable[Figure]]] = {
     "freeing": freeing,
     "memory": memory,
     "lists": lists,
+    "history": history,
     "watching": watching,
     "cluster": cluster,
     "remote": remote_driving,

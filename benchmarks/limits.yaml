@@ -69,6 +69,15 @@
 - name: status writes alone, embedded store
 - name: driver in process, placements
   limit: {at_least: 0.05, of: "status writes alone, embedded store"}
+- name: one placement, with its history
+- name: the history of one placement
+  limit: {at_most: 0.03, of: "one placement, with its history"}
+- name: memory of a full history
+  limit: {at_most: 10}
+- name: dump of 100,000 waiting Runs
+- name: longest step of that dump
+  goal: "<= 50 ms"
+  limit: {at_most: 0.02, of: "dump of 100,000 waiting Runs"}
 - name: one slot freed, 10 Runs wait for it
 - name: one slot freed, 1,000 Runs wait for it
   limit: {at_least: 0.5, of: "one slot freed, 10 Runs wait for it"}

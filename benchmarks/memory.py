@@ -100,9 +100,9 @@ class _Paged(EmbeddedStore):
 async def _read(world: _World, pages: Mapping[str, IO[bytes]]) -> dict[str, float]:
     ingest = service_of(_Paged(world.scheme, pages), world.kinds).core.ingest
     with reading_much():
-        seconds, first = await _timed(ingest.start())
+        seconds, first = await timed(ingest.start())
     mib = _most_resident() / 1024
-    again, second = await _timed(ingest.relist(world.again))
+    again, second = await timed(ingest.relist(world.again))
     collections = await _collections(ingest, world.again)
     await ingest.stop()
     return {"mib": mib, "seconds": seconds, "again": again, "pause": max(first, second), **collections}
@@ -128,7 +128,7 @@ async def _collections(ingest: Ingest, kind: str) -> dict[str, float]:
     return {"collection": max(pauses), "whole": whole}
 
 
-async def _timed(work: Any) -> tuple[float, float]:
+async def timed(work: Any) -> tuple[float, float]:
     """Return the CPU seconds of this thread that `work` takes, and of its longest turn of the event loop."""
     task = asyncio.ensure_future(work)
     began = now = time.thread_time()

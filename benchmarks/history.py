@@ -1,0 +1,92 @@
+"""What the history of decisions costs a placement, and what a dump of a large cluster costs the event loop."""
+
+import asyncio
+import time
+import timeit
+import tracemalloc
+from collections.abc import Iterator
+
+from benchmarks.driving import Silent, service_of
+from benchmarks.measure import Figure
+from benchmarks.memory import RUNS, RUNTIME_PODS, timed
+from benchmarks.worlds import SCHEME, pods, runs
+from berth_server.driver.loop import Driver
+from berth_server.kube.embedded import EmbeddedStore
+from berth_server.observability.collector import reading_much
+from berth_server.placement.decide.diagnosis import NOTHING_TO_JUDGE
+from berth_server.placement.history import results
+from berth_server.placement.service import PlacementService
+from berth_server.state import journal
+
+PLACED = journal.CAPACITY // 3 + 1
+"""Enough to fill the undo log: each is reserved, seen assigned, and handed over."""
+ROUNDS = 20_000
+
+
+def history() -> Iterator[Figure]:
+    """Yield all figures of this module."""
+    yield from asyncio.run(_recording())
+    yield asyncio.run(_retained())
+    yield from asyncio.run(_dumping())
+
+
+async def _started(pod_count: int, run_count: int) -> PlacementService:
+    store = EmbeddedStore(SCHEME)
+    service = service_of(store)
+    with reading_much():
+        store.load([*pods(pod_count), *runs(run_count)])
+        await service.start()
+    return service
+
+
+async def _place_all(service: PlacementService) -> None:
+    driver = Driver(service, Silent())
+    while len(service.core.queue):
+        await driver.step(wait=0.01)
+    await driver.settle()
+
+
+async def _recording() -> list[Figure]:
+    service = await _started(100, PLACED)
+    core, (seconds, _) = service.core, await timed(_place_all(service))
+    cycle = core.reader.look(next(iter(core.state.items.values())))
+
+    def record() -> None:
+        core.decisions.record(cycle.item, results.of_cycle(cycle, 0, NOTHING_TO_JUDGE), "driver", "default")
+        for _ in range(3):
+            core.state.journal.append((core.state.generation, journal.Table.ITEMS, cycle.item.uid, cycle.item))
+
+    whole, part = seconds / PLACED, timeit.timeit(record, timer=time.thread_time, number=ROUNDS) / ROUNDS
+    await service.stop()
+    return [
+        Figure("one placement, with its history", whole, f"{whole * 1e6:.0f} µs CPU"),
+        Figure("the history of one placement", part, f"{part * 1e6:.1f} µs CPU"),
+    ]
+
+
+async def _retained() -> Figure:
+    tracemalloc.start()
+    service = await _started(100, PLACED)
+    await _place_all(service)
+    await service.stop()
+    before, _ = tracemalloc.get_traced_memory()
+    service.core.state.journal.clear()
+    service.core.decisions._kept.clear()  # noqa: SLF001 - nothing else empties it
+    size = (before - tracemalloc.get_traced_memory()[0]) / 2**20
+    tracemalloc.stop()
+    return Figure("memory of a full history", size, f"{size:.1f} MiB")
+
+
+async def _dumping() -> list[Figure]:
+    service = await _started(RUNTIME_PODS, RUNS)
+    sizes = []
+
+    async def dump() -> None:
+        sizes.extend([len(chunk) async for chunk in await service.inspector.dump(redact=True)])
+
+    seconds, longest = await timed(dump())
+    await service.stop()
+    return [
+        Figure("dump of 100,000 waiting Runs", seconds, f"{seconds:.1f} s CPU, {sum(sizes) / 2**20:.0f} MiB"),
+        Figure("longest step of that dump", longest, f"{longest * 1e3:.0f} ms"),
+    ]
