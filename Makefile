@@ -76,16 +76,30 @@ PATH="$(CURDIR)/.venv-proto/bin:$$PATH" .venv-proto/bin/python -m grpc_tools.pro
   && find $(1)/berth/v1 -name '*_pb2_grpc.*' ! -name '*_service_pb2_grpc.*' -delete
 endef
 
+.venv-proto/.go-plugins: go/go.mod | .venv-proto/.installed
+	@command -v go > /dev/null || { echo "the Go stubs are generated with Go: see https://go.dev/dl" >&2; exit 1; }
+	@GOTOOLCHAIN=auto go -C go build -trimpath -o "$(CURDIR)/.venv-proto/bin/" tool
+	@touch $@
+
+# $(call generate-go,DIRECTORY): the same for Go, into DIRECTORY/berthv1.
+GO_OPTIONS := module=berth.dev/go $(patsubst proto/%,M%=berth.dev/go/berthv1,$(wildcard proto/berth/v1/*.proto))
+define generate-go
+PATH="$(CURDIR)/.venv-proto/bin:$$PATH" .venv-proto/bin/python -m grpc_tools.protoc -I proto \
+  --go_out=$(1) --go-grpc_out=$(1) $(GO_OPTIONS:%=--go_opt=%) $(GO_OPTIONS:%=--go-grpc_opt=%) proto/berth/v1/*.proto
+endef
+
 .PHONY: proto
-proto: .venv-proto/.installed ## Regenerate client/berth/v1 from proto/
-	@rm -f client/berth/v1/*_pb2*
+proto: .venv-proto/.installed .venv-proto/.go-plugins ## Regenerate the Python and Go stubs, and the reference in docs/api
+	@rm -f client/berth/v1/*_pb2* go/berthv1/*.pb.go
 	@$(call generate,client)
+	@$(call generate-go,go)
+	@$(BIN)/python -m tools.reference
 
 .PHONY: proto-check
-proto-check: .venv-proto/.installed ## Fail when the generated code is not what proto/ gives
-	@fresh=$$(mktemp -d); trap 'rm -rf "$$fresh"' EXIT; $(call generate,"$$fresh"); \
-	  diff -rq -x __init__.py -x __pycache__ "$$fresh/berth/v1" client/berth/v1 \
-	  || { echo "client/berth/v1 is out of date: run make proto and commit it" >&2; exit 1; }
+proto-check: .venv-proto/.installed .venv-proto/.go-plugins ## Fail when the generated code is not what proto/ gives
+	@fresh=$$(mktemp -d); trap 'rm -rf "$$fresh"' EXIT; $(call generate,"$$fresh"); $(call generate-go,"$$fresh"); \
+	  diff -rq -x __init__.py -x __pycache__ "$$fresh/berth/v1" client/berth/v1 && diff -rq "$$fresh/berthv1" go/berthv1 \
+	  || { echo "the stubs are out of date: run make proto and commit them" >&2; exit 1; }
 	@$(BIN)/buf lint
 
 # --- image -------------------------------------------------------------------------------------------------------

@@ -1,8 +1,7 @@
-"""What a person does with grpcurl, and every example of it in the docs. grpcurl knows no proto file of ours."""
+"""What a person does with grpcurl. grpcurl knows no proto file of ours."""
 
 import json
 import os
-import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -13,10 +12,6 @@ import pytest
 
 from tests import needs
 from tests.e2e.process import DEADLINE, ROOT, serving
-
-DOCUMENTS = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
-_BLOCK = re.compile(r"^```sh\n(grpcurl .*?)^```$", re.MULTILINE | re.DOTALL)
-_ADDRESS = re.compile(r"(?<![\w.])(?:127\.0\.0\.1|localhost):50051\b")
 
 
 @pytest.fixture(scope="module")
@@ -30,11 +25,6 @@ def address() -> Iterator[str]:
     """A server that places nothing by itself."""
     with serving("--driver", "off") as (_, where):
         yield where
-
-
-def examples_in(text: str) -> list[str]:
-    """Return the fenced sh blocks that start with grpcurl."""
-    return _BLOCK.findall(text)
 
 
 def call(grpcurl: str, *words: str) -> str:
@@ -124,20 +114,3 @@ def run_in_shell(block: str, grpcurl: str) -> str:
     )
     assert done.returncode == 0, f"{block}\n{done.stderr}"
     return done.stdout
-
-
-@pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: path.name)
-def test_the_examples_of_the_docs_work(document: Path, grpcurl: str) -> None:
-    """Those of one document run in their order, each in a shell of its own, on the quickstart without a driver."""
-    blocks = examples_in(document.read_text(encoding="utf-8"))
-    if not blocks:
-        return
-    with serving("--driver", "off") as (_, address):
-        for block in blocks:
-            run_in_shell(_ADDRESS.sub(address, block), grpcurl)
-
-
-def test_examples_are_found() -> None:
-    """Blocks of sh that start with grpcurl, and no others."""
-    text = "```sh\ngrpcurl a\n```\n\n```sh\nmake run\n```\ntext\n```sh\ngrpcurl b \\\n  c\n```\n```\ngrpcurl d\n```\n"
-    assert examples_in(text) == ["grpcurl a\n", "grpcurl b \\\n  c\n"]

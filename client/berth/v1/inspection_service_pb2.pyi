@@ -124,6 +124,7 @@ class ListRunsRequest(_message.Message):
     page_size: _builtins.int
     """0: 100 rows. At most 1000."""
     page_token: _builtins.str
+    """The `next_page_token` of the previous page. Empty: the first page."""
     label_selector: _builtins.str
     """Selects by the labels, in the syntax of kubectl's -l. Empty: all."""
     @_builtins.property
@@ -235,6 +236,7 @@ class ListRunsResponse(_message.Message):
     RUNS_FIELD_NUMBER: _builtins.int
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     next_page_token: _builtins.str
+    """Empty on the last page."""
     @_builtins.property
     def runs(self) -> _containers.RepeatedCompositeFieldContainer[Global___RunSummary]: ...
     def __init__(
@@ -268,6 +270,7 @@ class ListPodsRequest(_message.Message):
     page_size: _builtins.int
     """0: 100 rows. At most 1000."""
     page_token: _builtins.str
+    """The `next_page_token` of the previous page. Empty: the first page."""
     label_selector: _builtins.str
     """Selects by the labels, in the syntax of kubectl's -l. Empty: all."""
     @_builtins.property
@@ -379,6 +382,7 @@ class ListPodsResponse(_message.Message):
     PODS_FIELD_NUMBER: _builtins.int
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     next_page_token: _builtins.str
+    """Empty on the last page."""
     @_builtins.property
     def pods(self) -> _containers.RepeatedCompositeFieldContainer[Global___PodSummary]: ...
     def __init__(
@@ -410,6 +414,7 @@ class ListGroupsRequest(_message.Message):
     page_size: _builtins.int
     """0: 100 rows. At most 1000."""
     page_token: _builtins.str
+    """The `next_page_token` of the previous page. Empty: the first page."""
     @_builtins.property
     def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Only those of these names. Empty: all. At most 1000."""
@@ -513,6 +518,7 @@ class ListGroupsResponse(_message.Message):
     GROUPS_FIELD_NUMBER: _builtins.int
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     next_page_token: _builtins.str
+    """Empty on the last page."""
     @_builtins.property
     def groups(self) -> _containers.RepeatedCompositeFieldContainer[Global___GroupSummary]: ...
     def __init__(
@@ -549,6 +555,7 @@ class ListCandidatesRequest(_message.Message):
     page_size: _builtins.int
     """0: 100 rows. At most 1000."""
     page_token: _builtins.str
+    """The `next_page_token` of the previous page. Empty: the first page."""
     kind: _builtins.str
     """For items of which kind: Run (or empty) for Runtime Pods, Pod for Nodes."""
     label_selector: _builtins.str
@@ -682,6 +689,7 @@ class ListCandidatesResponse(_message.Message):
     CANDIDATES_FIELD_NUMBER: _builtins.int
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     next_page_token: _builtins.str
+    """Empty on the last page."""
     @_builtins.property
     def candidates(self) -> _containers.RepeatedCompositeFieldContainer[Global___CandidateSummary]: ...
     def __init__(
@@ -713,6 +721,7 @@ class ListReservationsRequest(_message.Message):
     page_size: _builtins.int
     """0: 100 rows. At most 1000."""
     page_token: _builtins.str
+    """The `next_page_token` of the previous page. Empty: the first page."""
     label_selector: _builtins.str
     """Selects by the labels of the item, in the syntax of kubectl's -l. Empty: all."""
     def __init__(
@@ -740,6 +749,7 @@ class ListReservationsResponse(_message.Message):
     RESERVATIONS_FIELD_NUMBER: _builtins.int
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     next_page_token: _builtins.str
+    """Empty on the last page."""
     @_builtins.property
     def reservations(self) -> _containers.RepeatedCompositeFieldContainer[_resources_pb2.Reservation]: ...
     def __init__(
@@ -771,6 +781,7 @@ class ListPendingRequest(_message.Message):
     page_size: _builtins.int
     """0: 100 rows. At most 1000."""
     page_token: _builtins.str
+    """The `next_page_token` of the previous page. Empty: the first page."""
     label_selector: _builtins.str
     """Selects by the labels of the item (a group has none), in the syntax of kubectl's -l. Empty: all."""
     def __init__(
@@ -865,6 +876,7 @@ class ListPendingResponse(_message.Message):
     ITEMS_FIELD_NUMBER: _builtins.int
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     next_page_token: _builtins.str
+    """Empty on the last page."""
     @_builtins.property
     def items(self) -> _containers.RepeatedCompositeFieldContainer[Global___PendingItem]: ...
     def __init__(
@@ -1032,7 +1044,7 @@ class ExplainResponse(_message.Message):
     MATRIX_FIELD_NUMBER: _builtins.int
     EXPECTED_START_FIELD_NUMBER: _builtins.int
     reason: _builtins.str
-    """Exactly one word, by the order of precedence in docs/api.md."""
+    """Exactly one word, by the order of precedence in docs/api/Explain.md."""
     message: _builtins.str
     """The same in one sentence, with numbers. It names no candidate but the one that the item is on or would go to."""
     phase: _builtins.str

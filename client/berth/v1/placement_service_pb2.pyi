@@ -110,6 +110,7 @@ class FilterRequest(_message.Message):
     page_size: _builtins.int
     """0: 10 rows. At most 1000."""
     page_token: _builtins.str
+    """The `next_page_token` of the previous page. Empty: the first page."""
     @_builtins.property
     def item(self) -> _resources_pb2.Item: ...
     @_builtins.property
@@ -172,6 +173,7 @@ class FilterResponse(_message.Message):
     ROWS_FIELD_NUMBER: _builtins.int
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     next_page_token: _builtins.str
+    """Empty on the last page."""
     @_builtins.property
     def snapshot(self) -> _resources_pb2.Snapshot: ...
     @_builtins.property
@@ -696,6 +698,7 @@ class ReserveRequest(_message.Message):
     OWNER_TOKEN_FIELD_NUMBER: _builtins.int
     PROFILE_FIELD_NUMBER: _builtins.int
     owner_token: _builtins.str
+    """Distinguishes the owners that share one identity. Use the same value to reserve, bind and release."""
     profile: _builtins.str
     @_builtins.property
     def item(self) -> _resources_pb2.Item:
@@ -759,7 +762,9 @@ class ReleaseRequest(_message.Message):
     RESERVATION_ID_FIELD_NUMBER: _builtins.int
     OWNER_TOKEN_FIELD_NUMBER: _builtins.int
     reservation_id: _builtins.str
+    """The `id` of a reservation that Plan or Reserve returned."""
     owner_token: _builtins.str
+    """Distinguishes the owners that share one identity. Use the same value to reserve, bind and release."""
     def __init__(
         self,
         *,
@@ -834,8 +839,11 @@ class BindRequest(_message.Message):
     ATTEMPT_ID_FIELD_NUMBER: _builtins.int
     OWNER_TOKEN_FIELD_NUMBER: _builtins.int
     reservation_id: _builtins.str
+    """The `id` of a reservation that Plan or Reserve returned."""
     attempt_id: _builtins.str
+    """The attempt that Pop began, if the call is part of one."""
     owner_token: _builtins.str
+    """Distinguishes the owners that share one identity. Use the same value to reserve, bind and release."""
     @_builtins.property
     def target(self) -> Global___BindTarget:
         """Reserves first."""

@@ -134,6 +134,7 @@ class DoneRequest(_message.Message):
 
     ATTEMPT_ID_FIELD_NUMBER: _builtins.int
     attempt_id: _builtins.str
+    """Identifies the attempt that Pop began."""
     def __init__(
         self,
         *,

@@ -133,7 +133,7 @@ class Metrics:
     def _add_state(self) -> None:
         self.pending = self._gauges("berth_pending", "Keys of the queue.", "queue", QUEUES)
         self.assumed = self._gauge("berth_assumed", "Reservations that are not yet seen as assigned.")
-        self.assumed_oldest_age = self._gauge("berth_assumed_oldest_age_seconds", "Age of the oldest of them.")
+        self.assumed_oldest_age = self._gauge("berth_assumed_oldest_age_seconds", "Age of the oldest reservation.")
         self.snapshot_age = self._gauge("berth_snapshot_age_seconds", "Since the view was last known to be complete.")
         self.inflight_events = self._gauge("berth_inflight_events", "Events kept for attempts in flight.")
         self.history = self._gauges(
@@ -151,7 +151,7 @@ class Metrics:
             "berth_partly_bound_groups", "Groups that have a part of what they need, with which nobody has begun."
         )
         self.partly_bound_oldest_age = self._gauge(
-            "berth_partly_bound_oldest_age_seconds", "For how long the first of them has been so."
+            "berth_partly_bound_oldest_age_seconds", "Longest time that a group has been partly bound."
         )
         self.scheduled_on_missing_pod = self._gauge(
             "berth_scheduled_on_missing_pod", "Runs in phase Scheduled whose Runtime Pod is gone."

@@ -27,9 +27,7 @@ LIMIT_SECONDS: Final = 120
 _OF_SHELLS: Final = frozenset("|&;<>$~")
 _SERVER: Final = "berth-server serve "
 _QUICKSTART: Final = "--cluster examples/quickstart.yaml"
-_BERTH: Final = re.compile(
-    r"^berth-server serve --cluster examples|^(?:\w+=\$\()?berth (?!workload)|\| berth (?!workload)"
-)
+_BERTH: Final = re.compile(r"^berth-server serve --cluster examples|^(?:\w+=\$\()?berth |\| berth ")
 _MASKS: Final = (
     (r"generation \d+", "generation N"),
     (r"\b(\d+) decisions: \1 identical", "all identical"),

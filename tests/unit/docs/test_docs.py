@@ -10,7 +10,6 @@ import click
 import pytest
 from prometheus_client import CollectorRegistry
 
-from berth.v1 import group_service_pb2, inspection_service_pb2, placement_service_pb2
 from berth_server.__main__ import serve
 from berth_server.app.needs import needed_rights
 from berth_server.app.wiring import groups_of, kinds_of
@@ -35,6 +34,7 @@ from berth_server.rpc.errors import TABLE
 from berth_server.state.reservations import State
 from tests.unit.docs import markdown
 from tests.unit.docs.markdown import ROOT
+from tools import reference
 
 DOCS = ROOT / "docs"
 RECORDS = DOCS / "adr"
@@ -94,24 +94,24 @@ def test_every_error_is_described_with_its_code() -> None:
     assert [(reason, code) for reason, code, *_ in rows] == [(each.value, TABLE[each].code.name) for each in Reason]
 
 
-def test_every_method_has_a_section_or_an_example() -> None:
-    """docs/api.md shows how each RPC is called, and explains those that decide."""
-    text = _read(DOCS / "api.md")
-    called = "".join(markdown.blocks(text, "sh", "console"))
-    for module in (placement_service_pb2, group_service_pb2, inspection_service_pb2):
-        for service in module.DESCRIPTOR.services_by_name.values():
-            missing = [each.name for each in service.methods if f"{service.full_name}/{each.name}" not in called]
-            assert missing == []
-    decides = [
-        *placement_service_pb2.DESCRIPTOR.services_by_name["PlacementService"].methods,
-        *group_service_pb2.DESCRIPTOR.services_by_name["GroupService"].methods,
-    ]
-    assert [*(each.name for each in decides), "Explain"] == re.findall(r"^### (\w+)$", text, re.MULTILINE)
+def test_the_reference_is_up_to_date() -> None:
+    """docs/api has exactly what `make proto` generates from the proto files, the reasons and the metrics."""
+    want, found = reference.pages(), {path: _read(path) for path in reference.FOLDER.iterdir()}
+    assert [path.name for path in want | found if want.get(path) != found.get(path)] == [], "run `make proto`"
+
+
+@pytest.mark.parametrize("method", RIGHTS)
+def test_every_rpc_has_a_page_with_an_example(method: str) -> None:
+    """tests/e2e/test_grpcurl_lines.py runs the example."""
+    page = reference.FOLDER / f"{method.rpartition('/')[2]}.md"
+    assert method[1:] in " ".join(markdown.blocks(_read(page), "sh", "console")).split(), (
+        f"add a grpcurl line to {page}"
+    )
 
 
 def test_every_word_of_explain_is_described() -> None:
-    """docs/api.md has what an item that fits waits for; the other words are those of its kind."""
-    text = _read(DOCS / "api.md")
+    """The page of Explain has what an item that fits waits for; the other words are those of its kind."""
+    text = _read(reference.FOLDER / "Explain.md")
     waits = {each.value for each in Waits} - {"Assigned", "Reserved"}
     assert {row[0] for row in markdown.table(text, "word", "means")} == waits | {"NotJudged"}
     assert "`Assigned`" in text

@@ -1,0 +1,63 @@
+"""Every grpcurl line of the documents is run as printed, by a shell and the real grpcurl. Only the address changes."""
+
+import asyncio
+import re
+import shlex
+from contextlib import AsyncExitStack
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from berth import embedded
+from tests import needs
+from tests.e2e.process import QUICKSTART, ROOT, serving
+from tests.e2e.test_grpcurl import run_in_shell
+from tests.unit.docs import markdown
+
+_PROMPTED: Final = re.compile(r"^\$ ((?:'[^']*'|\\\n|[^'\n])*)", re.MULTILINE)
+_SERVER: Final = re.compile(r"\S*berth-server serve --cluster (.*)\n")
+_DEADLINE_EXCEEDED: Final = 68
+
+
+def scripts(document: Path) -> list[str]:
+    """Return the blocks that call grpcurl, without their prompts and output."""
+    found = markdown.blocks(document.read_text(encoding="utf-8"), "sh", "console")
+    return ["\n".join(_PROMPTED.findall(each)) or each.rstrip() for each in found if "grpcurl -" in each]
+
+
+@pytest.mark.parametrize("document", [*filter(scripts, markdown.documents())], ids=markdown.name_of)
+async def test_every_line_works_as_printed(document: Path, tmp_path: Path) -> None:
+    """In the order of the page, on the quickstart without a driver unless a block starts its own server."""
+    grpcurl = needs.tool("grpcurl", "make grpcurl")
+    async with AsyncExitStack() as stack:
+        address = await stack.enter_async_context(embedded.serving(str(QUICKSTART)))
+        for script in scripts(document):
+            if start := _SERVER.match(script):
+                address = await _serve(stack, shlex.split(start[1]), document, tmp_path)
+            commands = _SERVER.sub("", script).replace("127.0.0.1:50051", address)
+            if "-max-time" in commands:
+                commands += f" || test $? = {_DEADLINE_EXCEEDED}"
+            assert await asyncio.to_thread(run_in_shell, commands, grpcurl), script
+
+
+async def _serve(stack: AsyncExitStack, words: list[str], document: Path, folder: Path) -> str:
+    match words:
+        case [cluster] | [cluster, "--driver", "off"]:
+            return await stack.enter_async_context(embedded.serving(str(ROOT / cluster), driver=len(words) == 1))
+        case [_, *flags, "--config", name]:
+            # The quickstart stands in for the reader's own cluster; the page shows the configuration.
+            return stack.enter_context(serving(*flags, "--config", _configuration(document, folder / name)))[1]
+    raise AssertionError(f"this test cannot start a server with {words}")
+
+
+def _configuration(document: Path, path: Path) -> str:
+    path.write_text(markdown.blocks(document.read_text(encoding="utf-8"), "yaml")[-1])
+    return str(path)
+
+
+def test_no_line_is_left_out() -> None:
+    """Wherever a page has a grpcurl command, it is in a block that is run."""
+    for document in markdown.documents():
+        printed = document.read_text(encoding="utf-8").count("grpcurl -")
+        assert "".join(scripts(document)).count("grpcurl -") == printed, document

@@ -1,0 +1,76 @@
+"""Lists the closed sets that programs and dashboards match on, as a server with every kind enabled has them."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from prometheus_client import CollectorRegistry, Metric
+
+from berth_server.app.wiring import engines_of, groups_of, kinds_of, metrics_of
+from berth_server.config.file import Config
+from berth_server.config.settings import Settings
+from berth_server.framework.kinds import Kinds
+from berth_server.framework.standing import IneligibleReason
+from berth_server.groups.assembly import Held
+from berth_server.placement.advise.reason import Waits
+from berth_server.placement.failures import PlacementError, Reason
+from berth_server.rpc import errors
+from tools.reference.markdown import code, table
+
+_SETTINGS: Final = Settings(cluster="-")
+_KINDS: Final = Kinds(kinds_of(_SETTINGS, Config()), groups_of(_SETTINGS, Config()))
+_ENGINES: Final = engines_of(Config(), _KINDS)
+_UNLISTED: Final = ("grpc_", "berth_build_info", "kruntimes_scheduler_filter_rejections")
+"""Families whose label values depend on the calls or the build, or have a page of their own."""
+
+
+def reasons() -> Iterator[str]:
+    """Yield the reasons of errors, of rejections and of waiting."""
+    yield "A newer server may add reasons, so handle those that you do not know."
+    yield "## Errors"
+    yield "[The gRPC API](../api.md#errors) says what to do about each."
+    rows = []
+    for reason in Reason:
+        details = [each.TypeName().rpartition(".")[2] for each in errors.message_of(PlacementError(reason, "")).details]
+        rows.append([code(reason.value), errors.TABLE[reason].code.name, code(*details)])
+    yield table(["reason", "code", "google.rpc details"], rows)
+    for kind in _KINDS:
+        profile = _ENGINES["default"][kind.NAME].profile
+        yield f"## Why a candidate rejects a {kind.NAME}"
+        yield f"In the order of the filters. [{kind.NAME}s](../{kind.WORDS.items}.md) has the rules."
+        rows = [
+            [code(word), plugin, ", ".join(sorted({cure.kind.replace("_", " ") for cure in profile.cures[word]}))]
+            for plugin, word in profile.reasons
+        ]
+        yield table(["reason", "plugin", "tried again after"], rows)
+    yield "## Why something waits otherwise"
+    others = {
+        "[an item is not eligible](Plan.md)": IneligibleReason,
+        "[an item fits](Explain.md)": Waits,
+        "[a group is not evaluated](../groups.md)": Held,
+    }
+    yield table(["when", "reasons"], [[when, code(*(each.value for each in words))] for when, words in others.items()])
+
+
+def metrics() -> Iterator[str]:
+    """Yield every family of metrics with its label values and buckets."""
+    registry = CollectorRegistry()
+    built = metrics_of(registry, _KINDS, _ENGINES)
+    built.set_build("")
+    built.call_observer("", "")("OK", 0.0)
+    yield "[Operations](../operations.md#metrics) explains how to scrape and read them."
+    rows = (
+        [code(each.name + ("_total" if each.type == "counter" else "")), each.type, each.documentation, _labels(each)]
+        for each in registry.collect()
+    )
+    yield table(["metric", "type", "help", "labels"], sorted(rows))
+
+
+def _labels(family: Metric) -> str:
+    values: dict[str, dict[str, None]] = {}
+    for sample in family.samples:
+        for label, value in sample.labels.items():
+            values.setdefault(label, {})[value] = None
+    return "; ".join(
+        code(label) if family.name.startswith(_UNLISTED) and label != "le" else f"{code(label)}: {', '.join(found)}"
+        for label, found in values.items()
+    )
