@@ -102,15 +102,14 @@ class RemotePlacing:
             raise _failure(error) from None
 
     async def bind_group(self, question: BindGroupQuestion) -> object:
-        """See ports.Placing. Waits for as long as the lease lasts: Done would give back what is not yet written."""
-        until = self._clock.monotonic() + self._lease
+        """See ports.Placing. Asks again until the attempt is over: Done would give back what is not yet written."""
         while True:
             try:
                 return await self._client.bind_group(
                     _group(question.what), attempt_id=question.attempt_id, owner_token=question.owner
                 )
             except berth.BerthError as error:
-                if error.code is not grpc.StatusCode.DEADLINE_EXCEEDED or self._clock.monotonic() >= until:
+                if error.code is not grpc.StatusCode.DEADLINE_EXCEEDED:
                     raise _failure(error) from None
 
     async def done(self, attempt_id: str) -> None:

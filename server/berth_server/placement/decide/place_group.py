@@ -4,9 +4,11 @@ A large tree is decided in short steps, between which the cluster goes on. So th
 room is taken: it stands unless something changed that it rests on, and then it is made anew, a few times at most.
 """
 
+import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
+from weakref import WeakValueDictionary
 
 from berth_server.framework.standing import IneligibleReason
 from berth_server.groups.assembly import Broken, Holding, Whole
@@ -52,6 +54,8 @@ class GroupPlacer:
         self._planner = planner
         self._committer = GroupCommitter(core)
         self._holds = GroupHolds(core, trees)
+        self._locks = WeakValueDictionary[str, asyncio.Lock]()
+        """By root. A second call on a tree must find the whole hold of the first or none, never a part of it."""
 
     async def reserve(self, question: ReserveGroupQuestion) -> ReserveGroupAnswer:
         """See ports.Service."""
@@ -59,11 +63,13 @@ class GroupPlacer:
         core.reader.engines_of(question.read.profile)
         core.attempts.of(question.attempt_id)
         found = await self._trees.find(question.what, question.read)
-        with core.tracer.span("group_cycle"):
-            for _ in range(TRIES):
-                answer = await self._decide(found, question)
-                if answer is not None:
-                    return answer
+        root = self._trees.root(found)
+        async with self._locks.setdefault("" if root is None else root.uid, asyncio.Lock()):
+            with core.tracer.span("group_cycle"):
+                for _ in range(TRIES):
+                    answer = await self._decide(found, question)
+                    if answer is not None:
+                        return answer
         raise self._conflict(found, question)
 
     async def would_fit(self, root: Group) -> bool:

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from itertools import count
 from typing import Any
 
 import pytest
@@ -168,6 +169,26 @@ async def test_a_hold_keeps_other_owners_out(ending: Step) -> None:
     await harness.advance(1)
     await harness.drive()
     assert len(harness.placements()) == 3
+
+
+@pytest.mark.parametrize("second", [ME, "user:other"])
+async def test_two_calls_at_once_make_one_hold(second: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """At whichever step of the first call the second one arrives, it renews that hold or is refused."""
+    monkeypatch.setattr("berth_server.placement.decide.steps.STEP_SECONDS", 0)
+    monkeypatch.setattr("berth_server.groups.ground.CHUNK", 1)
+    harness = await stage(pod_group(minimum=3), *gang(3), room(3))
+    for steps in count(1):
+        first = asyncio.create_task(reserve(harness))
+        for _ in range(steps):
+            await asyncio.sleep(0)
+        if first.done():
+            assert steps > 3, "the decision did not pause"
+            return
+        if second == ME:
+            assert (await reserve(harness)).renewed
+        else:
+            assert await refusal(reserve(harness, second)) is Reason.RESERVED_BY_OTHER
+        assert (await first).held == await release(harness) == 3
 
 
 async def test_binding_outlasts_the_call_and_the_hold() -> None:
