@@ -71,11 +71,13 @@ def pods(
 
 
 def groups(
-    client: "Client", *, namespace: str = "", names: Sequence[str] = ()
+    client: "Client", *, namespace: str = "", names: Sequence[str] = (), label_selector: str = ""
 ) -> "AsyncIterator[inspection_pb.GroupSummary]":
     """Yield PodGroups and CompositePodGroups, by namespace and name; what is empty selects all."""
     return _rows(
-        lambda token: client.list_groups(namespace=namespace, names=names, page_size=PAGE, page_token=token),
+        lambda token: client.list_groups(
+            namespace=namespace, names=names, label_selector=label_selector, page_size=PAGE, page_token=token
+        ),
         lambda page: page.groups,
     )
 

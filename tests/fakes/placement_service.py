@@ -258,7 +258,13 @@ class FakeService:
         return answers.Page([run], "more")
 
     async def list_groups(
-        self, *, namespace: str, names: Sequence[str] = (), page_size: int, page_token: str
+        self,
+        *,
+        namespace: str,
+        names: Sequence[str] = (),
+        selector: Selector = EVERYTHING,
+        page_size: int,
+        page_token: str,
     ) -> answers.Page[group_answers.GroupSummary]:
         """Answer that there is none."""
         await self._meet((namespace, tuple(names), page_size, page_token))

@@ -39,7 +39,7 @@ class _Thing:
 _THINGS: Final = {
     "runs": _Thing(columns.RUNS, "runs", "runs"),
     "pods": _Thing(columns.PODS, "pods", "pods"),
-    "groups": _Thing(columns.GROUPS, "groups", "groups", ("namespace", "names")),
+    "groups": _Thing(columns.GROUPS, "groups", "groups"),
     "candidates": _Thing(columns.CANDIDATES, "candidates", "candidates"),
     "nodes": _Thing(columns.NODES, "candidates", "candidates", ("names", "label_selector"), {"kind": "Pod"}),
     "reservations": _Thing(columns.RESERVATIONS, "reservations", "reservations", ("namespace", "label_selector")),
@@ -83,8 +83,8 @@ def get(
     thing = _THINGS[what]
     if names and "names" not in thing.takes:
         raise click.UsageError(f"{what} can't be asked for by name; leave out {' '.join(names)}")
-    if selector and (names or "label_selector" not in thing.takes):
-        raise click.UsageError(f"-l cannot be used with {'names' if names else what}")
+    if selector and names:
+        raise click.UsageError("-l cannot be used with names")
     if watch and session.cluster:
         raise click.UsageError("-w needs a server: a cluster from files does not change")
     namespace = "" if everywhere else session.settings.namespace

@@ -74,11 +74,17 @@ class InspectionCalls(Transport):
         return await self._call(lambda to: to.inspection.ListPods, request)
 
     async def list_groups(
-        self, *, namespace: str = "", names: Sequence[str] = (), page_size: int = 0, page_token: str = ""
+        self,
+        *,
+        namespace: str = "",
+        names: Sequence[str] = (),
+        label_selector: str = "",
+        page_size: int = 0,
+        page_token: str = "",
     ) -> inspection_pb.ListGroupsResponse:
         """List PodGroups and CompositePodGroups with their state, one page; empty `namespace` and `names` mean all."""
         request = inspection_pb.ListGroupsRequest(
-            namespace=namespace, names=names, page_size=page_size, page_token=page_token
+            namespace=namespace, names=names, label_selector=label_selector, page_size=page_size, page_token=page_token
         )
         return await self._call(lambda to: to.inspection.ListGroups, request)
 

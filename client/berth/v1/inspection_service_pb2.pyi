@@ -409,12 +409,15 @@ class ListGroupsRequest(_message.Message):
     NAMES_FIELD_NUMBER: _builtins.int
     PAGE_SIZE_FIELD_NUMBER: _builtins.int
     PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    LABEL_SELECTOR_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     """Empty: all namespaces."""
     page_size: _builtins.int
     """0: 100 rows. At most 1000."""
     page_token: _builtins.str
     """The `next_page_token` of the previous page. Empty: the first page."""
+    label_selector: _builtins.str
+    """Selects by the labels, in the syntax of kubectl's -l. Empty: all."""
     @_builtins.property
     def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Only those of these names. Empty: all. At most 1000."""
@@ -426,10 +429,11 @@ class ListGroupsRequest(_message.Message):
         names: _abc.Iterable[_builtins.str] | None = ...,
         page_size: _builtins.int = ...,
         page_token: _builtins.str = ...,
+        label_selector: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["names", b"names", "namespace", b"namespace", "page_size", b"page_size", "page_token", b"page_token"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["label_selector", b"label_selector", "names", b"names", "namespace", b"namespace", "page_size", b"page_size", "page_token", b"page_token"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -783,7 +787,7 @@ class ListPendingRequest(_message.Message):
     page_token: _builtins.str
     """The `next_page_token` of the previous page. Empty: the first page."""
     label_selector: _builtins.str
-    """Selects by the labels of the item (a group has none), in the syntax of kubectl's -l. Empty: all."""
+    """Selects by the labels of the item or the root group, in the syntax of kubectl's -l. Empty: all."""
     def __init__(
         self,
         *,

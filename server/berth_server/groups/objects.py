@@ -104,6 +104,7 @@ def group_of(resource: GroupResource) -> Group:
         arrival=micros(metadata.creation_timestamp) or 0,
         fault=fault or wrong,
         conditions=resource.raw_conditions(),
+        labels=metadata.labels or {},
     )
 
 

@@ -3,6 +3,8 @@
 from dataclasses import dataclass, field
 from typing import Final
 
+from berth_server.objects.sensitive import OMITTED
+
 POD_GROUP: Final = "PodGroup"
 COMPOSITE_POD_GROUP: Final = "CompositePodGroup"
 
@@ -16,7 +18,7 @@ class Group:
     `workload`: the Workload that it was made from, empty for a standalone one. `priority`: unset counts as 0.
     `all_together`: its disruption mode is all. `preemption_policy`: empty if it says nothing. `arrival`:
     creationTimestamp in wall microseconds. `fault`: why it can't be placed as it is, for people; empty: it can.
-    `conditions`: of its status, as raw JSON; they are no part of what it asks for.
+    `conditions`: of its status, as raw JSON; they are no part of what it asks for. `labels`: for lists only.
     """
 
     uid: str
@@ -35,6 +37,7 @@ class Group:
     arrival: int = 0
     fault: str = ""
     conditions: bytes = field(default=b"", compare=False, repr=False)
+    labels: dict[str, str] = field(default_factory=dict, compare=False, repr=False, metadata=OMITTED)
 
     @property
     def title(self) -> str:

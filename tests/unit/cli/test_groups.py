@@ -106,6 +106,15 @@ def test_as_data(tmp_path: Path) -> None:
     assert json.loads(cluster.ask("why", "w00", "-o", "json").stdout)["group"]["root"] == root
 
 
+@pytest.mark.parametrize("what", ["groups", "pending"])
+def test_groups_are_selected_by_their_labels(tmp_path: Path, what: str) -> None:
+    """In their own list and in that of the queue."""
+    labelled = pod_group("h")
+    labelled["metadata"]["labels"] = {"team": "a"}
+    cluster = Cluster(tmp_path, pod_group(), labelled, member_run("a"), member_run("b", "h"))
+    assert cluster.ask("get", what, "-l", "team=a", "-o", "name").stdout == "podgroup/h\n"
+
+
 async def test_placing_by_hand(tmp_path: Path) -> None:
     """Every verb can be repeated."""
     async with serving(str(Cluster(tmp_path, *GANG, *racks(r1=16)).path)) as target:

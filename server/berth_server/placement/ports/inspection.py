@@ -32,7 +32,13 @@ class Inspection(Protocol):
         ...
 
     async def list_groups(
-        self, *, namespace: str, names: Sequence[str] = (), page_size: int, page_token: str
+        self,
+        *,
+        namespace: str,
+        names: Sequence[str] = (),
+        selector: Selector = EVERYTHING,
+        page_size: int,
+        page_token: str,
     ) -> "answers.Page[group_answers.GroupSummary]":
         """List the groups of both kinds with their state, by namespace and name; all of them if `names` is empty."""
         ...

@@ -75,7 +75,13 @@ class Inspector:
         return answers.Page([self._item(item) for item in items], following)
 
     async def list_groups(
-        self, *, namespace: str, names: Sequence[str] = (), page_size: int, page_token: str
+        self,
+        *,
+        namespace: str,
+        names: Sequence[str] = (),
+        selector: Selector = EVERYTHING,
+        page_size: int,
+        page_token: str,
     ) -> answers.Page[group_answers.GroupSummary]:
         """See ports.Inspection."""
         Trees(self._core).check_followed()
@@ -85,7 +91,11 @@ class Inspector:
             list(self._core.state.groups),
             # The two kinds may share a name. A space sorts before every character of a name.
             lambda each: f"{each.namespace}/{each.name} {each.kind}",
-            lambda each: namespace in ("", each.namespace) and (not named or each.name in named),
+            lambda each: (
+                namespace in ("", each.namespace)
+                and (not named or each.name in named)
+                and selector.matches(each.labels)
+            ),
             page_size,
             page_token,
             f"groups/{namespace}{_short(named)}",
@@ -160,7 +170,7 @@ class Inspector:
             item = state.groups.get(uid) if entry.key.is_group else state.items.get(uid)
             if item is None or (namespace and item.namespace != namespace):
                 continue
-            if not selector.matches(item.labels if isinstance(item, Item) else {}):
+            if not selector.matches(item.labels):
                 continue
             number += 1
             if number > start + page_size:

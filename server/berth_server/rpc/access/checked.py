@@ -182,12 +182,18 @@ class CheckedInspection:
         )
 
     async def list_groups(
-        self, *, namespace: str, names: Sequence[str] = (), page_size: int, page_token: str
+        self,
+        *,
+        namespace: str,
+        names: Sequence[str] = (),
+        selector: Selector = EVERYTHING,
+        page_size: int,
+        page_token: str,
     ) -> answers.Page[group_answers.GroupSummary]:
         """See ports.Inspection."""
         await self._doorman.check(rights.ITEMS.within(namespace))
         return await self._inspection.list_groups(
-            namespace=namespace, names=names, page_size=page_size, page_token=page_token
+            namespace=namespace, names=names, selector=selector, page_size=page_size, page_token=page_token
         )
 
     async def list_candidates(

@@ -32,6 +32,7 @@ class GroupsPage(NamedTuple):
     names: tuple[str, ...]
     page_size: int
     page_token: str
+    selector: Selector
 
 
 class CandidatesPage(NamedTuple):
@@ -104,6 +105,7 @@ def groups_page(request: pb.ListGroupsRequest) -> GroupsPage:
         names=parts.names(request.names, "names", check),
         page_size=fields.row_count(request.page_size, "page_size", check, default=DEFAULT_ROWS),
         page_token=parts.page_token(request.page_token, check),
+        selector=label_selector(request.label_selector, check),
     )
     return check.passed(page)
 
