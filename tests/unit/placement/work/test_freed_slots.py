@@ -71,7 +71,7 @@ async def _head_refused(harness: Harness) -> list[str]:
     harness.store.failures = [RefusedError("a webhook says no", code=422, reason="Invalid")]
     await end(harness, 0, 1, 2)
     harness.pump()
-    return NAMES[: SLOTS + 1]
+    return NAMES[1 : SLOTS + 1]
 
 
 async def _head_reserved(harness: Harness) -> list[str]:
@@ -86,7 +86,7 @@ async def _head_reserved(harness: Harness) -> list[str]:
 
 
 async def _head_in_backoff(harness: Harness) -> list[str]:
-    """The head was tried a moment ago: the capacity changed in vain."""
+    """The head was tried a moment ago: the capacity changed in vain. The slots do not wait for its backoff."""
     await harness.set_capacity("p1", "ns", runs=SLOTS - 1)
     harness.pump()
     await harness.set_capacity("p1", "ns", runs=SLOTS)
@@ -95,7 +95,7 @@ async def _head_in_backoff(harness: Harness) -> list[str]:
     assert harness.core.queue.unschedulable()
     await end(harness, 0, 1, 2)
     harness.pump()
-    return NAMES[: SLOTS + 1]
+    return NAMES[1 : SLOTS + 1]
 
 
 async def _driven_meanwhile(harness: Harness) -> list[str]:
@@ -125,11 +125,9 @@ async def test_every_slot_is_used(free: Case) -> None:
     """Whatever happens to the head, the next ones take what is free; no more are tried than that takes."""
     harness = await waiting()
     harness.metrics.sync["no_pods"].reset()
-    want_among = await free(harness)
+    want = await free(harness)
     await quiet(harness)
-    got = placed(harness)
-    assert len(got) == SLOTS
-    assert set(got) <= set(want_among)
+    assert placed(harness) == want
     assert harness.metrics.sync["no_pods"]._value.get() <= SLOTS
     assert harness.metric("berth_queue_activations_total", cause="sweep") == 0
 

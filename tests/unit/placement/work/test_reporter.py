@@ -114,6 +114,19 @@ async def test_many_that_wait_cost_no_more_than_the_budget() -> None:
     }
 
 
+@pytest.mark.slow
+async def test_the_budget_does_not_grow_with_the_queue() -> None:
+    """100,000 waiting Runs cause no more writes a second than 1,000 do."""
+    harness = await Harness(*(run(f"r{number:06}") for number in range(100_000)), FULL).start()
+    while harness.core.queue.ready(harness.clock.monotonic()):
+        await harness.driver.step(wait=0)
+        await harness.driver.settle()
+    for second in range(5):
+        await harness.advance(1.0)
+        await harness.service.drain()
+        assert 0 < harness.store.written <= (second + 2) * MESSAGES_A_SECOND
+
+
 async def test_bind_supersedes_a_message_that_waits() -> None:
     """While one write of a Run is out, its message gives way to its bind, which carries what came of the first."""
     harness = await Harness(run("a"), pod("p1"), held=True).start()
