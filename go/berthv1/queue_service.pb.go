@@ -101,8 +101,11 @@ type PoppedItem struct {
 	// In place of `item`: a whole tree of groups, by its root, with its uid. GroupService places it.
 	PodGroup          *ObjectKey `protobuf:"bytes,5,opt,name=pod_group,json=podGroup,proto3" json:"pod_group,omitempty"`
 	CompositePodGroup *ObjectKey `protobuf:"bytes,6,opt,name=composite_pod_group,json=compositePodGroup,proto3" json:"composite_pod_group,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Later placements can't invalidate this item's reservation, so a driver may send the next Plan without waiting for
+	// this one's answer. If false (required affinity, topology spread, groups), send its Bind before the next Plan.
+	Independent   bool `protobuf:"varint,7,opt,name=independent,proto3" json:"independent,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PoppedItem) Reset() {
@@ -175,6 +178,13 @@ func (x *PoppedItem) GetCompositePodGroup() *ObjectKey {
 		return x.CompositePodGroup
 	}
 	return nil
+}
+
+func (x *PoppedItem) GetIndependent() bool {
+	if x != nil {
+		return x.Independent
+	}
+	return false
 }
 
 // Empty if nothing was there in time.
@@ -638,6 +648,7 @@ type DriveCall_Score struct {
 
 type DriveCall_Plan struct {
 	// Plans that stand next to each other in one message are decided one after another, and answered together.
+	// Plans with an `attempt_id` are decided in the order of the stream.
 	Plan *PlanRequest `protobuf:"bytes,7,opt,name=plan,proto3,oneof"`
 }
 
@@ -939,7 +950,7 @@ const file_berth_v1_queue_service_proto_rawDesc = "" +
 	"PopRequest\x12\x1b\n" +
 	"\tmax_items\x18\x01 \x01(\x05R\bmaxItems\x12-\n" +
 	"\x04wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12/\n" +
-	"\x05lease\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x05lease\"\x9d\x02\n" +
+	"\x05lease\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x05lease\"\xbf\x02\n" +
 	"\n" +
 	"PoppedItem\x12\x1d\n" +
 	"\n" +
@@ -949,7 +960,8 @@ const file_berth_v1_queue_service_proto_rawDesc = "" +
 	"\vlease_until\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"leaseUntil\x120\n" +
 	"\tpod_group\x18\x05 \x01(\v2\x13.berth.v1.ObjectKeyR\bpodGroup\x12C\n" +
-	"\x13composite_pod_group\x18\x06 \x01(\v2\x13.berth.v1.ObjectKeyR\x11compositePodGroup\"9\n" +
+	"\x13composite_pod_group\x18\x06 \x01(\v2\x13.berth.v1.ObjectKeyR\x11compositePodGroup\x12 \n" +
+	"\vindependent\x18\a \x01(\bR\vindependent\"9\n" +
 	"\vPopResponse\x12*\n" +
 	"\x05items\x18\x01 \x03(\v2\x14.berth.v1.PoppedItemR\x05items\",\n" +
 	"\vDoneRequest\x12\x1d\n" +

@@ -113,6 +113,10 @@ class ToyKind:
         """See Kind."""
         return ""
 
+    def is_independent(self, item: Item) -> bool:
+        """See Kind."""
+        return True
+
     def shares(self, item: Item) -> Sequence[Share]:
         """See Kind."""
         return ()

@@ -28,7 +28,7 @@ from google.protobuf import duration_pb2 as google_dot_protobuf_dot_duration__pb
 from google.protobuf import timestamp_pb2 as google_dot_protobuf_dot_timestamp__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1c\x62\x65rth/v1/queue_service.proto\x12\x08\x62\x65rth.v1\x1a berth/v1/placement_service.proto\x1a\x18\x62\x65rth/v1/resources.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"r\n\nPopRequest\x12\x11\n\tmax_items\x18\x01 \x01(\x05\x12\'\n\x04wait\x18\x02 \x01(\x0b\x32\x19.google.protobuf.Duration\x12(\n\x05lease\x18\x03 \x01(\x0b\x32\x19.google.protobuf.Duration\"\xda\x01\n\nPoppedItem\x12\x12\n\nattempt_id\x18\x01 \x01(\t\x12\x1c\n\x04item\x18\x02 \x01(\x0b\x32\x0e.berth.v1.Item\x12\x0f\n\x07\x61ttempt\x18\x03 \x01(\x05\x12/\n\x0blease_until\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12&\n\tpod_group\x18\x05 \x01(\x0b\x32\x13.berth.v1.ObjectKey\x12\x30\n\x13\x63omposite_pod_group\x18\x06 \x01(\x0b\x32\x13.berth.v1.ObjectKey\"2\n\x0bPopResponse\x12#\n\x05items\x18\x01 \x03(\x0b\x32\x14.berth.v1.PoppedItem\"!\n\x0b\x44oneRequest\x12\x12\n\nattempt_id\x18\x01 \x01(\t\"\x0e\n\x0c\x44oneResponse\"E\n\x16WatchQueueStatsRequest\x12+\n\x08interval\x18\x01 \x01(\x0b\x32\x19.google.protobuf.Duration\"\xb1\x01\n\x17WatchQueueStatsResponse\x12;\n\x05items\x18\x01 \x03(\x0b\x32,.berth.v1.WatchQueueStatsResponse.ItemsEntry\x12\x0e\n\x06popped\x18\x02 \x01(\x03\x12\x0c\n\x04\x64one\x18\x03 \x01(\x03\x12\r\n\x05\x62rake\x18\x04 \x01(\t\x1a,\n\nItemsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x03:\x02\x38\x01\"2\n\x0c\x44riveRequest\x12\"\n\x05\x63\x61lls\x18\x01 \x03(\x0b\x32\x13.berth.v1.DriveCall\"\x93\x03\n\tDriveCall\x12\n\n\x02id\x18\x01 \x01(\x04\x12*\n\x07timeout\x18\x02 \x01(\x0b\x32\x19.google.protobuf.Duration\x12#\n\x03pop\x18\x03 \x01(\x0b\x32\x14.berth.v1.PopRequestH\x00\x12%\n\x04\x64one\x18\x04 \x01(\x0b\x32\x15.berth.v1.DoneRequestH\x00\x12)\n\x06\x66ilter\x18\x05 \x01(\x0b\x32\x17.berth.v1.FilterRequestH\x00\x12\'\n\x05score\x18\x06 \x01(\x0b\x32\x16.berth.v1.ScoreRequestH\x00\x12%\n\x04plan\x18\x07 \x01(\x0b\x32\x15.berth.v1.PlanRequestH\x00\x12+\n\x07reserve\x18\x08 \x01(\x0b\x32\x18.berth.v1.ReserveRequestH\x00\x12+\n\x07release\x18\t \x01(\x0b\x32\x18.berth.v1.ReleaseRequestH\x00\x12%\n\x04\x62ind\x18\n \x01(\x0b\x32\x15.berth.v1.BindRequestH\x00\x42\x06\n\x04\x63\x61ll\"7\n\rDriveResponse\x12&\n\x07\x61nswers\x18\x01 \x03(\x0b\x32\x15.berth.v1.DriveAnswer\"\xb1\x03\n\x0b\x44riveAnswer\x12\n\n\x02id\x18\x01 \x01(\x04\x12$\n\x07\x66\x61ilure\x18\x02 \x01(\x0b\x32\x11.berth.v1.FailureH\x00\x12$\n\x03pop\x18\x03 \x01(\x0b\x32\x15.berth.v1.PopResponseH\x00\x12&\n\x04\x64one\x18\x04 \x01(\x0b\x32\x16.berth.v1.DoneResponseH\x00\x12*\n\x06\x66ilter\x18\x05 \x01(\x0b\x32\x18.berth.v1.FilterResponseH\x00\x12(\n\x05score\x18\x06 \x01(\x0b\x32\x17.berth.v1.ScoreResponseH\x00\x12&\n\x04plan\x18\x07 \x01(\x0b\x32\x16.berth.v1.PlanResponseH\x00\x12,\n\x07reserve\x18\x08 \x01(\x0b\x32\x19.berth.v1.ReserveResponseH\x00\x12,\n\x07release\x18\t \x01(\x0b\x32\x19.berth.v1.ReleaseResponseH\x00\x12&\n\x04\x62ind\x18\n \x01(\x0b\x32\x16.berth.v1.BindResponseH\x00\x12\x16\n\x0estatus_details\x18\x0b \x01(\x0c\x42\x08\n\x06\x61nswer2\x91\x02\n\x0cQueueService\x12\x32\n\x03Pop\x12\x14.berth.v1.PopRequest\x1a\x15.berth.v1.PopResponse\x12\x35\n\x04\x44one\x12\x15.berth.v1.DoneRequest\x1a\x16.berth.v1.DoneResponse\x12X\n\x0fWatchQueueStats\x12 .berth.v1.WatchQueueStatsRequest\x1a!.berth.v1.WatchQueueStatsResponse0\x01\x12<\n\x05\x44rive\x12\x16.berth.v1.DriveRequest\x1a\x17.berth.v1.DriveResponse(\x01\x30\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1c\x62\x65rth/v1/queue_service.proto\x12\x08\x62\x65rth.v1\x1a berth/v1/placement_service.proto\x1a\x18\x62\x65rth/v1/resources.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"r\n\nPopRequest\x12\x11\n\tmax_items\x18\x01 \x01(\x05\x12\'\n\x04wait\x18\x02 \x01(\x0b\x32\x19.google.protobuf.Duration\x12(\n\x05lease\x18\x03 \x01(\x0b\x32\x19.google.protobuf.Duration\"\xef\x01\n\nPoppedItem\x12\x12\n\nattempt_id\x18\x01 \x01(\t\x12\x1c\n\x04item\x18\x02 \x01(\x0b\x32\x0e.berth.v1.Item\x12\x0f\n\x07\x61ttempt\x18\x03 \x01(\x05\x12/\n\x0blease_until\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12&\n\tpod_group\x18\x05 \x01(\x0b\x32\x13.berth.v1.ObjectKey\x12\x30\n\x13\x63omposite_pod_group\x18\x06 \x01(\x0b\x32\x13.berth.v1.ObjectKey\x12\x13\n\x0bindependent\x18\x07 \x01(\x08\"2\n\x0bPopResponse\x12#\n\x05items\x18\x01 \x03(\x0b\x32\x14.berth.v1.PoppedItem\"!\n\x0b\x44oneRequest\x12\x12\n\nattempt_id\x18\x01 \x01(\t\"\x0e\n\x0c\x44oneResponse\"E\n\x16WatchQueueStatsRequest\x12+\n\x08interval\x18\x01 \x01(\x0b\x32\x19.google.protobuf.Duration\"\xb1\x01\n\x17WatchQueueStatsResponse\x12;\n\x05items\x18\x01 \x03(\x0b\x32,.berth.v1.WatchQueueStatsResponse.ItemsEntry\x12\x0e\n\x06popped\x18\x02 \x01(\x03\x12\x0c\n\x04\x64one\x18\x03 \x01(\x03\x12\r\n\x05\x62rake\x18\x04 \x01(\t\x1a,\n\nItemsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x03:\x02\x38\x01\"2\n\x0c\x44riveRequest\x12\"\n\x05\x63\x61lls\x18\x01 \x03(\x0b\x32\x13.berth.v1.DriveCall\"\x93\x03\n\tDriveCall\x12\n\n\x02id\x18\x01 \x01(\x04\x12*\n\x07timeout\x18\x02 \x01(\x0b\x32\x19.google.protobuf.Duration\x12#\n\x03pop\x18\x03 \x01(\x0b\x32\x14.berth.v1.PopRequestH\x00\x12%\n\x04\x64one\x18\x04 \x01(\x0b\x32\x15.berth.v1.DoneRequestH\x00\x12)\n\x06\x66ilter\x18\x05 \x01(\x0b\x32\x17.berth.v1.FilterRequestH\x00\x12\'\n\x05score\x18\x06 \x01(\x0b\x32\x16.berth.v1.ScoreRequestH\x00\x12%\n\x04plan\x18\x07 \x01(\x0b\x32\x15.berth.v1.PlanRequestH\x00\x12+\n\x07reserve\x18\x08 \x01(\x0b\x32\x18.berth.v1.ReserveRequestH\x00\x12+\n\x07release\x18\t \x01(\x0b\x32\x18.berth.v1.ReleaseRequestH\x00\x12%\n\x04\x62ind\x18\n \x01(\x0b\x32\x15.berth.v1.BindRequestH\x00\x42\x06\n\x04\x63\x61ll\"7\n\rDriveResponse\x12&\n\x07\x61nswers\x18\x01 \x03(\x0b\x32\x15.berth.v1.DriveAnswer\"\xb1\x03\n\x0b\x44riveAnswer\x12\n\n\x02id\x18\x01 \x01(\x04\x12$\n\x07\x66\x61ilure\x18\x02 \x01(\x0b\x32\x11.berth.v1.FailureH\x00\x12$\n\x03pop\x18\x03 \x01(\x0b\x32\x15.berth.v1.PopResponseH\x00\x12&\n\x04\x64one\x18\x04 \x01(\x0b\x32\x16.berth.v1.DoneResponseH\x00\x12*\n\x06\x66ilter\x18\x05 \x01(\x0b\x32\x18.berth.v1.FilterResponseH\x00\x12(\n\x05score\x18\x06 \x01(\x0b\x32\x17.berth.v1.ScoreResponseH\x00\x12&\n\x04plan\x18\x07 \x01(\x0b\x32\x16.berth.v1.PlanResponseH\x00\x12,\n\x07reserve\x18\x08 \x01(\x0b\x32\x19.berth.v1.ReserveResponseH\x00\x12,\n\x07release\x18\t \x01(\x0b\x32\x19.berth.v1.ReleaseResponseH\x00\x12&\n\x04\x62ind\x18\n \x01(\x0b\x32\x16.berth.v1.BindResponseH\x00\x12\x16\n\x0estatus_details\x18\x0b \x01(\x0c\x42\x08\n\x06\x61nswer2\x91\x02\n\x0cQueueService\x12\x32\n\x03Pop\x12\x14.berth.v1.PopRequest\x1a\x15.berth.v1.PopResponse\x12\x35\n\x04\x44one\x12\x15.berth.v1.DoneRequest\x1a\x16.berth.v1.DoneResponse\x12X\n\x0fWatchQueueStats\x12 .berth.v1.WatchQueueStatsRequest\x1a!.berth.v1.WatchQueueStatsResponse0\x01\x12<\n\x05\x44rive\x12\x16.berth.v1.DriveRequest\x1a\x17.berth.v1.DriveResponse(\x01\x30\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -40,27 +40,27 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_POPREQUEST']._serialized_start=167
   _globals['_POPREQUEST']._serialized_end=281
   _globals['_POPPEDITEM']._serialized_start=284
-  _globals['_POPPEDITEM']._serialized_end=502
-  _globals['_POPRESPONSE']._serialized_start=504
-  _globals['_POPRESPONSE']._serialized_end=554
-  _globals['_DONEREQUEST']._serialized_start=556
-  _globals['_DONEREQUEST']._serialized_end=589
-  _globals['_DONERESPONSE']._serialized_start=591
-  _globals['_DONERESPONSE']._serialized_end=605
-  _globals['_WATCHQUEUESTATSREQUEST']._serialized_start=607
-  _globals['_WATCHQUEUESTATSREQUEST']._serialized_end=676
-  _globals['_WATCHQUEUESTATSRESPONSE']._serialized_start=679
-  _globals['_WATCHQUEUESTATSRESPONSE']._serialized_end=856
-  _globals['_WATCHQUEUESTATSRESPONSE_ITEMSENTRY']._serialized_start=812
-  _globals['_WATCHQUEUESTATSRESPONSE_ITEMSENTRY']._serialized_end=856
-  _globals['_DRIVEREQUEST']._serialized_start=858
-  _globals['_DRIVEREQUEST']._serialized_end=908
-  _globals['_DRIVECALL']._serialized_start=911
-  _globals['_DRIVECALL']._serialized_end=1314
-  _globals['_DRIVERESPONSE']._serialized_start=1316
-  _globals['_DRIVERESPONSE']._serialized_end=1371
-  _globals['_DRIVEANSWER']._serialized_start=1374
-  _globals['_DRIVEANSWER']._serialized_end=1807
-  _globals['_QUEUESERVICE']._serialized_start=1810
-  _globals['_QUEUESERVICE']._serialized_end=2083
+  _globals['_POPPEDITEM']._serialized_end=523
+  _globals['_POPRESPONSE']._serialized_start=525
+  _globals['_POPRESPONSE']._serialized_end=575
+  _globals['_DONEREQUEST']._serialized_start=577
+  _globals['_DONEREQUEST']._serialized_end=610
+  _globals['_DONERESPONSE']._serialized_start=612
+  _globals['_DONERESPONSE']._serialized_end=626
+  _globals['_WATCHQUEUESTATSREQUEST']._serialized_start=628
+  _globals['_WATCHQUEUESTATSREQUEST']._serialized_end=697
+  _globals['_WATCHQUEUESTATSRESPONSE']._serialized_start=700
+  _globals['_WATCHQUEUESTATSRESPONSE']._serialized_end=877
+  _globals['_WATCHQUEUESTATSRESPONSE_ITEMSENTRY']._serialized_start=833
+  _globals['_WATCHQUEUESTATSRESPONSE_ITEMSENTRY']._serialized_end=877
+  _globals['_DRIVEREQUEST']._serialized_start=879
+  _globals['_DRIVEREQUEST']._serialized_end=929
+  _globals['_DRIVECALL']._serialized_start=932
+  _globals['_DRIVECALL']._serialized_end=1335
+  _globals['_DRIVERESPONSE']._serialized_start=1337
+  _globals['_DRIVERESPONSE']._serialized_end=1392
+  _globals['_DRIVEANSWER']._serialized_start=1395
+  _globals['_DRIVEANSWER']._serialized_end=1828
+  _globals['_QUEUESERVICE']._serialized_start=1831
+  _globals['_QUEUESERVICE']._serialized_end=2104
 # @@protoc_insertion_point(module_scope)

@@ -70,10 +70,15 @@ class PoppedItem(_message.Message):
     LEASE_UNTIL_FIELD_NUMBER: _builtins.int
     POD_GROUP_FIELD_NUMBER: _builtins.int
     COMPOSITE_POD_GROUP_FIELD_NUMBER: _builtins.int
+    INDEPENDENT_FIELD_NUMBER: _builtins.int
     attempt_id: _builtins.str
     """For `attempt_id` of Plan and Bind, and for Done."""
     attempt: _builtins.int
     """As in status.attempt of a Run."""
+    independent: _builtins.bool
+    """Later placements can't invalidate this item's reservation, so a driver may send the next Plan without waiting for
+    this one's answer. If false (required affinity, topology spread, groups), send its Bind before the next Plan.
+    """
     @_builtins.property
     def item(self) -> _resources_pb2.Item:
         """With its uid."""
@@ -95,10 +100,11 @@ class PoppedItem(_message.Message):
         lease_until: _timestamp_pb2.Timestamp | None = ...,
         pod_group: _resources_pb2.ObjectKey | None = ...,
         composite_pod_group: _resources_pb2.ObjectKey | None = ...,
+        independent: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["composite_pod_group", b"composite_pod_group", "item", b"item", "lease_until", b"lease_until", "pod_group", b"pod_group"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt", b"attempt", "attempt_id", b"attempt_id", "composite_pod_group", b"composite_pod_group", "item", b"item", "lease_until", b"lease_until", "pod_group", b"pod_group"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt", b"attempt", "attempt_id", b"attempt_id", "composite_pod_group", b"composite_pod_group", "independent", b"independent", "item", b"item", "lease_until", b"lease_until", "pod_group", b"pod_group"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -300,7 +306,9 @@ class DriveCall(_message.Message):
     def score(self) -> _placement_service_pb2.ScoreRequest: ...
     @_builtins.property
     def plan(self) -> _placement_service_pb2.PlanRequest:
-        """Plans that stand next to each other in one message are decided one after another, and answered together."""
+        """Plans that stand next to each other in one message are decided one after another, and answered together.
+        Plans with an `attempt_id` are decided in the order of the stream.
+        """
 
     @_builtins.property
     def reserve(self) -> _placement_service_pb2.ReserveRequest: ...

@@ -35,7 +35,7 @@ async def _drive(settings: DriveSettings, log: Any) -> bool:
     async with berth.StreamClient(settings.target, credentials=_credentials(settings)) as client:
         placing = RemotePlacing(client, SystemClock(), log, lease=settings.lease)
         # Nobody else's reservations are taken for our own, not even those of another driver with our identity.
-        driver = Driver(placing, log, owner=f"driver-{secrets.token_hex(4)}")
+        driver = Driver(placing, log, owner=f"driver-{secrets.token_hex(4)}", pipelined=True)
         log.info("driving", target=settings.target)
         driving = asyncio.create_task(driver.run(), name="driver")
         waiting = asyncio.create_task(stopping.wait(), name="stopping")

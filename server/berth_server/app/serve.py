@@ -56,6 +56,9 @@ async def _serve(settings: Settings, config: Config, log: Any) -> Stopping:
         reading = stack.enter_context(ExitStack())
         reading.enter_context(reading_much())
         parts = build_parts(settings, config, log)
+        if parts.tracer is not None:
+            configure_logging(settings.log_format, trace_id=parts.tracer.trace_id)
+            stack.callback(parts.tracer.close)
         server = build_server(
             settings.listen,
             parts.service,
@@ -69,9 +72,6 @@ async def _serve(settings: Settings, config: Config, log: Any) -> Stopping:
         )
         if settings.metrics_listen is not None:
             stack.callback(_serve_metrics(parts, settings, settings.metrics_listen).close)
-        if parts.tracer is not None:
-            configure_logging(settings.log_format, trace_id=parts.tracer.trace_id)
-            stack.callback(parts.tracer.close)
         if parts.connection is not None:
             await stack.enter_async_context(parts.connection)
         stopping = listen_for_signals()

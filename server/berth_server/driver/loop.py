@@ -1,14 +1,15 @@
 """Pop, plan, bind, done: in process or over a channel, the same class.
 
-Planning goes one item after another, so that each decision sees the reservations of those before it, and each bind is
-asked for before the next item is planned; the writes overlap. No result is kept here: the server knows what each Plan
-and Bind came to. Whatever goes wrong with one item, its attempt is done, and the loop lives.
+Items are planned in queue order, so that each decision sees the reservations of those before it; the writes overlap. No
+result is kept here: the server knows what each Plan and Bind came to. Whatever goes wrong with one item, its attempt is
+done, and the loop lives.
 """
 
 import asyncio
 from itertools import islice
 from typing import Final
 
+from berth_server.driver.order import PlanOrder
 from berth_server.placement.answers import PoppedItem
 from berth_server.placement.events.ingest import Log
 from berth_server.placement.failures import PlacementError, Reason
@@ -32,11 +33,13 @@ TURN: Final = 8
 class Driver:
     """Drives one queue. Start it once."""
 
-    def __init__(self, service: Placing, log: Log, *, owner: str = OWNER) -> None:
+    def __init__(self, service: Placing, log: Log, *, owner: str = OWNER, pipelined: bool = False) -> None:
+        """`pipelined`: `service` takes calls in the order of sending, so independent items can share a round trip."""
         self._service = service
         self._log = log
         self._owner = owner
-        self._planning = asyncio.Lock()
+        self._pipelined = pipelined
+        self._order = PlanOrder()
         self._placing: set[asyncio.Task[None]] = set()
 
     async def run(self) -> None:
@@ -71,9 +74,9 @@ class Driver:
             await self._done(popped)
 
     async def _place_item(self, popped: PoppedItem) -> None:
-        async with self._planning:
+        async with self._order.turn(overlapping=self._pipelined and popped.is_independent):
             reservation_id = await self._plan(popped)
-        # In process, no other item is planned before this bind has looked and sent: a plan in between could take away
+        # Unless its turn overlaps, no other item is planned before this bind is sent: a plan in between could take away
         # what this one rests on (the seed of an affinity, for one), and it would be refused by our own doing.
         if reservation_id is not None:
             await self._bind(popped, reservation_id)
@@ -82,7 +85,7 @@ class Driver:
         """Place a whole tree of groups, or nobody of it."""
         group = GroupRef(popped.item.kind, popped.item.namespace, popped.item.name, popped.item.uid)
         try:
-            async with self._planning:
+            async with self._order.turn(overlapping=False):
                 question = ReserveGroupQuestion(group, self._owner, attempt_id=popped.attempt_id)
                 decided = await self._service.reserve_group(question)
             if decided.held:

@@ -122,6 +122,10 @@ class Kind(Protocol):
         """Return the candidate, by name, that room was made on for the item: if it takes it, scores do not matter."""
         ...
 
+    def is_independent(self, item: Item) -> bool:
+        """Whether the item's reservation stays feasible wherever later items are placed."""
+        ...
+
     def shares(self, item: Item) -> Sequence[Share]:
         """Return by what the item makes a topology domain fuller, where domains are compared. Weights are equal."""
         ...

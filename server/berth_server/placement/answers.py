@@ -236,7 +236,7 @@ class BindAnswer:
 class PoppedItem:
     """A key that is in flight until `lease_until` (monotonic seconds), or until it is done.
 
-    `is_group`: it is no item, but a whole tree of groups, by its root.
+    `is_group`: it is no item, but a whole tree of groups, by its root. `is_independent`: see `Kind`.
     """
 
     attempt_id: str
@@ -244,6 +244,7 @@ class PoppedItem:
     attempt: int
     lease_until: float
     is_group: bool = False
+    is_independent: bool = False
 
 
 class PendingState(Enum):

@@ -127,7 +127,8 @@ def _popped(item: queue_pb.PoppedItem, until: float) -> PoppedItem:
             return PoppedItem(item.attempt_id, named, item.attempt, until, is_group=True)
     kind = RUN if item.item.WhichOneof("item") == "run" else POD
     key = item.item.run if kind == RUN else item.item.pod
-    return PoppedItem(item.attempt_id, ExistingItem(kind, key.namespace, key.name, key.uid), item.attempt, until)
+    named = ExistingItem(kind, key.namespace, key.name, key.uid)
+    return PoppedItem(item.attempt_id, named, item.attempt, until, is_independent=item.independent)
 
 
 def _item(item: ExistingItem) -> pb.Item:

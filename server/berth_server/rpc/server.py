@@ -172,7 +172,7 @@ def build_server(
     guard = CallGuard(server, admission, metrics, deadlines, tracer, doorman, open_to_all)
     if doorman is not None:
         service, inspection = CheckedService(service, doorman), CheckedInspection(inspection, doorman)
-    audit = audit or structlog.get_logger(__name__)
+    audit = audit or structlog.get_logger(__name__).bind()  # bound: a lazy logger is built anew for each line
     service = AuditedService(service, audit)
     rules = Rules(admission, guard.pace, guard.turns, metrics, deadlines)
     # The generated code asks a server only to add handlers.

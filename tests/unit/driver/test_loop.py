@@ -87,6 +87,18 @@ async def test_order_over_a_channel() -> None:
     assert asked == [(what, name) for name in "abc" for what in ("plan", "bind")]
 
 
+async def test_pipelined_order() -> None:
+    """Plans of independent items overlap. A seed waits for those before it, and is bound before the next is planned."""
+    seed = run("c", labels={"app": "x"}, affinity=joins(term(app="x")))
+    _, service, _ = await scripted(run("a"), run("b"), seed, run("d"), run("e"), pod("p1", capacity={"runs": 5}))
+    service.distance = 3
+    driver = Driver(service, NullLog(), pipelined=True)
+    assert await driver.step(wait=0) == 5
+    await driver.settle()
+    want = [(what, name) for together in ("ab", "c", "de") for what in ("plan", "bind") for name in together]
+    assert [call for call in service.calls if call[0] != "done"] == want
+
+
 async def test_others_get_their_turn() -> None:
     """A batch is planned a few items at a time."""
     _, service, driver = await scripted(*(run(f"r{number}") for number in range(3 * TURN)), pod("p1"))

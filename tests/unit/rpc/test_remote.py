@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from random import Random
+from typing import Any
 
 import grpc
 import pytest
@@ -29,9 +30,9 @@ DEAD = "dead"
 
 
 @asynccontextmanager
-async def served(*objects: Json) -> AsyncIterator[tuple[Harness, RpcServer]]:
+async def served(*objects: Json, **options: Any) -> AsyncIterator[tuple[Harness, RpcServer]]:
     """Serve a world on a port."""
-    harness = await Harness(*objects).start()
+    harness = await Harness(*objects, **options).start()
     service = harness.service
     server = build_server([ANY_PORT], service, service.inspector, Metrics(CollectorRegistry()))
     await server.start()
@@ -47,7 +48,8 @@ async def remote(
 ) -> AsyncIterator[Driver]:
     """Connect a driver."""
     async with channel(str(server.addresses[0])) as client:
-        yield Driver(RemotePlacing(client, harness.clock, harness.log, lease=LEASE), harness.log, owner=owner)
+        placing = RemotePlacing(client, harness.clock, harness.log, lease=LEASE)
+        yield Driver(placing, harness.log, owner=owner, pipelined=channel is berth.StreamClient)
 
 
 async def drive(harness: Harness, *drivers: Driver) -> None:
@@ -201,3 +203,37 @@ async def test_a_client_comes_to_the_same_placements(seed: int, number: int) -> 
         await (harness.drive() if by == "driver" else by_hand(harness))
         found.append(harness.placements())
     assert found[0] == found[1]
+
+
+@pytest.mark.parametrize("number", range(24))
+async def test_a_pipelined_driver_comes_to_the_same_placements(seed: int, number: int) -> None:
+    """Overlapping plans change no decision, and cause no conflict at Bind."""
+    world = random_world(Random(f"{seed}/{number}").randrange(2**31))
+    now, found = micros(world.as_of), []
+    for is_remote in (False, True):
+        async with (
+            served(*world.objects, standing_at=now, wall=now) as (harness, server),
+            remote(harness, server) as far,
+        ):
+            await drive(harness, far if is_remote else harness.driver)
+            found.append(harness.placements())
+            assert harness.metric("kruntimes_scheduler_reservation_conflicts_total", stage="bind") == 0
+    assert found[0] == found[1]
+
+
+async def test_a_slow_plan_is_not_overtaken() -> None:
+    """The first plan of a driver waits for the view, the second comes in a later message; the first gets the slot."""
+    world = served(run("a"), run("b"), pod("p1", capacity={"runs": 1}))
+    async with world as (harness, server), berth.StreamClient(str(server.addresses[0])) as client:
+        a, b = await client.pop(max_items=2)
+        await harness.set_status("Run", "a", message="not in the view yet")
+        newer = max(each.version for each in harness.core.state.candidates.values()) + 1
+        a.item.run.min_resource_version = str(newer)
+        first = asyncio.create_task(client.plan(a.item, attempt_id=a.attempt_id))
+        await client.pop()
+        second = asyncio.create_task(client.plan(b.item, attempt_id=b.attempt_id))
+        for _ in range(2):
+            await client.pop()
+        assert not first.done()
+        harness.pump()
+        assert [(await each).WhichOneof("result") for each in (first, second)] == ["reserved", "unschedulable"]

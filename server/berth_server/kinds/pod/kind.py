@@ -88,6 +88,11 @@ class PodKind:
         """See Kind. As under kube-scheduler, the Node in status.nominatedNodeName comes before all scores."""
         return item.nominated
 
+    def is_independent(self, item: Item) -> bool:
+        """See Kind. A later Pod can end its right to seed an affinity, or raise the skew of its domain."""
+        needs = needs_of(item)
+        return not (needs.affinities.required or needs.spreads)
+
     def shares(self, item: Item) -> Sequence[Share]:
         """See Kind. As the score NodeResourcesFit: cpu and memory, a little for a container that does not ask."""
         cpu, memory = needs_of(item).asked.assumed

@@ -91,6 +91,11 @@ class RunKind:
         """See Kind. Nobody makes room for a Run."""
         return ""
 
+    def is_independent(self, item: Item) -> bool:
+        """See Kind. A later Run can end its right to seed an affinity, or join it where anti-affinity is one-way."""
+        spec = parsed(item)
+        return not (spec.required_affinity or spec.required_anti)
+
     def shares(self, item: Item) -> Sequence[Share]:
         """See Kind. All that it asks for counts."""
         return [Share(resource, resource, amount) for resource, amount in item.requests]

@@ -80,7 +80,8 @@ class Work:
             return answers.PoppedItem(attempt.id, named, 1, attempt.lease_until, is_group=True)
         item = core.state.items[uid]
         named = ExistingItem(item.kind, item.namespace, item.name, uid)
-        return answers.PoppedItem(attempt.id, named, item.attempt, attempt.lease_until)
+        independent = core.kind(item).is_independent(item)
+        return answers.PoppedItem(attempt.id, named, item.attempt, attempt.lease_until, is_independent=independent)
 
     def _passes_on(self) -> bool:
         """Whether the queue has more than it looked at: those that joined their class took its time."""

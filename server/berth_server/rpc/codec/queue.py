@@ -59,7 +59,9 @@ def pop_response(popped: Iterable[answers.PoppedItem], clock: Clock) -> pb.PopRe
     """Encode what was taken; `clock`: that of the leases."""
     response = pb.PopResponse()
     for each in popped:
-        into = response.items.add(attempt_id=each.attempt_id, attempt=int32(each.attempt))
+        into = response.items.add(
+            attempt_id=each.attempt_id, attempt=int32(each.attempt), independent=each.is_independent
+        )
         _put_item(into, each.item, is_group=each.is_group)
         left = each.lease_until - clock.monotonic()
         put_instant(into.lease_until, instant(clock.wall() + round(left * SECOND)))

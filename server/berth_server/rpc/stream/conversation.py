@@ -21,7 +21,7 @@ from berth_server.rpc.admission import Admission
 from berth_server.rpc.codec import fields
 from berth_server.rpc.codec.violations import Violations
 from berth_server.rpc.deadlines import Deadlines
-from berth_server.rpc.stream.lanes import Lanes
+from berth_server.rpc.stream.lanes import QUEUE_ORDER, Lanes
 from berth_server.rpc.stream.verbs import METHODS, PLAN, VERBS, Asking
 from berth_server.rpc.turns import Turns
 
@@ -133,6 +133,8 @@ class Conversation:
         if not calls:
             return
         subjects = [self._lanes.subject(verb, call) for call in calls]
+        if verb == PLAN and any(call.plan.attempt_id for call in calls):
+            subjects.append(QUEUE_ORDER)
         waits_for = {id(task): task for each in subjects if (task := self._lanes.before(each)) is not None}
         task = asyncio.create_task(self._answer_all(verb, calls, list(waits_for.values())))
         self._tasks.add(task)

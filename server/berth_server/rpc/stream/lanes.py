@@ -16,6 +16,8 @@ from berth_server.rpc.codec.queue import MAX_LEASE
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+QUEUE_ORDER: Final = "queue order"
+"""A lane for all plans under attempts: a driver sends them in queue order, and none may overtake another."""
 _BY_ITEM: Final = frozenset({"plan", "reserve", "filter", "score"})
 
 
