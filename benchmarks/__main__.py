@@ -23,6 +23,7 @@ from benchmarks.memory import memory
 from benchmarks.pod_driving import pod_driving
 from benchmarks.remote_driving import remote_driving
 from benchmarks.serving import serving
+from benchmarks.simulating import simulating
 from benchmarks.starting import starting
 from benchmarks.streaming import streaming
 from benchmarks.watching import watching
@@ -38,6 +39,7 @@ SUITES: dict[str, Callable[[], Iterable[Figure]]] = {
     "memory": memory,
     "lists": lists,
     "history": history,
+    "simulating": simulating,
     "watching": watching,
     "cluster": cluster,
     "remote": remote_driving,

@@ -164,6 +164,12 @@
   limit: {at_least: 0.4, of: "lint, 10,000 groups in one YAML file"}
 - name: lint, 1,000 classes and 1,000 groups
   limit: {at_least: 0.6, of: "lint, 10,000 groups in one JSON file"}
+- name: Simulate 1, among 100,000 Pods
+- name: Simulate 10,000, among 100,000 Pods
+  limit: {at_most: 6, of: "Simulate 1, among 100,000 Pods"}
+- name: Simulate, longest step
+  goal: "<= 50 ms"
+  limit: {at_most: 0.15, of: "Simulate 1, among 100,000 Pods"}
 - name: Python, click, gRPC and the messages imported
 - name: berth get runs
   goal: "<= 250 ms CPU"

@@ -8,7 +8,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from berth import errors, listing
+    from berth import errors, listing, whatif
     from berth.client import Client
     from berth.errors import BerthError, FieldViolation
     from berth.items import composite_pod_group, inline_group, manifest, pod, pod_group, ref, run
@@ -56,6 +56,7 @@ __all__ = [
     "ref",
     "run",
     "tls_credentials",
+    "whatif",
     "with_token_file",
 ]
 
@@ -74,7 +75,7 @@ _MODULES = {
 def __getattr__(name: str) -> Any:
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    if name in ("errors", "listing"):
+    if name in ("errors", "listing", "whatif"):
         return import_module(f"berth.{name}")
     return getattr(import_module(_MODULES.get(name, "berth.outcomes")), name)
 

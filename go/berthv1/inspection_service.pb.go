@@ -2492,7 +2492,7 @@ var File_berth_v1_inspection_service_proto protoreflect.FileDescriptor
 
 const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\n" +
-	"!berth/v1/inspection_service.proto\x12\bberth.v1\x1a\x16berth/v1/history.proto\x1a berth/v1/placement_service.proto\x1a\x18berth/v1/resources.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc0\x01\n" +
+	"!berth/v1/inspection_service.proto\x12\bberth.v1\x1a\x16berth/v1/history.proto\x1a berth/v1/placement_service.proto\x1a\x18berth/v1/resources.proto\x1a\x19berth/v1/simulation.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc0\x01\n" +
 	"\x0fListRunsRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x16\n" +
 	"\x06phases\x18\x02 \x03(\tR\x06phases\x12\x1b\n" +
@@ -2728,7 +2728,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x15PENDING_STATE_BACKOFF\x10\x02\x12\x1f\n" +
 	"\x1bPENDING_STATE_UNSCHEDULABLE\x10\x03\x12\x1b\n" +
 	"\x17PENDING_STATE_IN_FLIGHT\x10\x04\x12\x1d\n" +
-	"\x19PENDING_STATE_RETRY_DELAY\x10\x052\x80\x06\n" +
+	"\x19PENDING_STATE_RETRY_DELAY\x10\x052\xc3\x06\n" +
 	"\x11InspectionService\x12A\n" +
 	"\bListRuns\x12\x19.berth.v1.ListRunsRequest\x1a\x1a.berth.v1.ListRunsResponse\x12A\n" +
 	"\bListPods\x12\x19.berth.v1.ListPodsRequest\x1a\x1a.berth.v1.ListPodsResponse\x12G\n" +
@@ -2737,7 +2737,8 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x0eListCandidates\x12\x1f.berth.v1.ListCandidatesRequest\x1a .berth.v1.ListCandidatesResponse\x12Y\n" +
 	"\x10ListReservations\x12!.berth.v1.ListReservationsRequest\x1a\".berth.v1.ListReservationsResponse\x12J\n" +
 	"\vListPending\x12\x1c.berth.v1.ListPendingRequest\x1a\x1d.berth.v1.ListPendingResponse\x12>\n" +
-	"\aExplain\x12\x18.berth.v1.ExplainRequest\x1a\x19.berth.v1.ExplainResponse\x12P\n" +
+	"\aExplain\x12\x18.berth.v1.ExplainRequest\x1a\x19.berth.v1.ExplainResponse\x12A\n" +
+	"\bSimulate\x12\x19.berth.v1.SimulateRequest\x1a\x1a.berth.v1.SimulateResponse\x12P\n" +
 	"\rGetServerInfo\x12\x1e.berth.v1.GetServerInfoRequest\x1a\x1f.berth.v1.GetServerInfoResponse\x12U\n" +
 	"\x0eWatchDecisions\x12\x1f.berth.v1.WatchDecisionsRequest\x1a .berth.v1.WatchDecisionsResponse0\x01\x127\n" +
 	"\x04Dump\x12\x15.berth.v1.DumpRequest\x1a\x16.berth.v1.DumpResponse0\x01b\x06proto3"
@@ -2803,10 +2804,12 @@ var file_berth_v1_inspection_service_proto_goTypes = []any{
 	(*Rejection)(nil),                // 43: berth.v1.Rejection
 	(*PluginScore)(nil),              // 44: berth.v1.PluginScore
 	(*PlanResponse)(nil),             // 45: berth.v1.PlanResponse
-	(*WatchDecisionsRequest)(nil),    // 46: berth.v1.WatchDecisionsRequest
-	(*DumpRequest)(nil),              // 47: berth.v1.DumpRequest
-	(*WatchDecisionsResponse)(nil),   // 48: berth.v1.WatchDecisionsResponse
-	(*DumpResponse)(nil),             // 49: berth.v1.DumpResponse
+	(*SimulateRequest)(nil),          // 46: berth.v1.SimulateRequest
+	(*WatchDecisionsRequest)(nil),    // 47: berth.v1.WatchDecisionsRequest
+	(*DumpRequest)(nil),              // 48: berth.v1.DumpRequest
+	(*SimulateResponse)(nil),         // 49: berth.v1.SimulateResponse
+	(*WatchDecisionsResponse)(nil),   // 50: berth.v1.WatchDecisionsResponse
+	(*DumpResponse)(nil),             // 51: berth.v1.DumpResponse
 }
 var file_berth_v1_inspection_service_proto_depIdxs = []int32{
 	36, // 0: berth.v1.RunSummary.key:type_name -> berth.v1.ObjectKey
@@ -2863,21 +2866,23 @@ var file_berth_v1_inspection_service_proto_depIdxs = []int32{
 	15, // 51: berth.v1.InspectionService.ListReservations:input_type -> berth.v1.ListReservationsRequest
 	17, // 52: berth.v1.InspectionService.ListPending:input_type -> berth.v1.ListPendingRequest
 	20, // 53: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
-	26, // 54: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
-	46, // 55: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
-	47, // 56: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
-	4,  // 57: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
-	7,  // 58: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
-	10, // 59: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
-	14, // 60: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
-	16, // 61: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
-	19, // 62: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
-	24, // 63: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
-	30, // 64: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
-	48, // 65: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
-	49, // 66: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
-	57, // [57:67] is the sub-list for method output_type
-	47, // [47:57] is the sub-list for method input_type
+	46, // 54: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
+	26, // 55: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
+	47, // 56: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
+	48, // 57: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
+	4,  // 58: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
+	7,  // 59: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
+	10, // 60: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
+	14, // 61: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
+	16, // 62: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
+	19, // 63: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
+	24, // 64: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
+	49, // 65: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
+	30, // 66: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
+	50, // 67: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
+	51, // 68: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
+	58, // [58:69] is the sub-list for method output_type
+	47, // [47:58] is the sub-list for method input_type
 	47, // [47:47] is the sub-list for extension type_name
 	47, // [47:47] is the sub-list for extension extendee
 	0,  // [0:47] is the sub-list for field type_name
@@ -2891,6 +2896,7 @@ func file_berth_v1_inspection_service_proto_init() {
 	file_berth_v1_history_proto_init()
 	file_berth_v1_placement_service_proto_init()
 	file_berth_v1_resources_proto_init()
+	file_berth_v1_simulation_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -26,6 +26,7 @@ const (
 	InspectionService_ListReservations_FullMethodName = "/berth.v1.InspectionService/ListReservations"
 	InspectionService_ListPending_FullMethodName      = "/berth.v1.InspectionService/ListPending"
 	InspectionService_Explain_FullMethodName          = "/berth.v1.InspectionService/Explain"
+	InspectionService_Simulate_FullMethodName         = "/berth.v1.InspectionService/Simulate"
 	InspectionService_GetServerInfo_FullMethodName    = "/berth.v1.InspectionService/GetServerInfo"
 	InspectionService_WatchDecisions_FullMethodName   = "/berth.v1.InspectionService/WatchDecisions"
 	InspectionService_Dump_FullMethodName             = "/berth.v1.InspectionService/Dump"
@@ -52,6 +53,8 @@ type InspectionServiceClient interface {
 	ListPending(ctx context.Context, in *ListPendingRequest, opts ...grpc.CallOption) (*ListPendingResponse, error)
 	// Explain says why an item is where it is: one reason, what comes nearest, what would help, its turn.
 	Explain(ctx context.Context, in *ExplainRequest, opts ...grpc.CallOption) (*ExplainResponse, error)
+	// Simulate places items and groups one after another on a private copy of the cluster, after hypothetical changes.
+	Simulate(ctx context.Context, in *SimulateRequest, opts ...grpc.CallOption) (*SimulateResponse, error)
 	// GetServerInfo tells version, role, ages of the views, profiles and counts.
 	GetServerInfo(ctx context.Context, in *GetServerInfoRequest, opts ...grpc.CallOption) (*GetServerInfoResponse, error)
 	// WatchDecisions streams the recent decisions, then each new one. A loss is always reported as a gap.
@@ -138,6 +141,16 @@ func (c *inspectionServiceClient) Explain(ctx context.Context, in *ExplainReques
 	return out, nil
 }
 
+func (c *inspectionServiceClient) Simulate(ctx context.Context, in *SimulateRequest, opts ...grpc.CallOption) (*SimulateResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SimulateResponse)
+	err := c.cc.Invoke(ctx, InspectionService_Simulate_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *inspectionServiceClient) GetServerInfo(ctx context.Context, in *GetServerInfoRequest, opts ...grpc.CallOption) (*GetServerInfoResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(GetServerInfoResponse)
@@ -207,6 +220,8 @@ type InspectionServiceServer interface {
 	ListPending(context.Context, *ListPendingRequest) (*ListPendingResponse, error)
 	// Explain says why an item is where it is: one reason, what comes nearest, what would help, its turn.
 	Explain(context.Context, *ExplainRequest) (*ExplainResponse, error)
+	// Simulate places items and groups one after another on a private copy of the cluster, after hypothetical changes.
+	Simulate(context.Context, *SimulateRequest) (*SimulateResponse, error)
 	// GetServerInfo tells version, role, ages of the views, profiles and counts.
 	GetServerInfo(context.Context, *GetServerInfoRequest) (*GetServerInfoResponse, error)
 	// WatchDecisions streams the recent decisions, then each new one. A loss is always reported as a gap.
@@ -243,6 +258,9 @@ func (UnimplementedInspectionServiceServer) ListPending(context.Context, *ListPe
 }
 func (UnimplementedInspectionServiceServer) Explain(context.Context, *ExplainRequest) (*ExplainResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Explain not implemented")
+}
+func (UnimplementedInspectionServiceServer) Simulate(context.Context, *SimulateRequest) (*SimulateResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method Simulate not implemented")
 }
 func (UnimplementedInspectionServiceServer) GetServerInfo(context.Context, *GetServerInfoRequest) (*GetServerInfoResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method GetServerInfo not implemented")
@@ -400,6 +418,24 @@ func _InspectionService_Explain_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _InspectionService_Simulate_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SimulateRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(InspectionServiceServer).Simulate(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: InspectionService_Simulate_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(InspectionServiceServer).Simulate(ctx, req.(*SimulateRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _InspectionService_GetServerInfo_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(GetServerInfoRequest)
 	if err := dec(in); err != nil {
@@ -474,6 +510,10 @@ var InspectionService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Explain",
 			Handler:    _InspectionService_Explain_Handler,
+		},
+		{
+			MethodName: "Simulate",
+			Handler:    _InspectionService_Simulate_Handler,
 		},
 		{
 			MethodName: "GetServerInfo",

@@ -58,6 +58,8 @@ def calls_in(namespace: str) -> list[tuple[str, dict[str, Any], Right]]:
     return [
         ("Filter", {"item": item}, named.READ),
         ("Score", {"item": item}, named.READ),
+        ("Explain", {"item": item}, named.READ),
+        ("Simulate", {"steps": [{"item": item}]}, named.READ),
         ("Plan", {"item": item}, named.RESERVE),
         ("Plan", {"item": item, "dryRun": True}, named.READ),
         ("PlanBatch", {"plans": [{"item": item}]}, named.RESERVE),

@@ -8,7 +8,7 @@ from typing import Any
 
 from berth_server.objects.candidate import CandidateRef, PoolKey
 from berth_server.objects.selectors import EVERYTHING, Selector
-from berth_server.placement import advice, answers, group_answers, questions
+from berth_server.placement import advice, answers, group_answers, questions, simulation
 from berth_server.placement.decisions import DecisionsAnswer, DecisionsQuestion
 from berth_server.placement.ports import LEASE_SECONDS
 
@@ -226,6 +226,20 @@ class FakeService:
             would_fit_if=["one Run with gpu>=1 on py-2 ends"],
             matrix=advice.Matrix(["RuntimePodAvailability"], ["LeastLoaded"], rows, 1),
         )
+
+    async def simulate(self, question: simulation.SimulateQuestion) -> simulation.SimulateAnswer:
+        """Answer that two copies of the first step fit."""
+        await self._meet(question)
+        result = simulation.StepResult(
+            question.steps[0],
+            "Run a/train",
+            [POOL],
+            2,
+            {"py-1": 2},
+            diagnosis=make_diagnosis(),
+            group=make_group_plan(),
+        )
+        return simulation.SimulateAnswer(make_snapshot(), [result])
 
     async def list_items(
         self,

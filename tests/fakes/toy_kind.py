@@ -1,6 +1,7 @@
 """A third kind of item, for tests: Actors, each of which takes one seat of a Worker of its namespace."""
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any, ClassVar
 
 import msgspec
@@ -12,6 +13,8 @@ from berth_server.objects.candidate import Candidate, CandidateRef, PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.followed import Api, Followed, Role
 from berth_server.objects.item import Item, Stage
+from berth_server.objects.quantity import whole_units
+from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.resources import Resource
 from berth_server.objects.writes import StatusPatch
 from berth_server.state.view import View
@@ -167,3 +170,17 @@ class ToyKind:
     def pool_metadata(self, pool: PoolKey) -> Mapping[str, str]:
         """See Kind."""
         return {"namespace": pool.namespace}
+
+    def replica(
+        self, candidate: Candidate, name: str, related: Mapping[RelatedKey, Related]
+    ) -> tuple[Candidate, list[Related]]:
+        """See Kind."""
+        return replace(candidate, name=name), []
+
+    def cordoned(self, candidate: Candidate) -> Candidate:
+        """See Kind."""
+        return replace(candidate, capacity={})
+
+    def units(self, resource: str, quantity: str) -> int | None:
+        """See Kind."""
+        return whole_units(quantity)

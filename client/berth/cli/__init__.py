@@ -15,6 +15,7 @@ VERBS = {
     "describe": ("berth.cli.describe:describe", "Show everything about a Run, a Pod or a candidate."),
     "why": ("berth.cli.why:why", "Say why a Run or a Pod waits, and what would help."),
     "explain": ("berth.cli.explain:explain", "Show what every plugin says about every candidate."),
+    "simulate": ("berth.cli.simulate:simulate", "Ask what would fit, also with more Nodes or fewer items."),
     "filter": ("berth.cli.reads:filter_", "Judge every candidate: could it take the item, and if not, why."),
     "score": ("berth.cli.reads:score", "Rank the candidates, plugin by plugin."),
     "plan": ("berth.cli.plan:plan", "Decide where items go, and reserve the room; or only say so."),

@@ -2,10 +2,12 @@
 
 from collections.abc import AsyncGenerator, Sequence
 
+from berth import whatif
 from berth.client.transport import Transport, read_options
 from berth.items import ItemLike, to_item
 from berth.v1 import history_pb2 as history_pb
 from berth.v1 import inspection_service_pb2 as inspection_pb
+from berth.v1 import simulation_pb2 as simulation_pb
 
 
 class InspectionCalls(Transport):
@@ -30,6 +32,25 @@ class InspectionCalls(Transport):
             matrix_rows=matrix_rows,
         )
         return await self._call(lambda to: to.inspection.Explain, request)
+
+    async def simulate(
+        self,
+        *steps: whatif.StepLike,
+        changes: Sequence[simulation_pb.ClusterChange] = (),
+        profile: str = "",
+        max_view_age: float | None = None,
+        any_replica: bool = False,
+    ) -> simulation_pb.SimulateResponse:
+        """Place items and groups one after another on a copy of the cluster. Changes nothing.
+
+        `berth.whatif` builds steps with a count, and the `changes` that are applied to the copy first.
+        """
+        request = simulation_pb.SimulateRequest(
+            steps=[each if isinstance(each, simulation_pb.SimulationStep) else whatif.step(each) for each in steps],
+            changes=changes,
+            read=read_options(profile, max_view_age, any_replica=any_replica),
+        )
+        return await self._call(lambda to: to.inspection.Simulate, request)
 
     async def list_runs(
         self,

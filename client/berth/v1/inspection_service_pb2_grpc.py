@@ -5,6 +5,7 @@ import warnings
 
 from berth.v1 import history_pb2 as berth_dot_v1_dot_history__pb2
 from berth.v1 import inspection_service_pb2 as berth_dot_v1_dot_inspection__service__pb2
+from berth.v1 import simulation_pb2 as berth_dot_v1_dot_simulation__pb2
 
 GRPC_GENERATED_VERSION = '1.76.0'
 GRPC_VERSION = grpc.__version__
@@ -70,6 +71,11 @@ class InspectionServiceStub(object):
                 '/berth.v1.InspectionService/Explain',
                 request_serializer=berth_dot_v1_dot_inspection__service__pb2.ExplainRequest.SerializeToString,
                 response_deserializer=berth_dot_v1_dot_inspection__service__pb2.ExplainResponse.FromString,
+                _registered_method=True)
+        self.Simulate = channel.unary_unary(
+                '/berth.v1.InspectionService/Simulate',
+                request_serializer=berth_dot_v1_dot_simulation__pb2.SimulateRequest.SerializeToString,
+                response_deserializer=berth_dot_v1_dot_simulation__pb2.SimulateResponse.FromString,
                 _registered_method=True)
         self.GetServerInfo = channel.unary_unary(
                 '/berth.v1.InspectionService/GetServerInfo',
@@ -142,6 +148,13 @@ class InspectionServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Simulate(self, request, context):
+        """Simulate places items and groups one after another on a private copy of the cluster, after hypothetical changes.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def GetServerInfo(self, request, context):
         """GetServerInfo tells version, role, ages of the views, profiles and counts.
         """
@@ -200,6 +213,11 @@ def add_InspectionServiceServicer_to_server(servicer, server):
                     servicer.Explain,
                     request_deserializer=berth_dot_v1_dot_inspection__service__pb2.ExplainRequest.FromString,
                     response_serializer=berth_dot_v1_dot_inspection__service__pb2.ExplainResponse.SerializeToString,
+            ),
+            'Simulate': grpc.unary_unary_rpc_method_handler(
+                    servicer.Simulate,
+                    request_deserializer=berth_dot_v1_dot_simulation__pb2.SimulateRequest.FromString,
+                    response_serializer=berth_dot_v1_dot_simulation__pb2.SimulateResponse.SerializeToString,
             ),
             'GetServerInfo': grpc.unary_unary_rpc_method_handler(
                     servicer.GetServerInfo,
@@ -407,6 +425,33 @@ class InspectionService(object):
             '/berth.v1.InspectionService/Explain',
             berth_dot_v1_dot_inspection__service__pb2.ExplainRequest.SerializeToString,
             berth_dot_v1_dot_inspection__service__pb2.ExplainResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Simulate(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/berth.v1.InspectionService/Simulate',
+            berth_dot_v1_dot_simulation__pb2.SimulateRequest.SerializeToString,
+            berth_dot_v1_dot_simulation__pb2.SimulateResponse.FromString,
             options,
             channel_credentials,
             insecure,

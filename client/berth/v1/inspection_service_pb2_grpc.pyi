@@ -5,6 +5,7 @@ isort:skip_file
 
 from berth.v1 import history_pb2 as _history_pb2
 from berth.v1 import inspection_service_pb2 as _inspection_service_pb2
+from berth.v1 import simulation_pb2 as _simulation_pb2
 from collections import abc as _abc
 from grpc import aio as _aio
 import abc as _abc_1
@@ -33,6 +34,8 @@ class InspectionServiceStub:
     """ListPending lists what waits in the queue, next first."""
     Explain: _aio.UnaryUnaryMultiCallable[_inspection_service_pb2.ExplainRequest, _inspection_service_pb2.ExplainResponse]
     """Explain says why an item is where it is: one reason, what comes nearest, what would help, its turn."""
+    Simulate: _aio.UnaryUnaryMultiCallable[_simulation_pb2.SimulateRequest, _simulation_pb2.SimulateResponse]
+    """Simulate places items and groups one after another on a private copy of the cluster, after hypothetical changes."""
     GetServerInfo: _aio.UnaryUnaryMultiCallable[_inspection_service_pb2.GetServerInfoRequest, _inspection_service_pb2.GetServerInfoResponse]
     """GetServerInfo tells version, role, ages of the views, profiles and counts."""
     WatchDecisions: _aio.UnaryStreamMultiCallable[_history_pb2.WatchDecisionsRequest, _history_pb2.WatchDecisionsResponse]
@@ -100,6 +103,14 @@ class InspectionServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _aio.ServicerContext[_inspection_service_pb2.ExplainRequest, _abc.Awaitable[_inspection_service_pb2.ExplainResponse]],
     ) -> _abc.Awaitable[_inspection_service_pb2.ExplainResponse]:
         """Explain says why an item is where it is: one reason, what comes nearest, what would help, its turn."""
+
+    @_abc_1.abstractmethod
+    def Simulate(
+        self,
+        request: _simulation_pb2.SimulateRequest,
+        context: _aio.ServicerContext[_simulation_pb2.SimulateRequest, _abc.Awaitable[_simulation_pb2.SimulateResponse]],
+    ) -> _abc.Awaitable[_simulation_pb2.SimulateResponse]:
+        """Simulate places items and groups one after another on a private copy of the cluster, after hypothetical changes."""
 
     @_abc_1.abstractmethod
     def GetServerInfo(

@@ -14,7 +14,7 @@ from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.followed import Followed
 from berth_server.objects.item import Item
-from berth_server.objects.related import Related
+from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.resources import Resource
 from berth_server.objects.writes import StatusPatch, Write
 from berth_server.state.view import View
@@ -183,4 +183,20 @@ class Kind(Protocol):
 
     def pool_metadata(self, pool: PoolKey) -> Mapping[str, str]:
         """Return the pool as metadata of an error."""
+        ...
+
+    # --- hypothetical candidates --------------------------------------------------------------------------------
+
+    def replica(
+        self, candidate: Candidate, name: str, related: Mapping[RelatedKey, Related]
+    ) -> tuple[Candidate, list[Related]]:
+        """Return a newly started candidate like this one, and the related objects that come with it."""
+        ...
+
+    def cordoned(self, candidate: Candidate) -> Candidate:
+        """Return the candidate as it is once an operator has closed it to new items."""
+        ...
+
+    def units(self, resource: str, quantity: str) -> int | None:
+        """Read a capacity, as the inverse of `written`; None: no candidate can have that."""
         ...

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 from enum import Enum
+from typing import Final
 
 from berth_server.objects.candidate import CandidateRef
 from berth_server.placement.failures import PlacementError, Reason
@@ -98,6 +99,10 @@ class InlineObject:
     field: str
     what: HypotheticalItem
     copies: int | None = None
+
+
+MAX_MEMBERS: Final = 5000
+"""Of an inline group."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,12 +9,20 @@ import grpc.aio
 from berth.v1 import history_pb2 as history_pb
 from berth.v1 import inspection_service_pb2 as pb
 from berth.v1.inspection_service_pb2_grpc import InspectionServiceServicer
+from berth.v1.simulation_pb2 import SimulateRequest, SimulateResponse
 from berth_server.placement.failures import PlacementError
 from berth_server.placement.history.watch import watch
 from berth_server.placement.ports import Inspection
 from berth_server.rpc.access.audited import audited_caller
 from berth_server.rpc.admission import Admission
-from berth_server.rpc.codec import decode_inspection, encode_advice, encode_groups, encode_inspection, history
+from berth_server.rpc.codec import (
+    decode_inspection,
+    encode_advice,
+    encode_groups,
+    encode_inspection,
+    history,
+    simulation,
+)
 from berth_server.rpc.deadlines import Deadlines
 
 MAX_WATCHES: Final = 256
@@ -40,6 +48,15 @@ class InspectionServicer(InspectionServiceServicer):
         """Say why an item is where it is."""
         question = decode_inspection.explain_question(request, deadline=self._deadlines.until(context))
         return encode_advice.explain_response(await self._inspection.explain(question))
+
+    async def Simulate(  # noqa: N802 - named in the proto
+        self,
+        request: SimulateRequest,
+        context: grpc.aio.ServicerContext[SimulateRequest, Awaitable[SimulateResponse]],
+    ) -> SimulateResponse:
+        """Say what would happen."""
+        question = simulation.simulate_question(request, deadline=self._deadlines.until(context))
+        return simulation.simulate_response(await self._inspection.simulate(question))
 
     async def ListRuns(  # noqa: N802 - named in the proto
         self,

@@ -69,12 +69,28 @@ class Occupancy:
         self._follow_name(item)
         presence = presence_of(item)
         wanted = {uid: presence for uid in (self.assigned_to(item), reserved_on) if uid is not None}
-        self._become(item.uid, wanted)
+        self.occupy(item.uid, wanted)
 
     def vacate(self, uid: str) -> None:
         """The item is gone."""
         self._unfollow_name(uid)
-        self._become(uid, {})
+        self.occupy(uid, {})
+
+    def occupy(self, uid: str, wanted: dict[str, Presence]) -> None:
+        """Let the item of that UID occupy exactly these candidates. `wanted` is kept, and must never be changed."""
+        before = self._where.get(uid, {})
+        if before == wanted:
+            return
+        if wanted:
+            self._where[uid] = wanted
+        else:
+            del self._where[uid]
+        for candidate in {**before, **wanted}:
+            self._change(uid, candidate, before.get(candidate), wanted.get(candidate))
+
+    def snapshot(self) -> dict[str, dict[str, Presence]]:
+        """Return `where` of every item, as of now. It costs one shallow copy."""
+        return self._where.copy()
 
     def where(self, uid: str) -> Mapping[str, Presence]:
         """Candidate UIDs that the item occupies."""
@@ -103,17 +119,6 @@ class Occupancy:
             self._by_name[key].discard(uid)
             if not self._by_name[key]:
                 del self._by_name[key]
-
-    def _become(self, uid: str, wanted: dict[str, Presence]) -> None:
-        before = self._where.get(uid, {})
-        if before == wanted:
-            return
-        if wanted:
-            self._where[uid] = wanted
-        else:
-            del self._where[uid]
-        for candidate in {**before, **wanted}:
-            self._change(uid, candidate, before.get(candidate), wanted.get(candidate))
 
     def _change(self, uid: str, candidate: str, before: Presence | None, after: Presence | None) -> None:
         if before == after:

@@ -6,7 +6,7 @@ from typing import ClassVar
 from berth_server.framework.kind import Seen, Share, Words
 from berth_server.framework.profile import Factory
 from berth_server.framework.standing import Settled, Standing
-from berth_server.kinds.pod import eligibility, writes
+from berth_server.kinds.pod import eligibility, hypothetical, writes
 from berth_server.kinds.pod.candidate import candidate_of
 from berth_server.kinds.pod.eligibility import Claims
 from berth_server.kinds.pod.item import item_of, ways_of
@@ -19,6 +19,7 @@ from berth_server.kinds.pod.words import WORDS
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.followed import Followed
 from berth_server.objects.item import Item, Stage
+from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.resources import Resource
 from berth_server.objects.writes import StatusPatch, Write
 from berth_server.state.view import View
@@ -144,3 +145,17 @@ class PodKind:
     def pool_metadata(self, pool: PoolKey) -> Mapping[str, str]:  # noqa: ARG002 -- see Kind
         """See Kind."""
         return {"kind": POD}
+
+    def replica(
+        self, candidate: Candidate, name: str, related: Mapping[RelatedKey, Related]
+    ) -> tuple[Candidate, list[Related]]:
+        """See Kind."""
+        return hypothetical.replica(candidate, name, related)
+
+    def cordoned(self, candidate: Candidate) -> Candidate:
+        """See Kind."""
+        return hypothetical.cordoned(candidate)
+
+    def units(self, resource: str, quantity: str) -> int | None:
+        """See Kind."""
+        return hypothetical.units(resource, quantity)

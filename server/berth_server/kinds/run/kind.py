@@ -1,6 +1,7 @@
 """The kind Run, as the engine asks about it: every answer is given by the module that knows it."""
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import ClassVar
 
 from berth_server.framework.kind import Seen, Share, Words
@@ -12,13 +13,14 @@ from berth_server.kinds.run.item import item_of
 from berth_server.kinds.run.node import node_of
 from berth_server.kinds.run.objects import FOLLOWS, RUN, PersistentWorkspace, Run
 from berth_server.kinds.run.plugins import PLUGINS
-from berth_server.kinds.run.spec import parsed
+from berth_server.kinds.run.spec import RUNS, TOPOLOGY_KEY, parsed
 from berth_server.kinds.run.words import WORDS
 from berth_server.kinds.run.workspace import workspace_of
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.followed import Followed
 from berth_server.objects.item import Item
-from berth_server.objects.quantity import amount
+from berth_server.objects.quantity import amount, whole_units
+from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.resources import Node, Pod, Resource
 from berth_server.objects.writes import StatusPatch, Write
 from berth_server.state.view import View
@@ -147,3 +149,19 @@ class RunKind:
     def pool_metadata(self, pool: PoolKey) -> Mapping[str, str]:
         """See Kind."""
         return {"namespace": pool.namespace, "runtime": pool.name}
+
+    def replica(
+        self, candidate: Candidate, name: str, related: Mapping[RelatedKey, Related]
+    ) -> tuple[Candidate, list[Related]]:
+        """See Kind. It is on the same Node, and so in the same topology domains."""
+        del related
+        return replace(candidate, name=name, labels={**(candidate.labels or {}), TOPOLOGY_KEY: name}), []
+
+    def cordoned(self, candidate: Candidate) -> Candidate:
+        """See Kind. A Runtime Pod is drained by advertising no slots."""
+        return replace(candidate, capacity={**(candidate.capacity or {}), RUNS: 0})
+
+    def units(self, resource: str, quantity: str) -> int | None:
+        """See Kind."""
+        del resource
+        return whole_units(quantity)

@@ -31,8 +31,8 @@ class GroupPlanner:
         self._core = core
         self._trees = trees
 
-    async def plan(self, question: PlanGroupQuestion, trial: Trial | None = None) -> PlanGroupAnswer:
-        """See ports.Service. With a `trial`, what it holds counts, and the members are placed in it if they fit."""
+    async def plan(self, question: PlanGroupQuestion) -> PlanGroupAnswer:
+        """See ports.Service."""
         core, read = self._core, question.read
         engines = core.reader.engines_of(read.profile)
         if isinstance(question.what, InlineGroup):
@@ -43,12 +43,8 @@ class GroupPlanner:
             whole, state = await self._trees.assembled_in_steps(found, ShortSteps(core.clock)), core.state
         if not isinstance(whole, Whole):
             return self.not_evaluated(whole)
-        on = Trial(core.state) if trial is None else trial
-        ground = Ground(core.state, engines, core.kinds, on, ShortSteps(core.clock))
+        ground = Ground(core.state, engines, core.kinds, Trial(core.state), ShortSteps(core.clock))
         outcome = await evaluate(ground, whole.tree, self.explain)
-        if trial is not None:
-            for each in outcome.placed:
-                trial.place(each.item, each.candidate)
         return self.evaluated(whole, outcome, state)
 
     def not_evaluated(self, why: Holding | Broken) -> PlanGroupAnswer:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Protocol
 from berth_server.objects.selectors import EVERYTHING, Selector
 
 if TYPE_CHECKING:
-    from berth_server.placement import advice, answers, group_answers
+    from berth_server.placement import advice, answers, group_answers, simulation
     from berth_server.placement.decisions import DecisionsAnswer, DecisionsQuestion
 
 
@@ -15,6 +15,10 @@ class Inspection(Protocol):
 
     async def explain(self, question: "advice.ExplainQuestion") -> "advice.ExplainAnswer":
         """Say why an item is where it is, and what would help. Of its place in the queue only the leader knows."""
+        ...
+
+    async def simulate(self, question: "simulation.SimulateQuestion") -> "simulation.SimulateAnswer":
+        """Place items and groups one after another on a copy of the state, after hypothetical changes."""
         ...
 
     async def list_items(

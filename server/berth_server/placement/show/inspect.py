@@ -15,7 +15,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.selectors import EVERYTHING, Selector
 from berth_server.objects.timestamps import format_time, instant, micros
-from berth_server.placement import answers, group_answers, paging
+from berth_server.placement import answers, group_answers, paging, simulation
 from berth_server.placement.advice import ExplainAnswer, ExplainQuestion
 from berth_server.placement.advise.explain import Explainer
 from berth_server.placement.core import Core
@@ -25,6 +25,7 @@ from berth_server.placement.decisions import DecisionsAnswer, DecisionsQuestion
 from berth_server.placement.history import dump
 from berth_server.placement.questions import ReadOptions
 from berth_server.placement.show.groups import summaries
+from berth_server.placement.simulate.simulator import Simulator
 from berth_server.placement.work.shown import shown_row
 from berth_server.placement.work.worklist import Work
 from berth_server.state.reservations import State
@@ -38,11 +39,16 @@ class Inspector:
         self._core = core
         self._work = work
         self._as_of = as_of
+        self._simulator = Simulator(core)
         self._explainer = Explainer(core, as_of)
 
     async def explain(self, question: ExplainQuestion) -> ExplainAnswer:
         """See ports.Inspection."""
         return await self._explainer.explain(question)
+
+    async def simulate(self, question: simulation.SimulateQuestion) -> simulation.SimulateAnswer:
+        """See ports.Inspection."""
+        return await self._simulator.simulate(question)
 
     async def list_items(
         self,

@@ -10,12 +10,12 @@ from dataclasses import replace
 from berth_server.objects.access import Right
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.selectors import EVERYTHING, Selector
-from berth_server.placement import advice, answers, group_answers, questions
+from berth_server.placement import advice, answers, group_answers, questions, simulation
 from berth_server.placement.decisions import DecisionsAnswer, DecisionsQuestion
 from berth_server.placement.ports import LEASE_SECONDS, Inspection, Service
 from berth_server.rpc.access import rights
 from berth_server.rpc.access.doorman import Doorman
-from berth_server.rpc.access.told import counts, decided
+from berth_server.rpc.access.told import counts, decided, simulated
 
 
 class CheckedService:
@@ -157,6 +157,21 @@ class CheckedInspection:
             return answer
         plan = replace(answer.plan, diagnosis=counts(answer.plan.diagnosis), best=())
         return replace(answer, plan=plan, would_fit_if=(), matrix=None)
+
+    async def simulate(self, question: simulation.SimulateQuestion) -> simulation.SimulateAnswer:
+        """See ports.Inspection. Without the right to list candidates: counts alone, and no changes to candidates."""
+        named = [*(step.what for step in question.steps), *(change.what for change in question.changes)]
+        for right in dict.fromkeys(
+            (rights.CANDIDATES if isinstance(what, simulation.CandidateKey) else rights.READ).within(what.namespace)
+            for what in named
+        ):
+            await self._doorman.check(right)
+        answer = await self._inspection.simulate(question)
+        results = []
+        for each in answer.results:
+            shown = [await self._doorman.allows(rights.CANDIDATES.within(pool.namespace)) for pool in each.pools]
+            results.append(each if all(shown) else simulated(each))
+        return replace(answer, results=results)
 
     async def list_items(
         self,

@@ -47,6 +47,7 @@ RIGHTS: Final[Mapping[str, tuple[Right, ...]]] = MappingProxyType(
         "/berth.v1.InspectionService/ListReservations": (RESERVATIONS,),
         "/berth.v1.InspectionService/ListPending": (PENDING,),
         "/berth.v1.InspectionService/Explain": (READ,),
+        "/berth.v1.InspectionService/Simulate": (READ, CANDIDATES),
         "/berth.v1.InspectionService/GetServerInfo": (),
         "/berth.v1.InspectionService/WatchDecisions": (DECISIONS,),
         "/berth.v1.InspectionService/Dump": (DUMPS,),

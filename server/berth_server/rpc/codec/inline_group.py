@@ -10,13 +10,12 @@ import msgspec
 
 from berth.v1 import group_service_pb2 as pb
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
-from berth_server.placement.questions import HypotheticalItem, InlineGroup, InlineObject
+from berth_server.placement.questions import MAX_MEMBERS, HypotheticalItem, InlineGroup, InlineObject
 from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN, as_item, as_json
 from berth_server.rpc.codec.template import JSON, TEMPLATES
 from berth_server.rpc.codec.violations import Violations
 
 MAX_OBJECTS: Final = 1000
-MAX_MEMBERS: Final = 5000
 _GROUPS: Final = (POD_GROUP, COMPOSITE_POD_GROUP)
 _WORKLOAD: Final = "Workload"
 """Accepted and skipped: a group carries its own copy of everything that placement needs from its Workload."""
@@ -31,6 +30,11 @@ def inline_group(inline: pb.InlineGroup, field: str, check: Violations) -> Inlin
         check.add(field, f"must have at most {MAX_OBJECTS} entries, not {len(inline.objects)}; use count for copies")
         return InlineGroup(DEFAULT_NAMESPACE, ())
     found = [made for index, each in enumerate(inline.objects) for made in _objects(each, f"{field}[{index}]", check)]
+    return checked_tree(found, field, check)
+
+
+def checked_tree(found: list[InlineObject], field: str, check: Violations) -> InlineGroup:
+    """Check the size and the namespace of decoded objects."""
     if not found:
         check.add(field, "must hold a group or a member")
         return InlineGroup(DEFAULT_NAMESPACE, ())
@@ -59,11 +63,11 @@ def _objects(given: pb.InlineObject, path: str, check: Violations) -> list[Inlin
     if kind in _GROUPS:
         return [_group(whole, field)]
     if kind in TEMPLATES:
-        return _of_template(whole, given.count, field, check)
+        return of_template(whole, given.count, field, check)
     return [InlineObject(field, as_item(whole, field, check), given.count or None)]
 
 
-def _of_template(owner: JSON, count: int, field: str, check: Violations) -> list[InlineObject]:
+def of_template(owner: JSON, count: int, field: str, check: Violations) -> list[InlineObject]:
     """Return the Pods that a controller would create; for a Job with `spec.scheduling`, its PodGroup too."""
     *to_spec, _ = TEMPLATES[owner["kind"]][1]
     spec, path = _at(owner, *to_spec), ".".join((field, *to_spec))

@@ -70,6 +70,7 @@ CALLS: tuple[tuple[str, str, dict[str, Any], Right | None], ...] = (
     ("ListCandidates", "nodes", {"kind": "Pod"}, Right("list", "candidates")),
     ("ListReservations", "", {"namespace": "a"}, Right("list", "reservations", "a")),
     ("ListPending", "", {"namespace": "a"}, Right("list", "pending", "a")),
+    ("Simulate", "", {"steps": [{"item": MANIFEST}]}, READ),
     ("Explain", "", {"item": ITEM}, READ),
     ("GetServerInfo", "", {}, None),
     ("WatchDecisions", "", {"namespace": "a", "once": True}, Right("watch", "decisions", "a")),
@@ -241,10 +242,38 @@ async def test_names_are_told_to_those_who_may_list_them() -> None:
             assert bool(planned.best) is want
             # What was decided for the caller is the caller's to know.
             assert planned.fits.candidate.name == "py-1"
+            (result,) = (await server.call("Simulate", {"steps": [{"item": ITEM}]})).results
+            assert bool(result.placements) is bool(result.diagnosis.reasons[0].nearest_miss) is want
+            assert (result.placed, bool(result.group.root.children[0].domains)) == (2, want)
             told = await server.call("Explain", {"item": ITEM, "matrixRows": 3})
             assert told.reason == "InsufficientCapacity"
             assert bool(told.plan.best) is bool(told.would_fit_if) is told.HasField("matrix") is want
             assert bool(told.plan.diagnosis.reasons[0].nearest_miss) is want
+
+
+@pytest.mark.parametrize(
+    ("more", "right"),
+    [
+        pytest.param(
+            {"steps": [{"item": ITEM}, {"podGroup": {"name": "g"}}]}, READ.within("default"), id="second-step"
+        ),
+        pytest.param({"changes": [{"withoutItem": {"pod": {"name": "x"}}}]}, READ.within("default"), id="item"),
+        pytest.param(
+            {"changes": [{"cordon": {"kind": "Pod", "namespace": "a", "name": "n"}}]},
+            Right("list", "candidates"),
+            id="node",
+        ),
+    ],
+)
+async def test_a_simulation_takes_a_right_for_all_that_it_names(more: dict[str, Any], right: Right) -> None:
+    """A tenant can't probe what another one runs by removing it."""
+    request = {"steps": [{"item": ITEM}], **more}
+    async with guarded() as server:
+        server.may(READ, Right("list", "candidates", "a"))
+        with pytest.raises(grpc.aio.AioRpcError, match="PERMISSION_DENIED"):
+            await server.call("Simulate", request)
+        server.may(READ, right)
+        await server.call("Simulate", request)
 
 
 async def test_domains_are_told_to_those_who_may_list_candidates() -> None:

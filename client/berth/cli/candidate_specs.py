@@ -1,0 +1,54 @@
+"""Reads how `berth simulate` names candidates: `node/n1=2:cpu=8`. Raises BadParameter; the server checks quantities."""
+
+import re
+from dataclasses import dataclass
+from typing import Final
+
+import click
+
+from berth.cli import options
+
+_SPEC: Final = re.compile(
+    r"(?:(?P<pool>pod|candidate|node)s|(?P<kind>pod|candidate|node)/(?P<name>[^=:]+))"
+    r"(?:=(?P<count>[1-9][0-9]{0,8}))?(?::(?P<capacity>[^=,]+=[^=,]+(?:,[^=,]+=[^=,]+)*))?"
+)
+_ONE: Final = "node/NAME or candidate/NAME"
+
+
+@dataclass(frozen=True, slots=True)
+class CandidateSpec:
+    """A Node or a Runtime Pod; without a name, a typical one."""
+
+    is_node: bool
+    name: str
+    count: int
+    capacity: dict[str, str]
+
+
+def _parsed(value: str, syntax: str, *, needs: tuple[str, ...] = (), refuses: tuple[str, ...] = ()) -> CandidateSpec:
+    found = _SPEC.fullmatch(value)
+    if found is None or not all(map(found.group, needs)) or any(map(found.group, refuses)):
+        raise click.BadParameter(f"{value!r}: write {syntax}")
+    capacity = dict(each.split("=") for each in found["capacity"].split(",")) if found["capacity"] else {}
+    return CandidateSpec("node" in found.group("pool", "kind"), found["name"] or "", int(found["count"] or 1), capacity)
+
+
+def added(value: str) -> CandidateSpec:
+    """Read a value of --add."""
+    return _parsed(value, "pods=N, nodes=N, node/NAME=N or candidate/NAME=N; a capacity may follow, as in :gpu=8")
+
+
+def resized(value: str) -> CandidateSpec:
+    """Read a value of --resize."""
+    syntax = f"{_ONE} and its capacity, as in node/n1:cpu=8,memory=64Gi"
+    return _parsed(value, syntax, needs=("name", "capacity"), refuses=("count",))
+
+
+def candidate(value: str) -> CandidateSpec:
+    """Read a value of --cordon."""
+    return _parsed(value, _ONE, needs=("name",), refuses=("count", "capacity"))
+
+
+def removed(value: str) -> CandidateSpec | tuple[str, str]:
+    """Read a value of --without."""
+    return candidate(value) if value.startswith(("node/", "candidate/")) else options.item_or_group(value)

@@ -1,0 +1,51 @@
+"""The result of one step of a simulation as text for a terminal. It must not call a server or print."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from berth.cli import group_text
+from berth.cli.item_text import reasons_of
+from berth.v1 import simulation_pb2 as pb
+
+MOST_CANDIDATES: Final = 8
+_LIMIT_REACHED: Final = "LimitReached"
+
+
+def lines(result: pb.SimulationResult, *, wide: bool) -> Iterator[str]:
+    """Yield the verdict, where the copies go, and what stops the next one. `wide`: leave nothing out."""
+    yield f"{result.title}: {_verdict(result)}"
+    yield from (f"  {line}" for line in _details(result, wide=wide))
+
+
+def _verdict(result: pb.SimulationResult) -> str:
+    least = "at least " if result.reason == _LIMIT_REACHED else ""
+    if result.requested == 1 and not least:
+        if not result.fits:
+            return "does not fit"
+        return group_text.verdict(result.group) if result.group.HasField("root") else "fits"
+    fit = "fits" if result.placed == 1 else "fit"
+    if result.requested:
+        return f"{least}{result.placed} of {result.requested} {fit}"
+    return f"{least}{result.placed} more {fit}" if result.reason else "nothing to place"
+
+
+def _details(result: pb.SimulationResult, *, wide: bool) -> Iterator[str]:
+    if result.placements:
+        shown = result.placements[: None if wide else MOST_CANDIDATES]
+        names = ", ".join(f"{each.candidate} ({each.count})" if each.count > 1 else each.candidate for each in shown)
+        hidden = len(result.placements) - len(shown)
+        yield f"on {names}" + (f" and {hidden} more; see -o wide" if hidden else "")
+    if result.group.HasField("root") and group_text.is_blocked(result.group):
+        needs, *obstacles = group_text.paragraph(result.group, most=None if wide else group_text.MOST_DOMAINS)
+        yield "The next copy does not fit." if result.placed else needs
+        yield from obstacles
+        return
+    if result.diagnosis.reasons:
+        yield f"No room{' for the next one' if result.placed else ''}: {result.diagnosis.considered} considered"
+        yield from reasons_of(result.diagnosis)
+    elif result.reason:
+        yield f"{result.reason}: {result.message}"
+    elif wide and result.requested == 1 and result.group.HasField("root"):
+        yield from group_text.members_table(result.group).lines()
+    yield from group_text.caveats(result.group)
+    yield from (f"Not judged: {each.removeprefix('not_judged: ')}" for each in result.diagnosis.caveats)

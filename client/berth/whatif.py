@@ -1,0 +1,71 @@
+"""The steps and the hypothetical changes that `Client.simulate` takes. Nothing here calls a server.
+
+more = whatif.add(whatif.node("worker-1"), 2)
+answer = client.simulate(whatif.step(manifest, "max"), changes=[more])
+"""
+
+from collections.abc import Mapping
+from typing import Literal
+
+from berth.items import ItemLike, to_item
+from berth.v1 import simulation_pb2 as pb
+from berth.v1.group_service_pb2 import PlanGroupRequest
+
+StepLike = ItemLike | PlanGroupRequest | pb.SimulationStep
+Quantities = Mapping[str, str | int]
+
+
+def step(what: ItemLike | PlanGroupRequest, count: int | Literal["max"] | None = None) -> pb.SimulationStep:
+    """Place an item, or a tree from `berth.pod_group` or `berth.inline_group`; with `count`, that many new copies.
+
+    Raises ValueError for a count below 1.
+    """
+    if isinstance(count, int) and count < 1:
+        raise ValueError(f"count must be at least 1 or 'max', not {count}")
+    made = pb.SimulationStep(fill=True) if count == "max" else pb.SimulationStep(count=count or 0)
+    if isinstance(what, PlanGroupRequest):
+        which = what.WhichOneof("what") or "member"
+        getattr(made, "item" if which == "member" else which).CopyFrom(getattr(what, which))
+    else:
+        made.item.CopyFrom(to_item(what))
+    return made
+
+
+def node(name: str = "") -> pb.CandidateKey:
+    """Name a Node. `add` also takes one without a name, and copies a typical Node."""
+    return pb.CandidateKey(kind="Pod", name=name)
+
+
+def runtime_pod(name: str = "", *, namespace: str = "") -> pb.CandidateKey:
+    """Name a Runtime Pod. `add` also takes one without a name, and copies a typical one of the steps' runtime."""
+    return pb.CandidateKey(kind="Run", namespace=namespace, name=name)
+
+
+def add(like: pb.CandidateKey, count: int = 1, capacity: Quantities | None = None) -> pb.ClusterChange:
+    """Add empty, healthy copies of a candidate; `capacity` replaces some of its quantities."""
+    return pb.ClusterChange(add=pb.AddCandidates(like=like, count=count, capacity=_texts(capacity or {})))
+
+
+def resize(candidate: pb.CandidateKey, capacity: Quantities) -> pb.ClusterChange:
+    """Replace some quantities of a candidate, as in `{"gpu": 8, "memory": "64Gi"}`."""
+    return pb.ClusterChange(resize=pb.ResizeCandidate(candidate=candidate, capacity=_texts(capacity)))
+
+
+def cordon(candidate: pb.CandidateKey) -> pb.ClusterChange:
+    """Let a candidate take nothing new."""
+    return pb.ClusterChange(cordon=candidate)
+
+
+def without(what: ItemLike | PlanGroupRequest | pb.CandidateKey) -> pb.ClusterChange:
+    """Remove an item, a group with its members, or a candidate with all that runs on it."""
+    if isinstance(what, pb.CandidateKey):
+        return pb.ClusterChange(without_candidate=what)
+    if not isinstance(what, PlanGroupRequest):
+        return pb.ClusterChange(without_item=to_item(what))
+    if what.HasField("composite_pod_group"):
+        return pb.ClusterChange(without_composite_pod_group=what.composite_pod_group)
+    return pb.ClusterChange(without_pod_group=what.pod_group)
+
+
+def _texts(quantities: Quantities) -> dict[str, str]:
+    return {resource: str(quantity) for resource, quantity in quantities.items()}

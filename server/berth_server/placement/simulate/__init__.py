@@ -1,0 +1,1 @@
+"""What would happen if: changes and placements on a fork of the state. It must not change anything real."""

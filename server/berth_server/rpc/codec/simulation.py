@@ -1,0 +1,147 @@
+"""Simulate, from its request and to its response. Raises PlacementError INVALID_FIELD with all violations."""
+
+from collections.abc import Mapping
+from typing import Final
+
+from google.protobuf.struct_pb2 import Struct
+
+from berth.v1 import simulation_pb2 as pb
+from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
+from berth_server.placement.questions import ExistingItem, GroupRef, HypotheticalItem, InlineGroup, ItemRef
+from berth_server.placement.simulation import (
+    MAX_PLACED,
+    Add,
+    CandidateKey,
+    Change,
+    Cordon,
+    Resize,
+    SimulateAnswer,
+    SimulateQuestion,
+    Step,
+    Without,
+)
+from berth_server.rpc.codec import fields, parts
+from berth_server.rpc.codec.encode import int32, put_diagnosis, put_snapshot
+from berth_server.rpc.codec.encode_groups import plan_group_response
+from berth_server.rpc.codec.inline_group import checked_tree, inline_group, of_template
+from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN, as_item, as_json
+from berth_server.rpc.codec.template import TEMPLATES
+from berth_server.rpc.codec.violations import Violations
+
+MAX_ENTRIES: Final = 100
+"""Of steps, and of changes."""
+MAX_ADDED: Final = 5000
+MAX_RESOURCES: Final = 16
+"""Distinct names in all changes: each is a column of a whole pool."""
+_GROUPS: Final = {"pod_group": POD_GROUP, "composite_pod_group": COMPOSITE_POD_GROUP}
+
+
+def simulate_question(request: pb.SimulateRequest, *, deadline: float | None) -> SimulateQuestion:
+    """Decode a Simulate."""
+    check = Violations()
+    for field, least, size in (("steps", 1, len(request.steps)), ("changes", 0, len(request.changes))):
+        if not least <= size <= MAX_ENTRIES:
+            check.add(field, f"must have {least} to {MAX_ENTRIES} entries, not {size}")
+    check.passed(None)
+    if sum(each.add.count for each in request.changes) > MAX_ADDED:
+        check.add("changes", f"must add at most {MAX_ADDED} candidates")
+    if len({name for each in request.changes for name in (*each.add.capacity, *each.resize.capacity)}) > MAX_RESOURCES:
+        check.add("changes", f"must name at most {MAX_RESOURCES} resources")
+    steps = [_step(each, f"steps[{index}]", check) for index, each in enumerate(request.steps)]
+    changes = [_change(each, f"changes[{index}]", check) for index, each in enumerate(request.changes)]
+    read = parts.read_options(request.read, deadline, check)
+    return check.passed(SimulateQuestion(steps, [each for each in changes if each is not None], read))
+
+
+def simulate_response(answer: SimulateAnswer) -> pb.SimulateResponse:
+    """Encode what would happen."""
+    response = pb.SimulateResponse(fits=all(each.fits for each in answer.results))
+    put_snapshot(response.snapshot, answer.snapshot)
+    for each in answer.results:
+        result = response.results.add(
+            title=each.title,
+            fits=each.fits,
+            requested=int32(each.step.requested),
+            placed=each.placed,
+            reason=each.reason,
+            message=each.message,
+        )
+        for name, count in sorted(each.placements.items()):
+            result.placements.add(candidate=name, count=count)
+        if each.diagnosis is not None:
+            put_diagnosis(result.diagnosis, each.diagnosis)
+        if each.group is not None:
+            result.group.CopyFrom(plan_group_response(each.group))
+    return response
+
+
+def _step(step: pb.SimulationStep, field: str, check: Violations) -> Step:
+    if not 0 <= step.count <= MAX_PLACED or (step.count and step.fill):
+        check.add(f"{field}.count", f"must be 0 to {MAX_PLACED}, and 0 with fill")
+    which, replicas = step.WhichOneof("what") or "item", None
+    what: ItemRef | GroupRef | InlineGroup
+    if which in _GROUPS:
+        what = parts.group_ref(_GROUPS[which], getattr(step, which), f"{field}.{which}", check)
+    elif which == "inline_group":
+        what = inline_group(step.inline_group, f"{field}.{which}", check)
+    elif step.item.HasField("manifest"):
+        what, replicas = _created(step.item.manifest, f"{field}.item.manifest", check)
+    else:
+        what = parts.item_ref(step.item, f"{field}.item", check)
+    return Step(field, what, step.count or replicas, step.fill)
+
+
+def _created(manifest: Struct, field: str, check: Violations) -> tuple[HypotheticalItem | InlineGroup, int | None]:
+    """Return what creating a manifest submits, and how many copies of that."""
+    whole = as_json(manifest, field, check)
+    whole.pop("status", None)
+    kind = str(whole.get("kind"))
+    if kind == "DaemonSet":
+        check.add(f"{field}.kind", "a DaemonSet needs room on each of its Nodes: ask Filter about it")
+    if kind not in TEMPLATES:
+        return as_item(whole, field, check), None
+    made = of_template(whole, 0, field, check)
+    return (made[0].what, made[0].copies) if len(made) == 1 else (checked_tree(made, field, check), None)
+
+
+def _change(change: pb.ClusterChange, path: str, check: Violations) -> Change | None:
+    which = change.WhichOneof("change")
+    field = f"{path}.{which}"
+    match which:
+        case "add":
+            if change.add.count < 1:
+                check.add(f"{field}.count", "must be at least 1")
+            like = _candidate(change.add.like, f"{field}.like", check, named=False)
+            return Add(field, like, change.add.count, _capacity(change.add.capacity, field, check))
+        case "resize":
+            if not change.resize.capacity:
+                check.add(f"{field}.capacity", "must name a resource")
+            candidate = _candidate(change.resize.candidate, f"{field}.candidate", check)
+            return Resize(field, candidate, _capacity(change.resize.capacity, field, check))
+        case "cordon":
+            return Cordon(field, _candidate(change.cordon, field, check))
+        case "without_candidate":
+            return Without(field, _candidate(change.without_candidate, field, check))
+        case "without_item":
+            item = parts.item_ref(change.without_item, field, check)
+            if isinstance(item, ExistingItem):
+                return Without(field, item)
+            check.add(field, "must be a run or a pod of the cluster")
+        case None:
+            check.add(path, "must hold a change that this server knows")
+        case _:
+            kind = _GROUPS[which.removeprefix("without_")]
+            return Without(field, parts.group_ref(kind, getattr(change, which), field, check))
+    return None
+
+
+def _candidate(key: pb.CandidateKey, field: str, check: Violations, *, named: bool = True) -> CandidateKey:
+    if key.kind not in ("", RUN, POD):
+        check.add(f"{field}.kind", f"must be {RUN} for a Runtime Pod or {POD} for a Node")
+    namespace = parts.namespace_of(key.namespace, f"{field}.namespace", check) or DEFAULT_NAMESPACE
+    name = (fields.required if named else fields.bounded)(key.name, f"{field}.name", check)
+    return CandidateKey(key.kind or RUN, "" if key.kind == POD else namespace, name)
+
+
+def _capacity(capacity: Mapping[str, str], field: str, check: Violations) -> dict[str, str]:
+    return {fields.required(name, f"{field}.capacity", check): capacity[name] for name in sorted(capacity)}

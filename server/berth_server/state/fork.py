@@ -1,0 +1,100 @@
+"""A private copy of a part of the state, which a simulation may change in any way. It never writes to the original.
+
+A `Trial` can only add items, and reads the live state. A fork can also remove items and change candidates, and it
+stays at one moment: its heartbeats do not expire. It shares all immutable values with the original.
+"""
+
+from collections.abc import Iterator
+from collections.abc import Set as AbstractSet
+from dataclasses import replace
+from itertools import count
+
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.item import Item
+from berth_server.state.cluster import ClusterState
+from berth_server.state.occupancy import Presence
+
+
+class Fork(ClusterState):
+    """Change its items through the methods below alone: it keeps no index of their names. `close` it after use."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._serial = count()
+
+    def copy_from(self, state: ClusterState, namespaces: AbstractSet[str]) -> Iterator[None]:
+        """Capture the pools of these namespaces as they are now, and return the work of indexing them.
+
+        The fork is ready when the iterator is exhausted. Each of its steps is short, and `state` may change meanwhile.
+        """
+        candidates = [
+            each
+            for key, pool in state.pools.items()
+            if key.namespace in namespaces
+            for each in zip(pool.candidates(), pool.columns().availability.tolist(), strict=True)
+        ]
+        items, where, groups = list(state.items.values()), state.occupancy.snapshot(), list(state.groups)
+        self.related.update(state.related)
+        self.holds.update(state.holds)
+
+        def index() -> Iterator[None]:
+            uids = {candidate.uid for candidate, _ in candidates}
+            # Items come first, so that each row of a pool is written once.
+            for item in items:
+                presences = where.pop(item.uid, {})
+                if item.pool.namespace in namespaces or not uids.isdisjoint(presences):
+                    self._know(item)
+                    self.occupancy.occupy(item.uid, presences)
+                    if item.nominated:
+                        self._keep_room(item)
+                yield
+            for candidate, availability in candidates:
+                self.set_candidate(replace(candidate, unavailable=availability, silent=None))
+                yield
+            for group in groups:
+                self.groups.put(group)
+                yield
+
+        return index()
+
+    def set_candidate(self, candidate: Candidate) -> None:
+        """Add or replace a candidate that gives no heartbeats."""
+        self.put_candidate(candidate, monotonic=0.0, wall=0)
+        self.take_facts()
+
+    def place(self, item: Item, candidate: str) -> None:
+        """Put a known or new item on the candidate of that UID."""
+        self._know(item)
+        self.hold(item, candidate)
+        self.take_facts()
+
+    def place_copy(self, presence: Presence, candidate: str) -> None:
+        """Put a nameless item there. It costs less than `place`, and nothing can refer to it later."""
+        self.generation += 1
+        self.occupancy.occupy(f"copy:{next(self._serial)}", {candidate: presence})
+        self.take_facts()
+
+    def delete(self, uid: str) -> None:
+        """Remove an item, or a candidate with all that runs on it. A Runtime Pod is both."""
+        self.unhold(uid)
+        if (item := self.items.pop(uid, None)) is not None:
+            self.generation += 1
+            self.groups.follow(item, None)
+            self.occupancy.vacate(uid)
+            self.nominations.forget(uid)
+        if uid in self.candidates:
+            self.remove_candidate(uid)
+            for other in list(self.occupancy.ledger.items_on(uid)):
+                if other in self.items and self.items[other].holds_capacity:
+                    self.delete(other)
+                else:
+                    self.unhold(other)
+        self.take_facts()
+
+    def close(self) -> None:
+        """Free the memory now: a state is a reference cycle, and the server rarely collects old cycles."""
+        vars(self).clear()
+
+    def _know(self, item: Item) -> None:
+        self.groups.follow(self.items.get(item.uid), item)
+        self.items[item.uid] = item

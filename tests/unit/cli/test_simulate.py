@@ -1,0 +1,70 @@
+"""`berth simulate`: how files become steps, what each option changes, and what it prints."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from tests.builders import pod, run
+from tests.group_objects import composite, member_pod, member_run, pod_group
+from tests.pods import node_json, pod_json
+from tests.unit.cli.asking import Cluster
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Cluster:
+    """Room for one more Run and three more Pods."""
+    running = run("busy", on=pod()), pod_group("old", 1), member_pod("old-0", "old", on="n1")
+    return Cluster(tmp_path, pod(), node_json(cpu="4"), pod_json("web"), *running)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "want"),
+    [
+        ("busy", "Run ns/busy: 1 more fits"),
+        ("busy --add pods=2", "Run ns/busy: 5 more fit"),
+        ("busy --add candidate/p1:runs=7", "Run ns/busy: 8 more fit"),
+        ("busy --without run/busy", "Run ns/busy: 2 more fit"),
+        ("busy --cordon candidate/p1", "Run ns/busy: 0 more fit"),
+        ("pod/web --resize node/n1:cpu=9,pods=6", "Pod ns/web: 5 more fit"),
+        ("pod/web --without group/old", "Pod ns/web: 4 more fit"),
+        ("pod/web --without node/n1 --add node/n1=2", "Pod ns/web: 8 more fit"),
+    ],
+)
+def test_changes(cluster: Cluster, arguments: str, want: str) -> None:
+    """Each option reaches the server."""
+    assert cluster.ask("simulate", "--count", "max", *arguments.split()).output.splitlines()[0] == want
+
+
+def test_a_file_with_several_trees_and_items(cluster: Cluster) -> None:
+    """The objects of a tree are one step wherever they stand, and a Service is skipped."""
+    first = member_pod("a", "leaf"), pod_group("leaf", 1, parent="top"), composite("top", 1)
+    second = pod_group("runs", 1), member_run("r", "runs")
+    objects = first[0], second[0], {"kind": "Service"}, *first[1:], second[1], pod_json("big", cpu="3")
+    result = cluster.ask("simulate", "-f", "-", "--exit-code", text="\n".join(map(json.dumps, objects)))
+    assert result.output.splitlines() == [
+        "CompositePodGroup ns/top: fits, 1 of 1 member",
+        "  on n1",
+        "PodGroup ns/runs: fits, 1 of 1 member",
+        "  on p1",
+        "Pod ns/big: does not fit",
+        "  No room: 1 considered",
+        "    1  InsufficientCPU  Insufficient cpu: cpu needs 3, free 2 (n1)",
+    ]
+    assert result.exit_code == 3
+
+
+@pytest.mark.parametrize(
+    ("arguments", "want"),
+    [
+        ("", "give manifests with -f"),
+        ("busy --count 0", "write a positive number, or max"),
+        ("busy --add 2", "write pods=N"),
+        ("busy --resize node/n1", "and its capacity"),
+        ("busy --cordon nodes", "write node/NAME"),
+    ],
+)
+def test_wrong_options(cluster: Cluster, arguments: str, want: str) -> None:
+    """The message shows the syntax."""
+    result = cluster.ask("simulate", *arguments.split())
+    assert (result.exit_code, want in result.stderr) == (2, True)
