@@ -31,8 +31,8 @@ class ImageLocality:
     def prepare(self, item: Item, view: View) -> Int64s | None:
         """Sum up the images by row; None if no Node has any of them."""
         wanted = needs_of(item).images
-        known: Mapping[str, tuple[Rows, Int64s]] = view.facet("images", _images)
-        found = [known[name] for name in wanted if name in known]
+        # Only these are looked up: an index of all images of 5,000 Nodes takes most of a second after every change.
+        found = view.facet(("nodes with", wanted), lambda candidates: _images(candidates, wanted))
         if not found:
             return None
         # Pods of one template have the same images.
@@ -74,15 +74,12 @@ class ImageLocality:
         return int(prepared[row])
 
 
-def _images(candidates: Sequence[Candidate]) -> Mapping[str, tuple[Rows, Int64s]]:
-    """Return for each image the rows that have it, and its size there times the share of Nodes that have it, cut."""
-    where: dict[str, list[tuple[int, int]]] = {}
-    for row, candidate in enumerate(candidates):
-        for name, size in (facts_of(candidate).images or {}).items():
-            where.setdefault(name, []).append((row, size))
-    found = {}
-    for name, places in where.items():
-        sizes = np.array([float(size) for _, size in places])
-        scaled = (sizes * (len(places) / len(candidates))).astype(np.int64)
-        found[name] = (np.array([row for row, _ in places], np.intp), scaled)
+def _images(candidates: Sequence[Candidate], wanted: Sequence[str]) -> list[tuple[Rows, Int64s]]:
+    """Return for each wanted image that is anywhere its rows, and its size there times their share of Nodes, cut."""
+    every = [facts_of(candidate).images or {} for candidate in candidates]
+    found = []
+    for name in wanted:
+        if rows := [row for row, images in enumerate(every) if name in images]:
+            sizes = np.array([float(every[row][name]) for row in rows])
+            found.append((np.array(rows, np.intp), (sizes * (len(rows) / len(candidates))).astype(np.int64)))
     return found
