@@ -37,7 +37,7 @@ def _details(result: pb.SimulationResult, *, wide: bool) -> Iterator[str]:
         yield f"on {names}" + (f" and {hidden} more; see -o wide" if hidden else "")
     if result.group.HasField("root") and group_text.is_blocked(result.group):
         needs, *obstacles = group_text.paragraph(result.group, most=None if wide else group_text.MOST_DOMAINS)
-        yield "The next copy does not fit." if result.placed else needs
+        yield "The next copy does not fit." if result.placed else needs.replace(result.title, "It")
         yield from obstacles
         return
     if result.diagnosis.reasons:

@@ -30,9 +30,10 @@ def python(*arguments: str, folder: Path) -> str:
 
 def test_the_programs_of_the_page_work(tmp_path: Path) -> None:
     """As printed, but for the address."""
-    wants = ["gpu-", "finetune-large 0/4 runtime pods", "UNKNOWN_ITEM no-such-run"]
+    wants = ["gpu-", "finetune-large 0/4 runtime pods", "UNKNOWN_ITEM no-such-run", "3\n"]
+    simulations = blocks((ROOT / "docs" / "simulate.md").read_text(encoding="utf-8"), "python")
     with Cluster(QUICKSTART, driver=True) as cluster:
-        for program, want in zip(PROGRAMS, wants, strict=True):
+        for program, want in zip([*PROGRAMS, *simulations], wants, strict=True):
             assert want in python("-c", program.replace(DEFAULT_TARGET, cluster.target), folder=tmp_path)
 
 

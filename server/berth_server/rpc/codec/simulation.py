@@ -98,6 +98,9 @@ def _created(manifest: Struct, field: str, check: Violations) -> tuple[Hypotheti
     kind = str(whole.get("kind"))
     if kind == "DaemonSet":
         check.add(f"{field}.kind", "a DaemonSet needs room on each of its Nodes: ask Filter about it")
+    if kind not in (RUN, POD, *TEMPLATES):
+        check.add(f"{field}.kind", f"{kind:.63} can't be placed: give a Run, a Pod, or a controller such as a Job")
+        return HypotheticalItem(RUN, b""), None
     if kind not in TEMPLATES:
         return as_item(whole, field, check), None
     made = of_template(whole, 0, field, check)
