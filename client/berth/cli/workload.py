@@ -4,6 +4,7 @@ import os
 import sys
 from collections.abc import Iterable, Iterator
 from dataclasses import fields, replace
+from itertools import chain
 from typing import BinaryIO
 
 import click
@@ -13,7 +14,7 @@ from berth.lint.report import Format, json_report, line_for_github, line_of_text
 from berth.lint.run import lint as lint_documents
 from berth.lint.target import Target
 from berth.manifests.documents import Document
-from berth.manifests.faults import Fault
+from berth.manifests.faults import Fault, shown
 from berth.manifests.files import STDIN, read
 from berth.workload import NEWEST, RELEASES, Gate, Release, Rules, rules_of
 from berth.workload.releases import open_gates
@@ -21,18 +22,13 @@ from berth.workload.releases import open_gates
 _RULES = [field.name for field in fields(Rules)]
 _EXAMPLES = """\b
 Examples:
-  berth workload lint groups.yaml                   one file, YAML or JSON
-  berth workload lint -R manifests/                 a folder, with all below it
-  helm template chart/ | berth workload lint -      what another program prints
-  kubectl get podgroups -A -o yaml | berth workload lint -
-  berth workload lint --kubernetes-version 1.37 .   for a server of 1.37; also what 1.38 will refuse
-  berth workload lint -o github -R . --strict       in a workflow: annotate files
+  berth workload lint groups.yaml
+  helm template chart/ | berth workload lint -
+  berth workload lint -o github -R manifests/                           in GitHub Actions
+  berth workload lint --kubernetes-version 1.37 --rules server .        does 1.37 accept these?
+  kubectl get workloads,podgroups -A -o yaml | berth workload lint -    will 1.38 accept them?
 
-\b
-Exit codes:
-  0  a server would take everything that there are rules for
-  1  something would be refused
-  2  something could not be read, or the command line is wrong
+Exit codes: 0 no errors, 1 an object was refused, 2 unreadable input or wrong usage.
 """
 
 
@@ -41,48 +37,47 @@ def workload() -> None:
     """Check manifests of groups: Workload, PodGroup, CompositePodGroup."""
 
 
-@workload.command(epilog=_EXAMPLES, no_args_is_help=False)
+@workload.command(epilog=_EXAMPLES, no_args_is_help=False, context_settings={"max_content_width": 100})
 @click.argument("paths", nargs=-1, metavar="[FILE|DIR|-]...")
 @click.option(
     "-f", "--filename", "more", multiple=True, metavar="FILE|DIR|-", help="A path to read, as with kubectl. Repeatable."
 )
-@click.option("-R", "-r", "--recursive", is_flag=True, help="Read folders with all below them.")
+@click.option("-R", "-r", "--recursive", is_flag=True, help="Process directories recursively.")
 @click.option(
     "-o",
     "--output",
     type=click.Choice(["text", "json", "github"]),
     default="text",
     show_default=True,
-    help="One line a finding, one JSON object, or annotations for a GitHub workflow.",
+    help="Output format.",
 )
-@click.option("--strict", is_flag=True, help="Refuse what there are no rules for, instead of skipping it.")
+@click.option("--strict", is_flag=True, help="Fail on other kinds too. Unknown fields always fail.")
 @click.option(
     "--kubernetes-version",
     "kubernetes",
     type=click.Choice(list(RELEASES)),
     default=NEWEST.name,
     show_default=True,
-    help="The version of the server that is to take the manifests.",
+    help="Target Kubernetes version.",
 )
 @click.option(
     "--gates",
     metavar="NAME[,NAME]...",
-    help="The feature gates that are open, `none` for none; by default all that concern groups. A field whose gate is "
-    "closed earns a warning.",
+    help="Enabled feature gates, such as GenericWorkload,CompositePodGroup, or `none`. [default: all]",
 )
 @click.option(
     "--rules",
     type=click.Choice(["documented", "server"]),
     default="documented",
     show_default=True,
-    help="`server`: what a server of that version refuses; `documented`: also what the next version will refuse.",
+    help="`server`: only what the target version checks. `documented`: also what 1.38 adds to 1.37.",
 )
 @click.option(
     "--skip",
     multiple=True,
     type=click.Choice(_RULES),
     metavar="RULE",
-    help=f"Leave out one rule that a server of that version does not check. Repeatable. Rules: {', '.join(_RULES)}.",
+    help=f"Disable a `documented` rule. Repeatable: {', '.join(_RULES)}.",
 )
 def lint(
     paths: tuple[str, ...],
@@ -98,11 +93,9 @@ def lint(
 ) -> None:
     """Report what an API server would refuse, each with file and line, object and field.
 
-    There are rules for Workload, PodGroup, CompositePodGroup, PriorityClass, and for how a Pod names its group; other
-    kinds are skipped, and the summary counts them. Manifests may come from a cluster (kubectl get -o yaml).
-
-    Errors go to standard output, one a line; warnings, which change no exit code, and the summary go to standard error.
-    A PriorityClass that is not in the input is taken to exist.
+    Checks Workload, PodGroup, CompositePodGroup, PriorityClass and a Pod's link to its group; other kinds are skipped
+    and counted. A PriorityClass that is not in the input is assumed to exist. Errors go to stdout, one per line;
+    warnings and the summary go to stderr.
     """
     sources = (*paths, *more)
     if not sources:
@@ -111,7 +104,17 @@ def lint(
     target = Target(release=release, rules=_rules(rules, skip, release), gates=_gates(gates, release))
     summary = Summary()
     findings = lint_documents(_documents(sources, recursive=recursive), target, summary, strict=strict)
+    if not recursive:
+        findings = chain(findings, _unread(sources))
     sys.exit(_show(findings, summary, output))
+
+
+def _unread(sources: Iterable[str]) -> Iterator[Finding]:
+    """Warn of subdirectories: as with kubectl they need -R, but a linter must not pass them over in silence."""
+    for source in dict.fromkeys(sources):
+        _, below, _ = next(os.walk(source), (source, [], []))
+        if any(not name.startswith(".") for name in below):
+            yield Finding(shown(source), 0, "", "", "subdirectories were not read; use -R", severity="warning")
 
 
 def _show(findings: Iterable[Finding], summary: Summary, output: Format) -> int:

@@ -17,8 +17,8 @@ _UNIONS: Final = {
     "gang": "`{gang: {minCount: NUMBER}}`",
     "single": "`{single: {}}`",
     "all": "`{all: {}}`",
-    "Pod": "`{single: {}}`, as v1alpha2's Pod is called now",
-    "PodGroup": "`{all: {}}`, as v1alpha2's PodGroup is called now",
+    "pod": "`{single: {}}`, as v1alpha2's Pod is called now",
+    "podgroup": "`{all: {}}`, as v1alpha2's PodGroup is called now",
 }
 _ELSEWHERE: Final = {
     "minCount": "it belongs in `schedulingPolicy: {gang: {minCount: NUMBER}}`",
@@ -52,8 +52,8 @@ def instead(field: str, body: dict[str, Any]) -> str:
     name = path[-1] if path else ""
     if name in ("minCount", "minGroupCount") and (value is None or (isinstance(value, int) and value < 1)):
         return "; must be at least 1"
-    if isinstance(value, str) and name in ("schedulingPolicy", "disruptionMode") and value in _UNIONS:
-        return f"; write {_UNIONS[value]}"
+    if isinstance(value, str) and name in ("schedulingPolicy", "disruptionMode") and value.lower() in _UNIONS:
+        return f"; write {_UNIONS[value.lower()]}"
     if isinstance(value, dict) and name in ("schedulingPolicy", "disruptionMode"):
         empty = [each for each in value if value[each] is None and each in ("basic", "single", "all")]
         if empty:

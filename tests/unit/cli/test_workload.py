@@ -146,6 +146,16 @@ def test_github(tmp_path: Path) -> None:
     assert result.stdout.splitlines()[1].startswith(f"::error {place}::PodGroup/100%25: metadata.name: ")
 
 
+def test_unread_subdirectories_earn_a_warning(tmp_path: Path) -> None:
+    """Without -R they are not read, and the linter says so. Hidden ones are never read."""
+    (tmp_path / "map.yaml").write_text("{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}")
+    (tmp_path / ".git").mkdir()
+    assert "use -R" not in _lint(str(tmp_path)).stderr
+    (tmp_path / "more").mkdir()
+    assert "warning: subdirectories were not read; use -R" in _lint(str(tmp_path)).stderr
+    assert "use -R" not in _lint("-R", str(tmp_path)).stderr
+
+
 def test_help_has_examples() -> None:
     """And says what the exit codes mean."""
     shown = _lint("--help").stdout
