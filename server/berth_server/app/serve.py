@@ -6,9 +6,10 @@ signal ends the process at once, and so does the first one before there is a ser
 """
 
 import asyncio
+import resource
 import sys
 from collections.abc import Coroutine
-from contextlib import AsyncExitStack, ExitStack
+from contextlib import AsyncExitStack, ExitStack, suppress
 from typing import Any, Final
 
 import structlog
@@ -35,6 +36,7 @@ from berth_server.rpc.tls import Certificates, TlsError
 
 GRACE_SECONDS: Final = 25.0
 """Within the 30 s that Kubernetes gives a Pod by default."""
+OPEN_FILES: Final = 65_536
 
 
 def serve(settings: Settings, config: Config) -> None:
@@ -43,12 +45,22 @@ def serve(settings: Settings, config: Config) -> None:
         raise StartError(f"{settings.cluster}: a dump cannot be served; read it with `berth VERB --cluster FILE`")
     configure_logging(settings.log_format)
     log = structlog.get_logger()
+    _raise_file_limit()
     try:
         stopping = uvloop.run(_serve(settings, config, log))
     except (CredentialsError, ListenError, ManifestError, ExpositionError, TlsError) as error:
         raise StartError(str(error)) from None
     if stopping.failed:
         sys.exit(1)
+
+
+def _raise_file_limit() -> None:
+    """At the usual soft limit of 1,024, idle callers would use up the descriptors that binds and the Lease need."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    wanted = OPEN_FILES if hard == resource.RLIM_INFINITY else min(OPEN_FILES, hard)
+    if 0 <= soft < wanted:
+        with suppress(ValueError, OSError):
+            resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
 
 
 async def _serve(settings: Settings, config: Config, log: Any) -> Stopping:

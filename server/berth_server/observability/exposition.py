@@ -12,13 +12,14 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from socketserver import ThreadingMixIn
-from threading import Thread
+from threading import Lock, Thread
 from typing import Any, Final
 from wsgiref.simple_server import WSGIRequestHandler, WSGIServer, make_server
 
 from prometheus_client import CollectorRegistry, make_wsgi_app
 
 App = Callable[[dict[str, Any], Callable[..., Any]], Iterable[bytes]]
+MAX_CONNECTIONS: Final = 64
 _REFUSED: Final = b"the metrics need the token of this server: Authorization: Bearer TOKEN\n"
 _HANDSHAKE_SECONDS: Final = 10.0
 
@@ -136,17 +137,47 @@ class _Encryption:
         return context
 
 
+class _Connections:
+    """Bounds the connections, each of which has a thread. The oldest gives way, so idle ones keep no scrape out."""
+
+    def __init__(self) -> None:
+        self._lock = Lock()
+        self._open: list[socket.socket] = []
+
+    def opened(self, connection: socket.socket) -> None:
+        with self._lock, suppress(OSError):
+            self._open.append(connection)
+            if len(self._open) > MAX_CONNECTIONS:
+                # Not SSLSocket.shutdown, which would take TLS away under the thread that reads.
+                socket.socket.shutdown(self._open.pop(0), socket.SHUT_RDWR)
+
+    def closing(self, connection: socket.socket) -> None:
+        with self._lock, suppress(ValueError):
+            self._open.remove(connection)
+
+
 def _server_of(host: str, encryption: _Encryption | None) -> type[WSGIServer]:
+    connections = _Connections()
+
     class Threaded(ThreadingMixIn, WSGIServer):
         """One thread a connection."""
 
         daemon_threads = True
+        request_queue_size = socket.SOMAXCONN
         address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
 
         def get_request(self) -> tuple[Any, Any]:
             """Accept a connection."""
             connection, address = super().get_request()
-            return connection if encryption is None else encryption.around(connection), address
+            if encryption is not None:
+                connection = encryption.around(connection)
+            connections.opened(connection)
+            return connection, address
+
+        def shutdown_request(self, request: Any) -> None:
+            """Close a connection."""
+            connections.closing(request)
+            super().shutdown_request(request)
 
         def handle_error(self, request: Any, client_address: Any) -> None:
             """Say nothing: a caller that has no certificate, or goes away, is no fault of ours."""

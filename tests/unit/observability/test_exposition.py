@@ -4,7 +4,7 @@ import socket
 import ssl
 import urllib.request
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from urllib.error import HTTPError, URLError
 
@@ -12,7 +12,7 @@ import pytest
 import trustme
 from prometheus_client import CollectorRegistry, Gauge
 
-from berth_server.observability.exposition import ExpositionError, Pair, serve_metrics
+from berth_server.observability.exposition import MAX_CONNECTIONS, ExpositionError, Pair, serve_metrics
 
 
 def test_serves_the_registry_and_gives_the_port_back() -> None:
@@ -27,6 +27,18 @@ def test_serves_the_registry_and_gives_the_port_back() -> None:
     finally:
         exposition.close()
     serve_metrics(registry, "127.0.0.1", exposition.port).close()
+
+
+def test_idle_connections_give_way(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Beyond the limit the oldest are closed, and a scrape is answered."""
+    monkeypatch.setattr("berth_server.observability.exposition._Silent.timeout", None)
+    exposition = serve_metrics(CollectorRegistry(), "127.0.0.1", 0)
+    with ExitStack() as stack:
+        stack.callback(exposition.close)
+        address = ("127.0.0.1", exposition.port)
+        idle = [stack.enter_context(socket.create_connection(address, 60)) for _ in range(MAX_CONNECTIONS + 10)]
+        assert scrape(f"http://127.0.0.1:{exposition.port}/metrics", "")[0] == 200
+        assert [each.recv(1) for each in idle[:10]] == [b""] * 10
 
 
 def test_a_port_in_use_is_one_sentence() -> None:

@@ -9,7 +9,7 @@ from typing import Final
 
 PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 _DATA, _HEADERS, _SETTINGS = 0, 1, 4
-_END_HEADERS: Final = 4
+_END_STREAM, _ACK, _END_HEADERS = 1, 1, 4
 
 
 def frame(kind: int, flags: int, stream: int, payload: bytes) -> bytes:
@@ -19,16 +19,21 @@ def frame(kind: int, flags: int, stream: int, payload: bytes) -> bytes:
 
 def greeting() -> bytes:
     """Return what every client begins with."""
-    return PREFACE + frame(_SETTINGS, 0, 0, b"")
+    return PREFACE + frame(_SETTINGS, 0, 0, b"") + frame(_SETTINGS, _ACK, 0, b"")
 
 
 def begun_call(path: str, announced: int, sent: bytes) -> bytes:
     """Return a call whose message is announced with so many bytes, of which these are sent."""
     fields = {":method": "POST", ":scheme": "http", ":path": path, ":authority": "berth"}
-    fields["content-type"] = "application/grpc"
+    fields |= {"content-type": "application/grpc", "te": "trailers"}
     headers = b"".join(_literal(name, value) for name, value in fields.items())
     message = struct.pack(">BI", 0, announced) + sent
     return frame(_HEADERS, _END_HEADERS, 1, headers) + frame(_DATA, 0, 1, message)
+
+
+def continued_call(sent: bytes, *, last: bool) -> bytes:
+    """Return more bytes of the message of `begun_call`."""
+    return frame(_DATA, _END_STREAM if last else 0, 1, sent)
 
 
 def _literal(name: str, value: str) -> bytes:

@@ -9,7 +9,7 @@ import pytest
 from berth.v1.placement_service_pb2 import FilterRequest
 from berth_server.config.addresses import TcpAddress
 from berth_server.rpc import server as rpc_server
-from tests.unit.rpc.crowds import begun_call, connected, greeting, many_files
+from tests.unit.rpc.crowds import begun_call, connected, continued_call, greeting, many_files
 from tests.unit.rpc.rig import Rig, serving
 
 IDLE, SLOW = 1500, 100
@@ -30,12 +30,21 @@ async def test_a_crowd_costs_others_nothing() -> None:
     with many_files(2 * (IDLE + SLOW) + 500):
         async with serving(call_limit=8) as rig:
             idle = [await connected(port_of(rig), greeting()) for _ in range(IDLE)]
-            slow = [await connected(port_of(rig), greeting() + begun_call(FILTER, 4000, b"\n")) for _ in range(SLOW)]
-            for _ in range(20):
+            message = REQUEST.SerializeToString()
+            begun = greeting() + begun_call(FILTER, len(message), b"")
+            slow = [await connected(port_of(rig), begun) for _ in range(SLOW)]
+            for byte in message[:-1]:
                 for writer in slow:
-                    writer.write(b"\x00")  # a frame of HTTP/2 is not even begun by that
+                    writer.write(continued_call(bytes([byte]), last=False))
                 await asyncio.gather(*(rig.placement.Filter(REQUEST, timeout=20) for _ in range(8)))
-            assert len(rig.service.asked) == 160
+            assert len(rig.service.asked) == 8 * (len(message) - 1)
+            # The slow calls were alive all along: each is served when its last byte comes.
+            async with asyncio.timeout(60):
+                for writer in slow:
+                    rig.service.asked.clear()
+                    writer.write(continued_call(message[-1:], last=True))
+                    while not rig.service.asked:  # noqa: ASYNC110 -- the fake has nothing to wait on
+                        await asyncio.sleep(0.001)
             await _closed([*idle, *slow])
             assert await rig.health("") == "SERVING"
 
