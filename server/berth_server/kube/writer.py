@@ -16,7 +16,7 @@ from berth_server.objects.decode import version_of
 from berth_server.objects.resources import Resource
 from berth_server.objects.timestamps import format_time
 from berth_server.objects.writes import NOW, Binding, StatusPatch, Write
-from berth_server.placement.ports import KubeError, OutcomeUnknownError, Outgoing, Store
+from berth_server.placement.ports import ConflictError, KubeError, OutcomeUnknownError, Outgoing, Store
 
 
 @dataclass(slots=True)
@@ -133,10 +133,10 @@ class StatusWriter:
 
 @contextmanager
 def _telling(version: int) -> Iterator[None]:
-    """Let every outcome that is unknown tell the version that the write carried."""
+    """Let every conflict, and every outcome that is unknown, tell the version that the write carried."""
     try:
         yield
-    except OutcomeUnknownError as error:
+    except (OutcomeUnknownError, ConflictError) as error:
         error.version = version
         raise
     except KubeError:

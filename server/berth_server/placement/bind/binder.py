@@ -13,6 +13,7 @@ from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item
 from berth_server.placement import answers
+from berth_server.placement.bind.assign import assign
 from berth_server.placement.bind.outgoing import outgoing
 from berth_server.placement.core import Core
 from berth_server.placement.decide.described import check_owner, check_single, conflict, not_eligible
@@ -177,7 +178,7 @@ class Binder:
         task.add_done_callback(lambda _: self._writes.pop(reservation.id, None))
 
     async def _write(self, reservation: Reservation, item: Item) -> _Written:
-        core, candidate = self._core, reservation.candidate
+        core = self._core
         began = core.clock.monotonic()
         async with self._room:
             # The failures are told inside of the span, so that their log lines belong to it.
@@ -189,7 +190,7 @@ class Binder:
             ):
                 core.budget.other(core.clock.monotonic())
                 try:
-                    version = await core.writer.write(outgoing(item), core.kind(item).assignment(candidate))
+                    version = await assign(core, reservation, item)
                 except OutcomeUnknownError as error:
                     return self._unknown(reservation, error)
                 except KubeError as error:

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from berth_server.objects.decode import version_of
+from berth_server.placement.bind.assign import assigned_at
 from berth_server.placement.bind.outgoing import outgoing
 from berth_server.placement.core import Core
 from berth_server.placement.ports import ConflictError, KubeError, NotFoundError, ThrottledError
@@ -71,7 +71,7 @@ class Settler:
         try:
             await core.writer.fence(outgoing(reservation.item), reservation.version, fence)
         except (ConflictError, NotFoundError):
-            version = await self._assigned_at(reservation)
+            version = await assigned_at(core, reservation)
         else:
             version = 0
         if not self._open(reservation):
@@ -83,16 +83,6 @@ class Settler:
         else:
             core.reservations.drop(reservation, End.FENCED)
         core.ingest.tell()
-
-    async def _assigned_at(self, reservation: Reservation) -> int:
-        """Return the version at which the item is seen to have been assigned as it was meant; 0: it was not."""
-        item = reservation.item
-        try:
-            found = await self._core.store.read(outgoing(item).ref)
-        except NotFoundError:
-            return 0
-        there = self._core.kind(item).is_assigned(found, reservation.candidate)
-        return version_of(found) if there and found.metadata.uid == item.uid else 0
 
     def _open(self, reservation: Reservation) -> bool:
         return self._core.reservations.get(reservation.id) is not None and reservation.state is State.UNCONFIRMED

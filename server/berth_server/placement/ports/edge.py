@@ -21,6 +21,9 @@ class NotFoundError(KubeError):
 class ConflictError(KubeError):
     """The version that the write carried is not the newest (409). Nothing was written."""
 
+    version: int = 0
+    """What the write carried; set by the Writer."""
+
 
 class GoneError(KubeError):
     """The version to watch from is older than the history kept (410): list again."""

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import pytest
@@ -10,7 +10,14 @@ import pytest
 from berth_server.driver.loop import OWNER
 from berth_server.observability.metrics import SYNC_RESULTS
 from berth_server.placement.failures import PlacementError
-from berth_server.placement.ports import FencedError, NotFoundError, OutcomeUnknownError, RefusedError, ThrottledError
+from berth_server.placement.ports import (
+    FencedError,
+    KubeError,
+    NotFoundError,
+    OutcomeUnknownError,
+    RefusedError,
+    ThrottledError,
+)
 from berth_server.placement.questions import PlanQuestion
 from tests.builders import pod, run
 from tests.harness import Harness
@@ -85,6 +92,15 @@ class Attempt:
             await self.harness.rest()
             settler.cancel()
         return answer
+
+    async def repeated(self, *read_failures: KubeError) -> str:
+        """Something on the way sends the write twice, and the answer is that to the second copy."""
+        call, store = await self._in_flight(), self.harness.store
+        store.read_failures = list(read_failures)
+        for _ in range(2):
+            await store.land(store.writes[0])
+        await store.answer(store.writes[0])
+        return await call
 
     async def after(self, change: str, *, seen: bool = True) -> str:
         """Something happens between Plan and Bind."""
@@ -166,6 +182,8 @@ EXITS: Mapping[str, tuple[Exit, After]] = {
     "422": refusal(422, "Invalid"),
     "404": (lambda a: a.after("deleted", seen=False), After("STALE_ITEM", "", "BACKOFF, 1 s", ERROR, "deleted")),
     "409": (lambda a: a.after("relabelled", seen=False), After("STALE_ITEM", "", "RETRY_DELAY, 1 s", CONFLICT)),
+    "409 after its own success": (Attempt.repeated, After("BOUND", "BOUND", **ASSIGNED)),
+    "409, and the read fails": (lambda a: a.repeated(KubeError("503")), replace(UNKNOWN, status="assigned")),
     "429": (lambda a: a.bind(ThrottledError("no", retry_after=7)), After("BIND_REFUSED", "", "BACKOFF, 7 s", ERROR)),
     "past the leader's fence": (lambda a: a.bind(FencedError("late")), After("NO_LEADER", "", "BACKOFF, 1 s", ERROR)),
     "unknown": (lambda a: a.bind(OutcomeUnknownError("504")), UNKNOWN),
