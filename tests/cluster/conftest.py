@@ -55,9 +55,11 @@ def releases() -> Mapping[str, Binaries]:
 def shared_cluster(binaries: Binaries, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """One API server for every test that keeps to its own namespaces and leaves the server alone.
 
-    It serves the Workload API, and all its gates are open.
+    It serves the Workload API, and all its gates are open. Requests of the user `reader` are in its `audit.log`.
     """
-    with running(binaries, tmp_path_factory.mktemp("cluster"), CRDS, flags=workload_flags()) as cluster:
+    folder = tmp_path_factory.mktemp("cluster")
+    audit = (f"--audit-policy-file={HERE / 'audit-policy.yaml'}", f"--audit-log-path={folder / 'audit.log'}")
+    with running(binaries, folder, CRDS, flags=(*workload_flags(), *audit)) as cluster:
         yield cluster
 
 

@@ -1,22 +1,81 @@
-"""A witness apart from Berth: follows the Runs from before the first one and judges every version of every Run."""
+"""A witness apart from Berth: follows items from before the first one and judges every version of each."""
 
 import asyncio
+import time
 from collections import Counter
-from collections.abc import AsyncIterator, Iterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager
 
 import msgspec
 
+from berth_server.framework.kinds import Kinds
+from berth_server.kinds.pod.eligibility import Claims
+from berth_server.kinds.pod.kind import PodKind
 from berth_server.kinds.run.item import item_of
+from berth_server.kinds.run.kind import RunKind
 from berth_server.kinds.run.objects import Run
+from berth_server.kube.cluster import KubernetesStore
+from berth_server.kube.scheme import Scheme
+from berth_server.objects.resources import Pod, Resource
 from berth_server.placement.ports import EventType, GoneError, WatchEvent
-from tests.builders import SCHEME
-from tests.cluster.api import JSON, WritableKubernetesStore, connected
+from tests.cluster.api import JSON, connected
 from tests.cluster.berth import until
 from tests.cluster.processes import Cluster
-from tests.listing import listed
+from tests.fakes.log import NullLog
+from tests.harness import new_metrics
 
 Amounts = Mapping[str, int]
+KINDS = Kinds([RunKind(), PodKind(Claims())])
+SCHEME = Scheme(KINDS.followed, KINDS.decoder)
+JSON_STORAGE = ("--storage-media-type=application/json",)
+
+
+class Ledger:
+    """Judges changes one by one. `capacity`: by UID of a Runtime Pod, or by name of a Node, where only `pods` counts.
+
+    `overcommits`: one line for each time that a candidate came to have too much.
+    """
+
+    def __init__(self, capacity: Mapping[str, Amounts]) -> None:
+        self.overcommits: list[str] = []
+        self._capacity = capacity
+        self._use: dict[str, Counter[str]] = {}
+        self._holds: dict[str, tuple[str, Amounts]] = {}
+        self._placed: dict[str, dict[int, str]] = {}
+
+    def see(self, event: WatchEvent) -> tuple[str, int] | None:
+        """Assert ONE, and return (UID, attempt) if the event is a new assignment."""
+        assert event.resource is not None
+        uid, (attempt, candidate, amounts) = event.resource.metadata.uid, _assignment(event.resource)
+        was_over = self._is_over(candidate)
+        if held := self._holds.pop(uid, None):
+            self._use[held[0]].subtract(held[1])
+        if event.type is EventType.DELETED:
+            self._placed.pop(uid, None)
+        if event.type is EventType.DELETED or not candidate:
+            return None
+        placed = self._placed.setdefault(uid, {})
+        is_new = attempt not in placed
+        assert placed.setdefault(attempt, candidate) == candidate, f"ONE: {uid} was on {placed} and is on {candidate}"
+        self._holds[uid] = (candidate, amounts)
+        self._use.setdefault(candidate, Counter()).update(amounts)
+        if self._is_over(candidate) and not was_over:
+            self.overcommits.append(f"{candidate} has {dict(self._use[candidate])} at {event.version}")
+        return (uid, attempt) if is_new else None
+
+    def _is_over(self, candidate: str) -> bool:
+        use = self._use.get(candidate, Counter())
+        return any(amount > self._capacity[candidate].get(resource, 0) for resource, amount in use.items())
+
+
+def _assignment(resource: Resource) -> tuple[int, str, Amounts]:
+    """Return the attempt, the candidate whose room it takes (empty: none), and how much."""
+    if isinstance(resource, Run):
+        item = item_of(resource, monotonic=0.0)
+        return item.attempt, item.assigned_uid if item.holds_capacity else "", dict(item.requests)
+    assert isinstance(resource, Pod)
+    assert resource.spec is not None
+    return 1, resource.spec.node_name or "", {"pods": 1}
 
 
 class Observer:
@@ -56,71 +115,54 @@ class Observer:
             for run in self.runs().values()
         )
 
-    def judge(self, *, over: set[str] | None = None) -> Counter[tuple[str, int]]:
-        """Replay: use never exceeds capacity, no (UID, attempt) is assigned twice. Return what was assigned.
-
-        `over`: takes the UIDs of Pods whose capacity was exceeded, which then is no failure.
-        """
-        where: dict[str, tuple[str, Amounts]] = {}
-        use: dict[str, Counter[str]] = {}
-        assigned: Counter[tuple[str, int]] = Counter()
-        placed: dict[tuple[str, int], str] = {}
+    def judge(self) -> Counter[tuple[str, int]]:
+        """Replay: use never exceeds capacity, no (UID, attempt) is assigned twice. Return what was assigned."""
+        ledger, assigned = Ledger(self.capacity), Counter[tuple[str, int]]()
         for event in self.events:
-            assert isinstance(event.resource, Run)
-            item = item_of(event.resource, monotonic=0.0)
-            pod, amounts = where.pop(item.uid, ("", {}))
-            if pod:
-                use[pod].subtract(amounts)
-            if event.type is EventType.DELETED or not item.holds_capacity:
-                continue
-            key = (item.uid, item.attempt)
-            if key not in placed:
-                placed[key] = item.assigned_uid
+            if key := ledger.see(event):
                 assigned[key] += 1
-            assert placed[key] == item.assigned_uid, f"ONE: {key} was on {placed[key]} and is on {item.assigned_uid}"
-            where[item.uid] = (item.assigned_uid, dict(item.requests))
-            taken = use.setdefault(item.assigned_uid, Counter())
-            taken.update(dict(item.requests))
-            for resource, amount in taken.items():
-                most = self.capacity[item.assigned_uid].get(resource, 0)
-                if over is not None and amount > most:
-                    over.add(item.assigned_uid)
-                    continue
-                assert amount <= most, f"CAP: {amount} {resource} of {most} on {item.assigned_uid} at {event.version}"
+        assert not ledger.overcommits, f"CAP: {ledger.overcommits}"
         return assigned
+
+
+async def changes(cluster: Cluster, kind: str, since: int) -> AsyncGenerator[WatchEvent]:
+    """Yield every change of Runs or of Pods after a version, on a connection of its own.
+
+    Pods are followed across a restart of the API server only if it runs with JSON_STORAGE.
+    """
+    async with connected(cluster.kubeconfig()) as api:
+        store = KubernetesStore(api.connection, SCHEME, new_metrics(KINDS), NullLog(), time.monotonic)
+        while True:
+            try:
+                async for event in store.watch(kind, since):
+                    since = max(since, event.version)
+                    if event.type is not EventType.BOOKMARK:
+                        yield event
+            except GoneError:
+                # An API server that was restarted begins its history anew; etcd has all of it.
+                newest = cluster.revision()
+                for event in _history(cluster, since, kind):
+                    yield event
+                    newest = max(newest, event.version)
+                since = newest
+                await asyncio.sleep(0.2)
 
 
 @asynccontextmanager
 async def observing(cluster: Cluster) -> AsyncIterator[Observer]:
     """Observe on a connection of its own, straight to the API server."""
-    observer = Observer()
-    async with connected(cluster.kubeconfig()) as api:
-        store = WritableKubernetesStore(api.connection)
-        since = (await listed(store, "Run")).version
+    observer, since = Observer(), cluster.revision()
 
-        async def follow() -> None:
-            version = since
-            while True:
-                try:
-                    async for event in store.watch("Run", version):
-                        version = max(version, event.version)
-                        if event.type is not EventType.BOOKMARK:
-                            observer.events.append(event)
-                except GoneError:
-                    # An API server that was restarted begins its history anew; etcd has all of it.
-                    newest = cluster.revision()
-                    for event in _history(cluster, version):
-                        observer.events.append(event)
-                        newest = max(newest, event.version)
-                    version = newest
-                    await asyncio.sleep(0.2)
+    async def follow() -> None:
+        async for event in changes(cluster, "Run", since):
+            observer.events.append(event)
 
-        task = asyncio.create_task(follow())
-        try:
-            yield observer
-        finally:
-            task.cancel()
-            await asyncio.gather(task, return_exceptions=True)
+    task = asyncio.create_task(follow())
+    try:
+        yield observer
+    finally:
+        task.cancel()
+        await asyncio.gather(task, return_exceptions=True)
 
 
 def replayed(cluster: Cluster, since: int, *pods: JSON) -> Observer:
@@ -131,10 +173,10 @@ def replayed(cluster: Cluster, since: int, *pods: JSON) -> Observer:
     return observer
 
 
-def _history(cluster: Cluster, since: int) -> Iterator[WatchEvent]:
-    for kind, version, raw in cluster.history("kruntimes.io/runs", since):
+def _history(cluster: Cluster, since: int, kind: str = "Run") -> Iterator[WatchEvent]:
+    for change, version, raw in cluster.history({"Run": "kruntimes.io/runs", "Pod": "pods"}[kind], since):
         raw["metadata"]["resourceVersion"] = str(version)
-        yield WatchEvent(EventType(kind), "Run", version, SCHEME.decoder.decode("Run", msgspec.json.encode(raw)))
+        yield WatchEvent(EventType(change), kind, version, SCHEME.decoder.decode(kind, msgspec.json.encode(raw)))
 
 
 async def until_phase(observer: Observer, phase: str, count: int, *, patience: float = 90.0) -> None:

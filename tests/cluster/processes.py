@@ -26,8 +26,8 @@ import yaml
 from tests.cluster.binaries import Binaries
 
 READY_SECONDS: Final = 60.0
-USERS: Final = {"admin": "system:masters", "nobody": "tests"}
-"""User -> group. `admin` may do everything; `nobody` has no right at all."""
+USERS: Final = {"admin": "system:masters", "nobody": "tests", "revoked": "tests", "reader": "system:masters"}
+"""User -> group. `admin` and `reader` may do everything; the others have no right unless a test gives them one."""
 _ALONE: Final = (
     # It would refuse 127.0.0.1 as the address of the Service `kubernetes`.
     "--endpoint-reconciler-type=none",

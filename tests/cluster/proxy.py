@@ -1,11 +1,14 @@
 """A proxy in front of the API server that does to chosen requests what networks do.
 
-One connection carries one request. What a test does not choose passes unchanged, watches too.
+One connection carries one request. What a test does not choose passes unchanged, watches too. The faults are in
+`faults` and `watch_faults`.
 """
 
 import asyncio
 import re
+import socket
 import ssl
+import struct
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
@@ -14,6 +17,9 @@ from urllib.parse import urlsplit
 import msgspec
 
 from tests.cluster.processes import Cluster, unverified
+
+_CHUNKED = b"Transfer-Encoding: chunked\r\n"
+_CHUNK_SIZE = re.compile(rb"([0-9a-f]+)\r\n")
 
 
 @dataclass(frozen=True)
@@ -41,8 +47,8 @@ class Request:
 
     @property
     def is_assignment(self) -> bool:
-        """Whether it assigns a Run."""
-        return self.method == "PATCH" and b'"assignedPodUID"' in self.body
+        """Whether it assigns a Run or binds a Pod."""
+        return "/binding?" in self.target or (self.method == "PATCH" and b'"assignedPodUID":"' in self.body)
 
     @property
     def is_message(self) -> bool:
@@ -60,7 +66,7 @@ class Exchange:
     """One request on its way.
 
     `silent`: what the server says is read, and not passed on. `rewrite`: what is made of each piece of it, of the same
-    length, as the answer says how long it is.
+    length, as the answer says how long it is. `code`: of the answer that is passed on, 0 until it comes.
     """
 
     request: Request
@@ -68,6 +74,7 @@ class Exchange:
     cluster: Cluster
     silent: bool = False
     rewrite: Callable[[bytes], bytes] = bytes
+    code: int = 0
     _reader: asyncio.StreamReader | None = field(default=None, repr=False)
     _writer: asyncio.StreamWriter | None = field(default=None, repr=False)
 
@@ -98,12 +105,33 @@ class Exchange:
         """Pass the server's answer on as it comes."""
         assert self._reader is not None
         while chunk := await self._reader.read(65536):
+            self.code = self.code or int(chunk.split(b" ", 2)[1])
             if not self.silent:
                 self.client.write(self.rewrite(chunk))
                 await self.client.drain()
         if self.silent:
             # The server ended the stream, and the client must not see that either.
             await asyncio.Event().wait()
+
+    async def bursts(self) -> AsyncIterator[list[bytes]]:
+        """Pass the head of a watch's answer on, and yield its lines, as many at once as have come.
+
+        The caller writes them to `client` without framing.
+        """
+        assert self._reader is not None
+        head = await self._reader.readuntil(b"\r\n\r\n")
+        self.client.write(head.replace(_CHUNKED, b""))
+        if _CHUNKED not in head:
+            self.client.write(await self.answer())
+            return
+        framed, text = b"", b""
+        while more := await self._reader.read(2**20):
+            framed += more
+            while (size := _CHUNK_SIZE.match(framed)) and len(framed) >= (end := size.end() + int(size[1], 16)) + 2:
+                text, framed = text + framed[size.end() : end], framed[end + 2 :]
+            *lines, text = text.split(b"\n")
+            if lines:
+                yield lines
 
     async def reply(self, code: int, body: object, *, retry_after: str = "") -> None:
         """Answer in the server's place."""
@@ -115,6 +143,10 @@ class Exchange:
 
     def reset(self) -> None:
         """Break the client's connection, and let go of the server."""
+        if not self.client.is_closing():
+            # Without lingering the system sends RST in place of FIN.
+            linger = struct.pack("ii", 1, 0)
+            self.client.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
         self.client.transport.abort()
         self.close()
 
@@ -144,11 +176,16 @@ class Proxy:
         self.seen: list[Request] = []
         self._cluster = cluster
         self._chosen: list[_Chosen] = []
+        self._standing: list[tuple[Callable[[Request], bool], Fault]] = []
         self._tasks: set[asyncio.Task[None]] = set()
 
     def on(self, match: Callable[[Request], bool], fault: Fault, *, times: int = 1) -> None:
-        """Do `fault` to the next requests that match."""
+        """Do `fault` to the next requests that match. Calls with the same `match` make a script, in their order."""
         self._chosen.append(_Chosen(match, fault, times))
+
+    def always(self, match: Callable[[Request], bool], fault: Fault) -> None:
+        """Do `fault` to every request that matches, unless `on` has chosen it. These are not kept in `seen`."""
+        self._standing.append((match, fault))
 
     @property
     def watches(self) -> list[Exchange]:
@@ -167,6 +204,10 @@ class Proxy:
             await self._fault_of(exchange.request)(exchange)
         except (OSError, asyncio.IncompleteReadError, asyncio.CancelledError):
             pass
+        except RuntimeError:
+            # How uvloop refuses a write to a connection that is closed.
+            if not client.is_closing():
+                raise
         finally:
             if exchange is not None:
                 self.open.discard(exchange)
@@ -189,7 +230,7 @@ class Proxy:
                     self._chosen.remove(chosen)
                 self.seen.append(request)
                 return chosen.fault
-        return passing
+        return next((fault for match, fault in self._standing if match(request)), passing)
 
 
 async def passing(exchange: Exchange) -> None:
@@ -200,45 +241,6 @@ async def passing(exchange: Exchange) -> None:
         exchange.reset()
         return
     await exchange.relay()
-
-
-def breaking_objects(piece: bytes) -> bytes:
-    """Rewrite every object so that it can't be decoded; who it is can be read all the same."""
-    return re.sub(rb'("creationTimestamp":)("[^"]*")', lambda found: found[1] + b"7".ljust(len(found[2])), piece)
-
-
-async def passing_broken_objects(exchange: Exchange) -> None:
-    """Pass everything on, with objects that can't be decoded."""
-    exchange.rewrite = breaking_objects
-    await passing(exchange)
-
-
-async def resetting(exchange: Exchange) -> None:
-    """Break the connection before anything reaches the server."""
-    exchange.reset()
-
-
-async def losing_the_answer(exchange: Exchange) -> None:
-    """Let the server act, then break the connection."""
-    await exchange.send()
-    await exchange.answer()
-    exchange.reset()
-
-
-async def failing_after_it_landed(exchange: Exchange) -> None:
-    """Let the server act, and answer 500."""
-    await exchange.send()
-    await exchange.answer()
-    await exchange.reply(500, {"kind": "Status", "code": 500, "reason": "InternalError", "message": "etcd timed out"})
-
-
-def answering(code: int, body: object, *, retry_after: str = "") -> Fault:
-    """Return what answers in the server's place."""
-
-    async def answer(exchange: Exchange) -> None:
-        await exchange.reply(code, body, retry_after=retry_after)
-
-    return answer
 
 
 async def _read(reader: asyncio.StreamReader) -> Request:

@@ -1,27 +1,29 @@
-"""Replicas of berth-server as processes, each behind a proxy of its own, and a load that never ends.
+"""Replicas of berth-server as processes, each behind a proxy of its own.
 
 What each of them sends is seen on its proxy, so "the old leader sends nothing any more" is checked on the wire.
 """
 
 import asyncio
 import signal
+import sys
 import time
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+import urllib.request
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field
+from math import inf
 from typing import Self
 
-from berth_server.kinds.run.objects import Run
-from berth_server.placement.ports import EventType, KubeError, NotFoundError
-from tests.cluster.api import Api, path_of
-from tests.cluster.kruntimes import run_manifest
-from tests.cluster.observer import Observer
-from tests.cluster.processes import Cluster
+from prometheus_client.parser import text_string_to_metric_families
+
+from berth_server.kube.connection import UNACKNOWLEDGED_SECONDS, WRITE_CONNECT_SECONDS
+from berth_server.kube.election import Timing
+from tests.cluster.processes import Cluster, free_port
 from tests.cluster.proxy import Exchange, Fault, Proxy, Request, passing, proxying
 from tests.e2e.process import Process
 
-RUN_SECONDS = 0.5
-"""How long an assigned Run keeps its room."""
+_TIMING = Timing()
+FENCE_SECONDS = _TIMING.lease - _TIMING.margin - _TIMING.write + WRITE_CONNECT_SECONDS + UNACKNOWLEDGED_SECONDS
+"""After a renewal, how long a write may still arrive: the fence, and the time that the election allows for the way."""
 
 
 def is_write(request: Request) -> bool:
@@ -38,14 +40,18 @@ def is_of_lease(request: Request) -> bool:
 class Replica:
     """One process. `writes`: when each of its writes came to its proxy, and what it was.
 
-    `lease_fault`: what happens to its requests about the Lease.
+    `lease_fault`: what happens to its requests about the Lease. `renewed`: when its last renewal was passed on.
+    `late`: how many writes came after its fence time.
     """
 
     process: Process
     proxy: Proxy
     stack: AsyncExitStack
+    metrics_url: str
     writes: list[tuple[float, str]] = field(default_factory=list)
     lease_fault: Fault = passing
+    renewed: float = -inf
+    late: int = 0
 
     async def until_serving(self) -> None:
         """Wait until it serves; then `process.listen` has its addresses."""
@@ -74,24 +80,39 @@ class Replica:
     async def carry_write(self, exchange: Exchange) -> None:
         """Take note of a write, and pass it on."""
         self.writes.append((time.monotonic(), f"{exchange.request.method} {exchange.request.target}"))
+        self.late += time.monotonic() > self.renewed + FENCE_SECONDS
         await passing(exchange)
 
     async def carry_lease(self, exchange: Exchange) -> None:
         """Do to a request about the Lease what the test says."""
+        before = self.renewed
+        if exchange.request.method != "GET" and self.lease_fault is passing:
+            self.renewed = time.monotonic()
         await self.lease_fault(exchange)
+        if exchange.code == 409:
+            self.renewed = before
+
+    def metric(self, name: str) -> float:
+        """Scrape a series without labels."""
+        with urllib.request.urlopen(self.metrics_url, timeout=30) as answer:
+            families = text_string_to_metric_families(answer.read().decode())
+        return next(sample.value for family in families for sample in family.samples if sample.name == name)
 
 
-async def start(cluster: Cluster, *flags: str) -> Replica:
-    """Start a replica; it is not waited for."""
+async def start(cluster: Cluster, *flags: str, user: str = "admin") -> Replica:
+    """Start a replica; it is not waited for. See `skewed` for its wall clock."""
     stack = AsyncExitStack()
     proxy = await stack.enter_async_context(proxying(cluster))
+    # An address that no other test uses: nobody takes the port while the process starts.
+    metrics = f"127.0.0.2:{free_port()}"
     process = Process(
-        *("--cluster", "kubernetes", "--kubeconfig", str(cluster.kubeconfig(server=proxy.url))),
-        *("--log-format", "json", "--listen", "127.0.0.1:0", "--metrics-listen", "off", "--events", "off", *flags),
+        *("--cluster", "kubernetes", "--kubeconfig", str(cluster.kubeconfig(user, server=proxy.url))),
+        *("--log-format", "json", "--listen", "127.0.0.1:0", "--metrics-listen", metrics, "--events", "off", *flags),
+        wrapper=(sys.executable, "-m", "tests.cluster.skewed"),
     )
-    replica = Replica(process, proxy, stack)
-    proxy.on(is_write, replica.carry_write, times=10**9)
-    proxy.on(is_of_lease, replica.carry_lease, times=10**9)
+    replica = Replica(process, proxy, stack, f"http://{metrics}/metrics")
+    proxy.always(is_write, replica.carry_write)
+    proxy.always(is_of_lease, replica.carry_lease)
     return replica
 
 
@@ -126,82 +147,3 @@ class Pair:
         self.leader, self.follower = self.follower, await start(self._cluster, *self._flags)
         await self.follower.until_serving()
         await self.follower.until("another replica leads")
-
-
-class Load:
-    """Runs that come, are assigned, and go."""
-
-    def __init__(self, api: Api, namespace: str, observer: Observer, per_second: float) -> None:
-        self._api = api
-        self._namespace = namespace
-        self._observer = observer
-        self._per_second = per_second
-        self.created = 0
-
-    async def run(self) -> None:
-        """Create and delete until cancelled."""
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._end())
-            while True:
-                self.created += 1
-                tasks.create_task(self._create(f"r{self.created}"))
-                await asyncio.sleep(1 / self._per_second)
-
-    async def _create(self, name: str) -> None:
-        # An API server that is away, for one: the next one comes anyway.
-        with suppress(KubeError):
-            await self._api.create(run_manifest(self._namespace, name))
-
-    async def _delete(self, name: str) -> bool:
-        try:
-            await self._api.send("DELETE", path_of("Run", self._namespace, name))
-        except NotFoundError:
-            return True
-        except KubeError:
-            return False
-        return True
-
-    async def _end(self) -> None:
-        place, ends = 0, list[tuple[float, str]]()
-        while True:
-            for event in self._observer.events[place:]:
-                place += 1
-                if is_assigned(event.resource) and event.type is not EventType.DELETED:
-                    ends.append((time.monotonic() + RUN_SECONDS, event.resource.metadata.name))  # type: ignore[union-attr]
-            while ends and ends[0][0] <= time.monotonic():
-                # One that is not deleted would keep its room for ever, and after a few outages there is none left.
-                if not await self._delete(ends[0][1]):
-                    break
-                ends.pop(0)
-            await asyncio.sleep(0.05)
-
-
-def is_assigned(resource: object) -> bool:
-    """Whether it is a Run that was just assigned."""
-    return isinstance(resource, Run) and resource.status is not None and resource.status.phase == "Scheduled"
-
-
-async def next_bind(observer: Observer, *, patience: float = 60.0) -> float:
-    """Wait for the next assignment that the observer sees; return when that was."""
-    seen = len(observer.events)
-    async with asyncio.timeout(patience):
-        while not any(is_assigned(each.resource) for each in observer.events[seen:]):
-            await asyncio.sleep(0.01)
-    return time.monotonic()
-
-
-@asynccontextmanager
-async def loaded(api: Api, namespace: str, observer: Observer, per_second: float) -> AsyncIterator[Load]:
-    """Let the load go on."""
-    load = Load(api, namespace, observer, per_second)
-    task = asyncio.create_task(load.run())
-    try:
-        yield load
-    finally:
-        task.cancel()
-        await asyncio.gather(task, return_exceptions=True)
-
-
-async def hanging(_exchange: Exchange) -> None:
-    """Say nothing, for ever."""
-    await asyncio.Event().wait()

@@ -1,45 +1,58 @@
 """One thing that goes wrong with a leader under load, from its beginning to the first bind of the next one.
 
-Run as a program it does so many rounds of each, in a random order, and writes a report.
+`soak_leader` does many rounds of each.
 """
 
 import asyncio
 import json
 import signal
-import sys
 import time
-from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from datetime import datetime
+from functools import partial
+from math import ceil
 from pathlib import Path
 from random import Random
-from tempfile import TemporaryDirectory
 from typing import Final
 
-from tests.cluster.api import admin
-from tests.cluster.binaries import obtain
-from tests.cluster.kruntimes import add_pod, beating
-from tests.cluster.observer import Observer, observing
+from berth_server.kube.connection import CONNECTIONS
+from berth_server.kube.election import Timing
+from tests.cluster.berth import until
+from tests.cluster.binaries import Binaries
+from tests.cluster.faults import (
+    failing,
+    hanging,
+)
+from tests.cluster.observer import JSON_STORAGE
 from tests.cluster.processes import Cluster, running
-from tests.cluster.proxy import answering
-from tests.cluster.replicas import Pair, hanging, loaded, next_bind
+from tests.cluster.replicas import Pair
+from tests.cluster.skewed import HOUR
+from tests.cluster.tenant import SCHEDULER, Tenant, tenant_on
 
 CRDS: Final = Path(__file__).parent / "crds"
-PODS: Final = 10
-SLOTS: Final = 2
-"""Of all Runtime Pods about half is in use, so that a view that is behind would soon assign too much."""
+CANDIDATES: Final = 10
+RATES: Final = {"Run": 50.0, "Pod": 20.0}
+"""Items a second. There are slots for two seconds of them, so the backlog of a failover fills every candidate."""
 AWAY_SECONDS: Final = 4.0
-UNAVAILABLE: Final = {"kind": "Status", "code": 500, "reason": "InternalError", "message": "etcd is not well"}
+WITHIN: Final = {"kill -9": 20.0, "SIGTERM": 3.0, "lease requests hang": 20.0, "lease requests refused": 20.0}
+"""Seconds to the first bind of the next leader."""
 
 
 @dataclass
 class Outcome:
-    """`seconds`: from the fault to the first bind of the next leader. `late`: writes of the old one since then."""
+    """`seconds`: from the fault to the first bind after it. `late`: writes of the old leader after its fence time."""
 
     fault: str
     seconds: float
     late: int = 0
+    overcommits: int = 0
+
+    @property
+    def is_in_time(self) -> bool:
+        """Whether work went on as soon as it must."""
+        return self.seconds <= WITHIN.get(self.fault, 60.0)
 
 
 @dataclass
@@ -48,32 +61,40 @@ class Scene:
 
     cluster: Cluster
     pair: Pair
-    observer: Observer
+    tenant: Tenant
     random: Random
     outcomes: list[Outcome] = field(default_factory=list)
 
-    def overcommitted(self) -> set[str]:
-        """Judge everything that happened so far; return the Pods that ever got too much."""
-        over: set[str] = set()
-        self.observer.judge(over=over)
-        return over
+    async def play(self, fault: str) -> Outcome:
+        """Do one round. Only writes in flight at a stop may be late or overcommit, and the next leader counts that."""
+        follower = self.pair.follower
+        counted = await asyncio.to_thread(follower.metric, "berth_overcommits_total")
+        outcome = await FAULTS[fault](self)
+        await asyncio.gather(*map(self.tenant.next_bind, RATES))
+        outcome.overcommits = len(self.tenant.ledger.overcommits) - sum(each.overcommits for each in self.outcomes)
+        self.outcomes.append(outcome)
+        assert outcome.overcommits <= outcome.late <= (CONNECTIONS if outcome.fault == "SIGSTOP" else 0), outcome
+        if outcome.overcommits:
+            want = counted + outcome.overcommits
+            await until(lambda: follower.metric("berth_overcommits_total") >= want, "each overcommit is counted")
+        return outcome
 
 
 async def kill(scene: Scene) -> Outcome:
     """The process is gone between two instructions."""
     began = time.monotonic()
     scene.pair.leader.process.signal(signal.SIGKILL)
-    leads, bound = await _taken_over(scene)
-    return await _outcome(scene, "kill -9", bound - began, leads)
+    bound = await _taken_over(scene)
+    return await _outcome(scene, "kill -9", bound - began)
 
 
 async def end(scene: Scene) -> Outcome:
     """It is told to end, and ends in order."""
     began = time.monotonic()
     scene.pair.leader.process.signal(signal.SIGTERM)
-    leads, bound = await _taken_over(scene)
+    bound = await _taken_over(scene)
     assert await scene.pair.leader.exit_code() == 0, scene.pair.leader.last_words()
-    return await _outcome(scene, "SIGTERM", bound - began, leads)
+    return await _outcome(scene, "SIGTERM", bound - began)
 
 
 async def freeze(scene: Scene) -> Outcome:
@@ -96,7 +117,7 @@ async def hang(scene: Scene) -> Outcome:
 async def refuse(scene: Scene) -> Outcome:
     """Its requests about the Lease are refused."""
     began = time.monotonic()
-    scene.pair.leader.lease_fault = answering(500, UNAVAILABLE)
+    scene.pair.leader.lease_fault = failing(500)
     return await _lost(scene, "lease requests refused", began)
 
 
@@ -107,9 +128,31 @@ async def restart(scene: Scene) -> Outcome:
     await asyncio.sleep(AWAY_SECONDS)
     scene.cluster.apiserver.start()
     await asyncio.to_thread(scene.cluster.wait_ready)
-    outcome = Outcome("API server restarted", await next_bind(scene.observer) - began)
+    outcome = Outcome("API server restarted", await scene.tenant.next_bind() - began)
     await _put_right(scene)
     return outcome
+
+
+async def step_clocks(scene: Scene, hours: int) -> Outcome:
+    """Its wall clock jumps, and the follower's the other way, for longer than a lease. It leads on and binds Pods.
+
+    Runs wait, since every heartbeat is an hour off. The time is from setting the clocks right to the first Run.
+    """
+    pair, tenant = scene.pair, scene.tenant
+    there, back = (signal.SIGUSR1, signal.SIGUSR2)[::hours]
+    path = f"/apis/coordination.k8s.io/v1/namespaces/{tenant.namespace}/leases/berth"
+    before = (await tenant.api.send("GET", path))["spec"]
+    pair.leader.process.signal(there)
+    pair.follower.process.signal(back)
+    await asyncio.sleep(Timing().lease + 1)
+    await tenant.next_bind("Pod")
+    lease = (await tenant.api.send("GET", path))["spec"]
+    assert round((datetime.fromisoformat(lease["renewTime"]).timestamp() - time.time()) / HOUR) == hours
+    assert (lease["holderIdentity"], pair.follower.writes) == (before["holderIdentity"], [])
+    began = time.monotonic()
+    pair.leader.process.signal(back)
+    pair.follower.process.signal(there)
+    return Outcome(f"wall clock {hours:+} h", await tenant.next_bind("Run") - began)
 
 
 FAULTS: Final[Mapping[str, Callable[[Scene], Awaitable[Outcome]]]] = {
@@ -120,6 +163,8 @@ FAULTS: Final[Mapping[str, Callable[[Scene], Awaitable[Outcome]]]] = {
     "hang": hang,
     "refuse": refuse,
     "restart": restart,
+    "clock-ahead": partial(step_clocks, hours=1),
+    "clock-behind": partial(step_clocks, hours=-1),
 }
 
 
@@ -135,30 +180,30 @@ async def _frozen(scene: Scene, seconds: float) -> Outcome:
     await asyncio.wait((ended, taken), timeout=12, return_when=asyncio.FIRST_COMPLETED)
     if not ended.done() and not taken.done():
         old.process.signal(signal.SIGTERM)
-    leads, bound = await taken
+    bound = await taken
     assert await ended in {0, 1}
-    return await _outcome(scene, "SIGSTOP", bound - began, leads)
+    return await _outcome(scene, "SIGSTOP", bound - began)
 
 
 async def _lost(scene: Scene, fault: str, began: float) -> Outcome:
-    leads, bound = await _taken_over(scene)
+    bound = await _taken_over(scene)
     assert await scene.pair.leader.exit_code() == 1, "a leader that can't renew ends by itself"
-    outcome = await _outcome(scene, fault, bound - began, leads)
-    assert outcome.late == 0, "a process that runs sends nothing after its time"
-    return outcome
+    return await _outcome(scene, fault, bound - began)
 
 
-async def _taken_over(scene: Scene) -> tuple[float, float]:
-    """Wait for the next leader; return when it leads, and when the first bind after that was seen."""
-    leads = await scene.pair.follower_leads()
-    return leads, await next_bind(scene.observer)
+async def _taken_over(scene: Scene) -> float:
+    """Wait for the next leader; return when the first bind after that was seen."""
+    await scene.pair.follower_leads()
+    return await scene.tenant.next_bind()
 
 
-async def _outcome(scene: Scene, fault: str, seconds: float, leads: float) -> Outcome:
+async def _outcome(scene: Scene, fault: str, seconds: float) -> Outcome:
     """Tell how it went, and put another replica in the place of the one that ended."""
-    late = sum(at > leads for at, _ in scene.pair.leader.writes)
+    old, new = scene.pair.leader, scene.pair.follower
+    # A lease that is released ends before its fence time.
+    overlapping = sum(at > new.writes[0][0] for at, _ in old.writes) if new.writes else 0
     await scene.pair.replace()
-    return Outcome(fault, seconds, late)
+    return Outcome(fault, seconds, max(old.late, overlapping))
 
 
 async def _put_right(scene: Scene) -> None:
@@ -171,66 +216,19 @@ async def _put_right(scene: Scene) -> None:
 
 
 @asynccontextmanager
-async def scene_on(cluster: Cluster, *, per_second: float, seed: int = 0) -> AsyncIterator[Scene]:
-    """Start Runtime Pods, a load, a witness and two replicas."""
-    async with admin(cluster) as api, observing(cluster) as observer:
-        namespace = await api.new_namespace()
-        pods = [await add_pod(api, namespace, f"p{index}", {"runs": SLOTS}) for index in range(PODS)]
-        observer.knows(*pods)
+async def scene_on(binaries: Binaries, folder: Path, *, load: float, seed: int = 0) -> AsyncIterator[Scene]:
+    """Start an API server, candidates, a witness and two replicas. `load`: the share of RATES that arrives."""
+    rates = {kind: rate * load for kind, rate in RATES.items()}
+    slots = {kind: [ceil(2 * rate / CANDIDATES)] * CANDIDATES for kind, rate in rates.items()}
+    config = folder / "berth.yaml"
+    config.write_text(json.dumps({"kinds": {"pod": {"mode": "schedule", "schedulerNames": [SCHEDULER]}}}))
+    with running(binaries, folder, CRDS, flags=JSON_STORAGE) as cluster:
         async with (
-            beating(api, pods),
-            Pair(cluster, "--lease-name", f"berth-{namespace}") as pair,
-            loaded(api, namespace, observer, per_second),
+            tenant_on(cluster, slots) as tenant,
+            Pair(
+                cluster, "--config", str(config), "--lease-namespace", tenant.namespace, "--lease-name", "berth"
+            ) as pair,
+            tenant.loaded(rates),
         ):
-            await next_bind(observer)
-            yield Scene(cluster, pair, observer, Random(seed))
-        await api.clear(namespace)
-
-
-async def soak(cluster: Cluster, rounds: int, seed: int) -> Scene:
-    """Do so many rounds of each fault, in a random order."""
-    async with scene_on(cluster, per_second=15.0, seed=seed) as scene:
-        faults = list(FAULTS) * rounds
-        scene.random.shuffle(faults)
-        for place, fault in enumerate(faults, 1):
-            outcome = await FAULTS[fault](scene)
-            scene.outcomes.append(outcome)
-            print(f"{place}/{len(faults)} {json.dumps(vars(outcome))}", flush=True)
-            await asyncio.sleep(scene.random.uniform(0, 3))
-        return scene
-
-
-def report(scene: Scene, rounds: int) -> str:
-    """Write what happened, as a table."""
-    over, assigned = scene.overcommitted(), scene.observer.judge(over=set())
-    found = defaultdict(list)
-    for outcome in scene.outcomes:
-        found[outcome.fault].append(outcome)
-    rows = [
-        f"| {fault} | {len(each)} | {sorted(x.seconds for x in each)[len(each) // 2]:.1f} |"
-        f" {max(x.seconds for x in each):.1f} | {sum(x.late for x in each)} |"
-        for fault, each in sorted(found.items())
-    ]
-    return "\n".join(
-        [
-            "| fault | rounds | first bind after, median (s) | longest (s) | late writes |",
-            "|---|---|---|---|---|",
-            *rows,
-            "",
-            f"{rounds} rounds of each fault; {len(assigned)} assignments, none of them twice.",
-            f"{len(over)} Runtime Pods ever had more than they can hold.",
-        ]
-    )
-
-
-def main() -> None:
-    """`python -m tests.cluster.rounds ROUNDS [SEED]`."""
-    rounds, seed = int(sys.argv[1]), int(sys.argv[2]) if len(sys.argv) > 2 else 0
-    binaries = obtain(sys.stderr)
-    assert binaries is not None, "there is no API server: see make apiserver"
-    with TemporaryDirectory() as folder, running(binaries, Path(folder), CRDS) as cluster:
-        print(report(asyncio.run(soak(cluster, rounds, seed)), rounds))
-
-
-if __name__ == "__main__":
-    main()
+            await tenant.next_bind()
+            yield Scene(cluster, pair, tenant, Random(seed))

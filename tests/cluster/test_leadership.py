@@ -1,43 +1,73 @@
 """Two replicas under load on a real API server: leaders that end, crash, stand still, or can't renew."""
 
 import asyncio
+import json
 import signal
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from pathlib import Path
 
 import grpc
 import pytest
 
 import berth
+from berth_server.placement.questions import BindQuestion, ExistingItem, PlanQuestion
 from tests.cluster.api import JSON, Api, admin, path_of
+from tests.cluster.berth import serving, until
+from tests.cluster.binaries import Binaries
+from tests.cluster.faults import resetting
 from tests.cluster.kruntimes import add_pod, beating, run_manifest
 from tests.cluster.observer import observing
 from tests.cluster.processes import Cluster
-from tests.cluster.replicas import Pair, Replica, is_of_lease, start
+from tests.cluster.proxy import Exchange, passing, proxying
+from tests.cluster.replicas import Pair, Replica, is_write, start
 from tests.cluster.rounds import FAULTS, scene_on
+from tests.cluster.tenant import tenant_on
 
 pytestmark = pytest.mark.cluster
-WITHIN = {"kill": 20.0, "end": 3.0, "hang": 20.0, "refuse": 20.0}
-"""Seconds to the first bind of the next leader."""
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/{}/leases"
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(400)
-async def test_leaders_fail(new_cluster: Callable[[], Cluster]) -> None:
-    """Each Run is assigned once whatever happens, no Runtime Pod gets too much, and work goes on in time."""
-    async with scene_on(new_cluster(), per_second=15.0) as scene:
-        for fault, round_of in FAULTS.items():
-            outcome = await round_of(scene)
-            assert outcome.seconds <= WITHIN.get(fault, 60.0), outcome
-            # Only a process that stood still between its last look and the write can be late.
-            assert len(scene.overcommitted()) <= outcome.late, outcome
+@pytest.mark.timeout(600)
+async def test_leaders_fail(binaries: Binaries, tmp_path: Path) -> None:
+    """Each Run and Pod is assigned once whatever happens, no candidate gets too much, and work goes on in time."""
+    async with scene_on(binaries, tmp_path, load=0.2) as scene:
+        for fault in FAULTS:
+            outcome = await scene.play(fault)
+            assert outcome.is_in_time, outcome
+
+
+async def test_a_write_in_flight_at_a_stop_is_counted(shared_cluster: Cluster) -> None:
+    """The one way to overcommit: a write passes the fence, and leaves only after the next leader has used the slot."""
+    in_flight, resumed = asyncio.Event(), asyncio.Event()
+
+    async def stopped(exchange: Exchange) -> None:
+        in_flight.set()
+        await resumed.wait()
+        await passing(exchange)
+
+    async with tenant_on(shared_cluster, {"Run": [1]}) as tenant, proxying(shared_cluster) as proxy:
+        proxy.on(lambda request: request.is_assignment, stopped)
+        proxy.always(is_write, resetting)
+        await tenant.create("Run", "a")
+        async with serving(shared_cluster.kubeconfig(server=proxy.url)):
+            await until(in_flight.is_set, "the old leader's write is in flight")
+            await tenant.create("Run", "b")
+            async with serving(shared_cluster.kubeconfig(), driven=False) as new:
+                planned = await new.service.plan(PlanQuestion(ExistingItem("Run", tenant.namespace, "b"), "caller"))
+                await new.service.bind(BindQuestion(planned.reservation_id, "caller"))
+                resumed.set()
+                await until(lambda: new.metric("berth_overcommits_total") == 1, "the overcommit is counted")
+                assert new.metric("berth_overcommitted_candidates") == 1
+        await tenant.caught_up()
+        assert len(tenant.ledger.overcommits) == 1
 
 
 @asynccontextmanager
-async def replica(cluster: Cluster, *flags: str) -> AsyncIterator[Replica]:
+async def replica(cluster: Cluster, *flags: str, user: str = "admin") -> AsyncIterator[Replica]:
     """Run one replica until the block ends."""
-    started = await start(cluster, *flags)
+    started = await start(cluster, *flags, user=user)
     try:
         yield started
     finally:
@@ -78,24 +108,24 @@ async def test_callers_are_led_to_the_leader(shared_cluster: Cluster) -> None:
 
 
 async def test_a_reader_sends_no_write(shared_cluster: Cluster) -> None:
-    """It answers, and every request that it ever sends is a GET."""
+    """It has every right and a Run to place; from its start to its end the API server's audit log has only reads."""
     async with admin(shared_cluster) as api:
         namespace = await api.new_namespace()
         pod = await add_pod(api, namespace, "p", {"runs": 1})
         await api.create(run_manifest(namespace, "a"))
-        flags = ("--role", "reader", "--lease-namespace", namespace)
-        async with beating(api, [pod]), replica(shared_cluster, *flags) as reader:
+        flags = ("--role", "reader", "--events", "on", "--lease-namespace", namespace)
+        async with beating(api, [pod]), replica(shared_cluster, *flags, user="reader") as reader:
             await reader.until_serving()
             async with berth.Client(reader.process.listen[0]) as client:
                 assert (await client.score(f"{namespace}/a", any_replica=True)).chosen.name == "p"
                 with pytest.raises(berth.BerthError) as caught:
                     await client.plan(f"{namespace}/a", dry_run=True)
             assert (caught.value.code, caught.value.reason) == (grpc.StatusCode.UNAVAILABLE, "NO_LEADER")
-            looks = [each for each in reader.proxy.seen if is_of_lease(each)]
-            assert looks
-            assert {each.method for each in looks} == {"GET"}
-            assert not reader.writes
+            reader.process.signal(signal.SIGTERM)
+            assert await reader.exit_code() == 0
         await api.clear(namespace)
+    audited = [json.loads(line) for line in (shared_cluster.folder / "audit.log").read_text().split("\n")[:-1]]
+    assert {each["verb"] for each in audited} == {"get", "list", "watch"}
 
 
 async def test_the_other_schedulers_lease_is_waited_for(shared_cluster: Cluster) -> None:

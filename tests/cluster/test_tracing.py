@@ -19,9 +19,13 @@ from berth_server.app import wiring
 from berth_server.observability.tracing import OtelTracer
 from tests.cluster.api import admin
 from tests.cluster.berth import serving, until
+from tests.cluster.faults import (
+    landing,
+    resetting,
+)
 from tests.cluster.kruntimes import add_pod, beating, run_manifest
 from tests.cluster.processes import Cluster
-from tests.cluster.proxy import Request, losing_the_answer, passing, proxying
+from tests.cluster.proxy import Request, passing, proxying
 from tests.e2e.process import Process
 
 if TYPE_CHECKING:
@@ -101,7 +105,7 @@ async def test_the_trace_of_a_caller(shared_cluster: Cluster, monkeypatch: pytes
         namespace = await api.new_namespace()
         await add_pod(api, namespace, "p", {"runs": 1})
         uid = (await api.create(run_manifest(namespace, "a")))["metadata"]["uid"]
-        proxy.on(lambda request: request.is_assignment, losing_the_answer)
+        proxy.on(lambda request: request.is_assignment, landing(resetting))
         monkeypatch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", url)
         kubeconfig = str(shared_cluster.kubeconfig(server=proxy.url))
         flags = ("--cluster", "kubernetes", "--kubeconfig", kubeconfig, "--driver", "off", "--traces", "otlp")

@@ -13,9 +13,14 @@ from berth_server.placement.questions import BindQuestion, ExistingItem, PlanQue
 from berth_server.placement.work import reporter
 from tests.cluster.api import JSON, path_of
 from tests.cluster.berth import PATIENCE, Berth, serving, until
-from tests.cluster.kruntimes import add_pod
+from tests.cluster.faults import (
+    answering,
+    failing,
+    landing,
+    resetting,
+)
 from tests.cluster.processes import Cluster
-from tests.cluster.proxy import Exchange, Fault, answering, failing_after_it_landed, losing_the_answer, passing
+from tests.cluster.proxy import Exchange, Fault, passing
 from tests.cluster.test_writes import World, world
 
 pytestmark = pytest.mark.cluster
@@ -138,7 +143,7 @@ async def deny(here: World) -> None:
 async def test_one_run_that_is_refused_for_ever(shared_cluster: Cluster) -> None:
     """By a caller and by the driver: younger Runs are placed, no brake is on, and the one says why it waits."""
     async with world(shared_cluster) as here:
-        pod = await add_pod(here.api, here.namespace, "q", {"runs": 20})
+        pod = await here.tenant.add_candidate("Run", 20)
         await here.create("bad")
         await deny(here)
         async with serving(here.cluster.kubeconfig(), driven=False) as berth:
@@ -184,8 +189,8 @@ def always(fault: Fault) -> Callable[[World], Fault]:
         pytest.param(always(answering(429, {"kind": "Status", "code": 429}, retry_after="1")), id="throttled"),
         pytest.param(always(answering(403, {"kind": "Status", "code": 403})), id="forbidden"),
         pytest.param(always(answering(500, {"kind": "Status", "code": 500})), id="a fault"),
-        pytest.param(always(losing_the_answer), id="lost after it landed"),
-        pytest.param(always(failing_after_it_landed), id="a fault after it landed"),
+        pytest.param(always(landing(resetting)), id="lost after it landed"),
+        pytest.param(always(landing(failing(500))), id="a fault after it landed"),
     ],
 )
 async def test_a_message_is_owed_until_it_is_written(

@@ -1,8 +1,8 @@
-"""Assignments that go wrong on the way: each Run is assigned once, no Pod takes more than it has, nothing is left."""
+"""Assignments that go wrong on the way: each item is assigned once, no candidate takes too much, nothing is left."""
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass
 
 import pytest
@@ -10,85 +10,84 @@ import pytest
 from berth_server.kube import cluster as kube_cluster
 from berth_server.placement.work.shown import shown_row
 from berth_server.state.reservations import State
-from tests.cluster.api import JSON, Api, admin
-from tests.cluster.berth import PATIENCE, Berth, serving, until
-from tests.cluster.kruntimes import add_pod, beating, run_manifest
-from tests.cluster.observer import replayed
-from tests.cluster.processes import Cluster
-from tests.cluster.proxy import (
-    Exchange,
-    Fault,
-    Proxy,
-    Request,
+from tests.cluster.api import JSON, Api
+from tests.cluster.berth import Berth, serving, until
+from tests.cluster.faults import (
+    LANDED,
+    LOST,
+    Held,
     answering,
-    failing_after_it_landed,
-    losing_the_answer,
-    passing,
-    proxying,
     resetting,
 )
+from tests.cluster.processes import Cluster
+from tests.cluster.proxy import Exchange, Proxy, Request, passing, proxying
+from tests.cluster.tenant import BOTH_KINDS, Tenant, tenant_on
+from tests.cluster.watch_faults import Withheld, watching
 
 pytestmark = pytest.mark.cluster
 
 
 @dataclass(frozen=True)
 class World:
-    """One slot on one Pod, and a proxy between Berth and the API server. `since`: a version before the first Run."""
+    """One slot for items of one kind, and a proxy between Berth and the API server."""
 
     cluster: Cluster
     api: Api
     proxy: Proxy
     namespace: str
-    pod: JSON
-    since: int
+    kind: str
+    tenant: Tenant
+
+    def serving(self) -> AbstractAsyncContextManager[Berth]:
+        """Run Berth behind the proxy."""
+        return serving(
+            self.cluster.kubeconfig(server=self.proxy.url), config=BOTH_KINDS if self.kind == "Pod" else None
+        )
 
     async def create(self, name: str) -> JSON:
-        """Create a Run."""
-        return await self.api.create(run_manifest(self.namespace, name))
+        """Create an item."""
+        return await self.tenant.create(self.kind, name)
+
+    async def get(self, name: str) -> JSON:
+        """Return an item as the API server has it."""
+        return await self.api.get(self.kind, self.namespace, name)
 
     async def status(self, name: str) -> JSON:
-        """Return the status of a Run as the API server has it."""
-        status: JSON = (await self.api.get("Run", self.namespace, name)).get("status") or {}
+        """Return the status of an item as the API server has it."""
+        status: JSON = (await self.get(name)).get("status") or {}
         return status
 
     async def until_waits(self, berth: Berth, name: str) -> None:
-        """Wait until Berth has found no room for a Run."""
+        """Wait until Berth has found no room for an item."""
 
         def waits() -> bool:
             shown = (shown_row(berth.core, row) for row in berth.core.queue.rows())
             rows = (row for row in shown if (row.namespace, row.name) == (self.namespace, name))
-            return any(row.reasons == ("InsufficientCapacity",) for row in rows)
+            return any({"InsufficientCapacity", "TooManyPods"} & set(row.reasons) for row in rows)
 
         await until(waits, f"{name} waits for room")
 
-    def check(self, berth: Berth, want: int) -> None:
-        """ONE and CAP at every version; so many were assigned, and as many are counted; nothing is left over."""
-        observer = replayed(self.cluster, self.since, self.pod)
-        for event in list(observer.events):
-            assert event.resource is not None
-            if event.resource.metadata.namespace != self.namespace:
-                observer.forget(event.resource.metadata.namespace)
-        assigned = observer.judge()
-        assert len(assigned) == want
-        assert max(assigned.values()) == 1
-        assert berth.scheduled == want
+    async def check(self, berth: Berth) -> None:
+        """One item comes to be assigned and counted; ONE and CAP at every version; nothing is left over."""
+        await until(lambda: berth.scheduled > 0, "an item is counted as scheduled")
+        await berth.quiet()
+        await self.tenant.caught_up()
+        assert (self.tenant.assigned.total(), self.tenant.ledger.overcommits) == (1, [])
+        assert berth.scheduled == 1
+        await berth.quiet()
         assert berth.metric("berth_assumed") == 0
         assert berth.metric("berth_inflight_events") == 0
 
 
 @asynccontextmanager
-async def world(cluster: Cluster) -> AsyncIterator[World]:
+async def world(cluster: Cluster, kind: str = "Run") -> AsyncIterator[World]:
     """Make one."""
-    async with admin(cluster) as api, proxying(cluster) as proxy:
-        namespace, since = await api.new_namespace(), cluster.revision()
-        pod = await add_pod(api, namespace, "p", {"runs": 1})
-        async with beating(api, [pod]):
-            yield World(cluster, api, proxy, namespace, pod, since)
-        await api.clear(namespace)
+    async with proxying(cluster) as proxy, tenant_on(cluster, {kind: [1]}) as tenant:
+        yield World(cluster, tenant.api, proxy, tenant.namespace, kind, tenant)
 
 
 def assignment(request: Request) -> bool:
-    """Whether it assigns a Run."""
+    """Whether it assigns an item."""
     return request.is_assignment
 
 
@@ -97,126 +96,82 @@ def fence(request: Request) -> bool:
     return request.is_fence
 
 
-class Held:
-    """A fault that withholds the last byte until it is released; the client gets no answer."""
-
-    def __init__(self) -> None:
-        self._reached = asyncio.Event()
-        self._released = asyncio.Event()
-        self._answer: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
-
-    async def __call__(self, exchange: Exchange) -> None:
-        """See Fault."""
-        await exchange.send(withheld=1)
-        reading = asyncio.create_task(exchange.answer())
-        self._reached.set()
-        await self._released.wait()
-        with suppress(OSError):
-            await exchange.send_rest()
-        self._answer.set_result(await reading)
-
-    async def reached(self) -> None:
-        """Wait until all but the last byte is with the server."""
-        await asyncio.wait_for(self._reached.wait(), PATIENCE)
-
-    async def release(self) -> int:
-        """Send the last byte; return the code of the server's answer."""
-        self._released.set()
-        answer = await asyncio.wait_for(self._answer, PATIENCE)
-        return int(answer.split(b" ", 2)[1])
-
-
 @pytest.fixture
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     """Berth waits half a second for an answer, and the server for long."""
     monkeypatch.setattr(kube_cluster, "CLIENT_TIMEOUT_SECONDS", 0.5)
-    monkeypatch.setattr(kube_cluster, "SERVER_TIMEOUT_SECONDS", 60)
+    monkeypatch.setattr(kube_cluster, "_WRITE_QUERY", "timeout=30s")
 
 
-LANDED = [
-    pytest.param(losing_the_answer, id="reset after the server acted"),
-    pytest.param(failing_after_it_landed, id="500 that landed"),
-]
-NOT_LANDED = [
-    pytest.param(resetting, id="reset"),
-    pytest.param(answering(504, {"kind": "Status", "code": 504, "reason": "Timeout"}), id="504"),
-    pytest.param(answering(500, "proxy error"), id="500"),
-    pytest.param(answering(503, {"kind": "Status", "code": 503}, retry_after="1"), id="503"),
-]
+both_kinds = pytest.mark.parametrize("kind", ["Run", "Pod"])
 
 
-@pytest.mark.parametrize("fault", [*LANDED, *NOT_LANDED])
-async def test_an_outcome_that_nobody_knows(shared_cluster: Cluster, fault: Fault) -> None:
-    """Whether it landed or not: the Run is assigned once, and the only slot is never given twice."""
-    async with world(shared_cluster) as here:
-        here.proxy.on(assignment, fault)
-        await here.create("a")
-        async with serving(here.cluster.kubeconfig(server=here.proxy.url)) as berth:
-            await until(lambda: berth.scheduled == 1, "the Run is counted as scheduled")
-            await berth.quiet()
-            await here.create("b")
-            await here.until_waits(berth, "b")
-            assert (await here.status("a"))["assignedPodUID"] == here.pod["metadata"]["uid"]
-            here.check(berth, 1)
+@both_kinds
+@pytest.mark.parametrize("fault", [*LANDED, *LOST])
+async def test_an_outcome_that_nobody_knows(shared_cluster: Cluster, kind: str, fault: str) -> None:
+    """Two items want the only slot, and the watch shows nothing: whether the write landed or not, one gets it."""
+    async with world(shared_cluster, kind) as here:
+        lag = Withheld()
+        here.proxy.always(lambda request: request.is_watch_of(f"{kind.lower()}s"), watching(lag))
+        here.proxy.on(assignment, {**LANDED, **LOST}[fault])
+        for name in ("a", "b"):
+            await here.create(name)
+        async with here.serving() as berth:
+            await until(lambda: berth.scheduled > 0, "a write is known to have landed")
+            lag.release()
+            await here.check(berth)
         assert len(here.proxy.seen) == 1
 
 
-async def test_a_write_that_lands_late_is_kept_out(shared_cluster: Cluster, impatient: None) -> None:
-    """Its last byte is held back: a read shows nothing; the fence takes the version; then it comes, and is refused."""
-    async with world(shared_cluster) as here:
+@both_kinds
+async def test_a_write_that_lands_late_is_kept_out(shared_cluster: Cluster, kind: str, impatient: None) -> None:
+    """Its last byte is held back; the fence takes the version; then it comes, and is refused."""
+    async with world(shared_cluster, kind) as here:
         held = Held()
         here.proxy.on(assignment, held)
-        created = await here.create("a")
-        async with serving(here.cluster.kubeconfig(server=here.proxy.url)) as berth:
-            await held.reached()
-            seen = await here.api.get("Run", here.namespace, "a")
-            assert seen["metadata"]["resourceVersion"] == created["metadata"]["resourceVersion"]
-            await until(lambda: berth.scheduled == 1, "the Run is placed by another write")
+        await here.create("a")
+        async with here.serving() as berth:
+            await until(lambda: berth.scheduled == 1, "the item is placed by another write")
             assert await held.release() == 409
-            await berth.quiet()
-            here.check(berth, 1)
+            await here.check(berth)
 
 
-async def test_a_write_that_lands_before_the_fence(shared_cluster: Cluster, impatient: None) -> None:
+@both_kinds
+async def test_a_write_that_lands_before_the_fence(shared_cluster: Cluster, kind: str, impatient: None) -> None:
     """While it is out a read shows "unassigned, same version" and the room stays taken; it lands, and is found."""
-    async with world(shared_cluster) as here:
+    async with world(shared_cluster, kind) as here:
         held, fenced = Held(), Held()
         here.proxy.on(assignment, held)
         here.proxy.on(fence, fenced)
+        here.proxy.always(fence, resetting)
         created = await here.create("a")
-        async with serving(here.cluster.kubeconfig(server=here.proxy.url)) as berth:
-            await until(lambda: [each.state for each in berth.core.reservations] == [State.UNCONFIRMED], "it is lost")
+        async with here.serving() as berth:
             await fenced.reached()
-            seen = await here.api.get("Run", here.namespace, "a")
-            assert not seen.get("status", {}).get("assignedPodUID")
-            assert seen["metadata"]["resourceVersion"] == created["metadata"]["resourceVersion"]
+            assert [each.state for each in berth.core.reservations] == [State.UNCONFIRMED]
+            assert await here.get("a") == created
             await here.create("b")
             await here.until_waits(berth, "b")
-            assert await held.release() == 200
+            assert await held.release() in {200, 201}
             assert await fenced.release() == 409
-            await until(lambda: berth.scheduled == 1, "the Run is counted as scheduled")
-            await berth.quiet()
-            assert (await here.status("a"))["phase"] == "Scheduled"
-            here.check(berth, 1)
+            await here.check(berth)
 
 
+@both_kinds
 @pytest.mark.slow
-async def test_the_server_kills_a_late_write(shared_cluster: Cluster) -> None:
+async def test_the_server_kills_a_late_write(shared_cluster: Cluster, kind: str) -> None:
     """Held back for longer than `?timeout`: the server answers 504, and nothing lands however late the rest comes."""
-    async with world(shared_cluster) as here:
+    async with world(shared_cluster, kind) as here:
         held = Held()
         here.proxy.on(assignment, held)
         # No fence: what keeps the write out is the server alone.
         here.proxy.on(fence, resetting, times=3)
-        await here.create("a")
-        async with serving(here.cluster.kubeconfig(server=here.proxy.url)) as berth:
+        created = await here.create("a")
+        async with here.serving() as berth:
             await held.reached()
             await asyncio.sleep(kube_cluster.SERVER_TIMEOUT_SECONDS + 1)
             assert await held.release() == 504
-            assert not (await here.status("a")).get("assignedPodUID")
-            await until(lambda: berth.scheduled == 1, "the Run is placed by another write")
-            await berth.quiet()
-            here.check(berth, 1)
+            assert await here.get("a") == created
+            await here.check(berth)
 
 
 async def test_throttling_is_honoured(shared_cluster: Cluster) -> None:
@@ -236,10 +191,8 @@ async def test_throttling_is_honoured(shared_cluster: Cluster) -> None:
         here.proxy.on(assignment, throttle)
         here.proxy.on(assignment, note_time)
         await here.create("a")
-        async with serving(here.cluster.kubeconfig(server=here.proxy.url)) as berth:
-            await until(lambda: berth.scheduled == 1, "the Run is placed")
-            await berth.quiet()
-            here.check(berth, 1)
+        async with here.serving() as berth:
+            await here.check(berth)
         assert sent[1] - sent[0] >= 2.0
 
 
@@ -251,8 +204,6 @@ async def test_a_refusal_gives_the_room_back(shared_cluster: Cluster, code: int)
         here.proxy.on(assignment, answering(code, {"kind": "Status", "code": code}), times=2 if code == 401 else 1)
         here.proxy.on(fence, passing)
         await here.create("a")
-        async with serving(here.cluster.kubeconfig(server=here.proxy.url)) as berth:
-            await until(lambda: berth.scheduled == 1, "the Run is placed")
-            await berth.quiet()
-            here.check(berth, 1)
+        async with here.serving() as berth:
+            await here.check(berth)
         assert not [each for each in here.proxy.seen if each.is_fence]

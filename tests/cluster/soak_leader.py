@@ -1,0 +1,72 @@
+"""Many rounds of each way in which a leader fails, in a random order, and their report: `make soak-leader`."""
+
+import asyncio
+import sys
+import time
+from collections import defaultdict
+from pathlib import Path
+from statistics import median
+from tempfile import TemporaryDirectory
+
+import click
+import uvloop
+
+from tests.cluster.berth import until
+from tests.cluster.binaries import MISSING, Binaries, obtain
+from tests.cluster.rounds import FAULTS, RATES, Scene, scene_on
+
+
+async def soak(binaries: Binaries, folder: Path, faults: list[str], load: float, seed: int) -> bool:
+    """Play the faults and print the report, also after a violation; return whether work always went on in time."""
+    async with scene_on(binaries, folder, load=load, seed=seed) as scene:
+        scene.random.shuffle(faults)
+        began, arrivals = time.monotonic(), load * sum(RATES.values())
+        try:
+            for place, fault in enumerate(faults, 1):
+                await asyncio.sleep(scene.random.uniform(0, 3))
+                outcome = await scene.play(fault)
+                print(f"{place}/{len(faults)} after {time.monotonic() - began:.0f} s: {outcome}", flush=True)
+                await until(lambda: len(scene.tenant.waiting) <= 2 * arrivals, "the backlog is placed", patience=300)
+        finally:
+            print(report(scene, time.monotonic() - began))
+        assert len(scene.tenant.ledger.overcommits) == sum(each.overcommits for each in scene.outcomes)
+        return all(each.is_in_time for each in scene.outcomes)
+
+
+def report(scene: Scene, seconds: float) -> str:
+    """Write what happened, as a table."""
+    found = defaultdict(list)
+    for outcome in scene.outcomes:
+        found[outcome.fault].append(outcome)
+    rows = [
+        f"| {fault} | {len(each)} | {median(x.seconds for x in each):.1f} | {max(x.seconds for x in each):.1f} |"
+        f" {sum(not x.is_in_time for x in each)} | {sum(x.late for x in each)} | {sum(x.overcommits for x in each)} |"
+        for fault, each in sorted(found.items())
+    ]
+    totals = (f"{count:,} {kind}s ({count / seconds:.1f} a second)" for kind, count in scene.tenant.assigned.items())
+    return "\n".join(
+        [
+            "| fault | rounds | first bind after, median (s) | longest (s) | too slow | late writes | overcommits |",
+            "|---|---|---|---|---|---|---|",
+            *rows,
+            "",
+            f"Assigned in {seconds / 60:.0f} minutes: {' and '.join(totals)}.",
+        ]
+    )
+
+
+@click.command()
+@click.argument("rounds", type=click.IntRange(1))
+@click.option("--load", default=1.0, help="Share of 50 Runs and 20 Pods a second.")
+@click.option("--only", multiple=True, type=click.Choice(list(FAULTS)), help="This fault alone; may be repeated.")
+@click.option("--seed", default=0, help="Of the order and the moments of the faults.")
+def main(rounds: int, load: float, only: tuple[str, ...], seed: int) -> None:
+    """Let leaders fail ROUNDS times in each way. Exits with 1 after a violation, or a failover that took too long."""
+    binaries = obtain(sys.stderr) or sys.exit(MISSING)
+    with TemporaryDirectory() as folder:
+        in_time = uvloop.run(soak(binaries, Path(folder), list(only or FAULTS) * rounds, load, seed))
+    sys.exit(not in_time)
+
+
+if __name__ == "__main__":
+    main()
