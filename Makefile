@@ -165,7 +165,11 @@ test-fast: venv ## The tests for a change in progress: fewer random worlds, noth
 
 .PHONY: soak-leader
 soak-leader: apiserver ## Let leaders fail ROUNDS times in each way, under load on a real API server, and print the report
-	@$(BIN)/python -m tests.cluster.rounds $(ROUNDS)
+	@$(BIN)/python -m tests.cluster.soak_leader $(ROUNDS)
+
+.PHONY: soak-day
+soak-day: apiserver ## A day of churn in virtual time on a real API server; fails if memory, tasks, descriptors or series grow
+	@$(BIN)/python -m tests.endurance
 
 .PHONY: fuzz
 fuzz: venv ## Send INPUTS that nobody would send on purpose to both ports of a server, and print what came back

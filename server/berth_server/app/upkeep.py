@@ -2,12 +2,13 @@
 
 import asyncio
 
+from berth_server.placement.bind.settle import Sleep
 from berth_server.placement.service import PlacementService
 from berth_server.placement.show import gauges
 from berth_server.placement.work import sweep
 
 
-async def upkeep(service: PlacementService, *, rescues: bool = True) -> None:
+async def upkeep(service: PlacementService, *, rescues: bool = True, sleep: Sleep = asyncio.sleep) -> None:
     """Do it for ever. `rescues`: assignments to what was gone before anybody began are taken back."""
     sweeper = sweep.Sweeper(service.core)
     rounds = round(sweep.PERIOD_SECONDS / gauges.PERIOD_SECONDS)
@@ -22,4 +23,4 @@ async def upkeep(service: PlacementService, *, rescues: bool = True) -> None:
         if count % rounds == 0:
             sweeper.sweep()
             await service.group_sweeper.sweep()
-        await asyncio.sleep(gauges.PERIOD_SECONDS)
+        await sleep(gauges.PERIOD_SECONDS)

@@ -42,7 +42,7 @@ from berth_server.kube.scheme import Scheme
 from berth_server.kube.stamps import brought_to
 from berth_server.kube.writer import StatusWriter
 from berth_server.objects.access import User
-from berth_server.objects.clock import SinceBoot, SystemClock
+from berth_server.objects.clock import Clock, SinceBoot, SystemClock
 from berth_server.objects.followed import Followed
 from berth_server.objects.timestamps import format_time, micros
 from berth_server.observability.metrics import Metrics
@@ -136,7 +136,7 @@ def metrics_of(registry: CollectorRegistry, kinds: Kinds, engines: Engines) -> M
     return Metrics(registry, rejections=sorted(rejections), resources=resources)
 
 
-def build_parts(settings: Settings, config: Config, log: Any) -> Parts:
+def build_parts(settings: Settings, config: Config, log: Any, clock: Clock | None = None) -> Parts:
     """Build everything but the gRPC server. Raises StartError, and ManifestError for a cluster that can't be read."""
     tracer = _tracer(settings)
     kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
@@ -144,7 +144,7 @@ def build_parts(settings: Settings, config: Config, log: Any) -> Parts:
     registry = CollectorRegistry()
     metrics = metrics_of(registry, kinds, engines)
     metrics.set_build(version_of("berth-scheduler"))
-    clock, instance = SystemClock(), str(uuid.uuid4())
+    clock, instance = clock or SystemClock(), str(uuid.uuid4())
     build_cluster = _kubernetes if settings.cluster == KUBERNETES else _from_files
     scheme = Scheme(kinds.followed, kinds.decoder)
     elects = settings.cluster == KUBERNETES and settings.leader_elect
@@ -193,7 +193,7 @@ def build_parts(settings: Settings, config: Config, log: Any) -> Parts:
 
 
 def _doorman(
-    settings: Settings, config: Config, connection: Connection | None, clock: SystemClock, log: Any
+    settings: Settings, config: Config, connection: Connection | None, clock: Clock, log: Any
 ) -> Doorman | None:
     if connection is None or not settings.reviews_callers:
         return None
@@ -205,7 +205,7 @@ def _kubernetes(
     settings: Settings,
     scheme: Scheme,
     metrics: Metrics,
-    clock: SystemClock,
+    clock: Clock,
     identity: Identity,
     log: Any,
     tracer: OtelTracer | None,
@@ -248,7 +248,7 @@ def _from_files(
     settings: Settings,
     scheme: Scheme,
     _metrics: Metrics,
-    clock: SystemClock,
+    clock: Clock,
     _identity: Identity,
     _log: Any,
     _tracer: OtelTracer | None,

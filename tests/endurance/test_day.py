@@ -1,0 +1,40 @@
+"""The first minutes of the day, and the judge of its samples."""
+
+import gc
+import sys
+from pathlib import Path
+
+import pytest
+
+from berth_server.objects.item import Item
+from tests.endurance.day import Sample, day_on, grown
+
+FIRST = Sample(mib=100.0, blocks=1000, tasks=10, descriptors=20, series=300)
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+async def test_nothing_is_kept_of_what_is_gone(tmp_path: Path) -> None:
+    """Reference counts alone free deleted items, as they must once those are frozen; tasks and series stay flat."""
+    gc.freeze()
+    gc.disable()
+    try:
+        async with day_on(tmp_path, 0) as day:
+            samples = []
+            for _ in range(12):
+                await day.minute()
+                samples.append(await day.sample())
+            alive = sum(type(each) is Item for each in gc.get_objects())
+            assert day.assigned > 1800
+            assert 0 <= alive - len(day.parts.service.core.state.items) < 100
+    finally:
+        gc.enable()
+        gc.unfreeze()
+    # Bounded caches are still filling.
+    assert set(grown(samples)) <= {"mib", "blocks"}
+
+
+@pytest.mark.parametrize("name", Sample._fields)
+def test_growth_is_found(name: str) -> None:
+    """Of each measure, also if it is over by the end."""
+    assert grown([FIRST, FIRST._replace(**{name: getattr(FIRST, name) + 65}), FIRST]) == [name]
