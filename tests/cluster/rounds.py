@@ -21,10 +21,7 @@ from berth_server.kube.connection import CONNECTIONS
 from berth_server.kube.election import Timing
 from tests.cluster.berth import until
 from tests.cluster.binaries import Binaries
-from tests.cluster.faults import (
-    failing,
-    hanging,
-)
+from tests.cluster.faults import failing, hanging
 from tests.cluster.observer import JSON_STORAGE
 from tests.cluster.processes import Cluster, running
 from tests.cluster.replicas import Pair

@@ -19,10 +19,7 @@ from berth_server.app import wiring
 from berth_server.observability.tracing import OtelTracer
 from tests.cluster.api import admin
 from tests.cluster.berth import serving, until
-from tests.cluster.faults import (
-    landing,
-    resetting,
-)
+from tests.cluster.faults import landing, resetting
 from tests.cluster.kruntimes import add_pod, beating, run_manifest
 from tests.cluster.processes import Cluster
 from tests.cluster.proxy import Request, passing, proxying
@@ -103,7 +100,7 @@ async def test_the_trace_of_a_caller(shared_cluster: Cluster, monkeypatch: pytes
     """Through the whole command: what a caller names is in the spans, in the write, and in the line about it."""
     async with admin(shared_cluster) as api, proxying(shared_cluster) as proxy, collecting() as (collector, url):
         namespace = await api.new_namespace()
-        await add_pod(api, namespace, "p", {"runs": 1})
+        pod = await add_pod(api, namespace, "p", {"runs": 1})
         uid = (await api.create(run_manifest(namespace, "a")))["metadata"]["uid"]
         proxy.on(lambda request: request.is_assignment, landing(resetting))
         monkeypatch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", url)
@@ -112,7 +109,10 @@ async def test_the_trace_of_a_caller(shared_cluster: Cluster, monkeypatch: pytes
         listen = ("--listen", "127.0.0.1:0", "--metrics-listen", "off", "--log-format", "json")
         process = Process(*flags, *listen, "--leader-elect", "off")
         try:
-            async with grpc.aio.insecure_channel(await asyncio.to_thread(process.until_serving)) as channel:
+            async with (
+                beating(api, [pod]),
+                grpc.aio.insecure_channel(await asyncio.to_thread(process.until_serving)) as channel,
+            ):
                 stub, key = (
                     PlacementServiceStub(channel),
                     resources_pb2.ObjectKey(namespace=namespace, name="a", uid=uid),

@@ -13,12 +13,7 @@ from berth_server.placement.questions import BindQuestion, ExistingItem, PlanQue
 from berth_server.placement.work import reporter
 from tests.cluster.api import JSON, path_of
 from tests.cluster.berth import PATIENCE, Berth, serving, until
-from tests.cluster.faults import (
-    answering,
-    failing,
-    landing,
-    resetting,
-)
+from tests.cluster.faults import answering, failing, landing, resetting
 from tests.cluster.processes import Cluster
 from tests.cluster.proxy import Exchange, Fault, passing
 from tests.cluster.test_writes import World, world
@@ -147,7 +142,7 @@ async def test_one_run_that_is_refused_for_ever(shared_cluster: Cluster) -> None
         await here.create("bad")
         await deny(here)
         async with serving(here.cluster.kubeconfig(), driven=False) as berth:
-            where = CandidateRef("q", pod["metadata"]["uid"])
+            where = CandidateRef(pod["metadata"]["name"], pod["metadata"]["uid"])
             for _ in range(REFUSALS):
                 with pytest.raises(PlacementError) as caught:
                     await berth.service.bind(BindQuestion((named(here, "bad"), where), OWNER))

@@ -11,11 +11,7 @@ import pytest
 from berth_server.kube.cluster import KubernetesStore
 from tests.cluster.api import JSON, Api, admin, path_of
 from tests.cluster.berth import Berth, serving, until
-from tests.cluster.faults import (
-    answering,
-    breaking_objects,
-    passing_broken_objects,
-)
+from tests.cluster.faults import answering, breaking_objects, passing_broken_objects
 from tests.cluster.kruntimes import add_pod, beating, in_parallel, run_manifest, succeed
 from tests.cluster.observer import replayed
 from tests.cluster.processes import Cluster

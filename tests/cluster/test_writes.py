@@ -12,13 +12,7 @@ from berth_server.placement.work.shown import shown_row
 from berth_server.state.reservations import State
 from tests.cluster.api import JSON, Api
 from tests.cluster.berth import Berth, serving, until
-from tests.cluster.faults import (
-    LANDED,
-    LOST,
-    Held,
-    answering,
-    resetting,
-)
+from tests.cluster.faults import LANDED, LOST, Held, answering, resetting
 from tests.cluster.processes import Cluster
 from tests.cluster.proxy import Exchange, Proxy, Request, passing, proxying
 from tests.cluster.tenant import BOTH_KINDS, Tenant, tenant_on

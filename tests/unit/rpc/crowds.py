@@ -25,7 +25,7 @@ def greeting() -> bytes:
 def begun_call(path: str, announced: int, sent: bytes) -> bytes:
     """Return a call whose message is announced with so many bytes, of which these are sent."""
     fields = {":method": "POST", ":scheme": "http", ":path": path, ":authority": "berth"}
-    fields |= {"content-type": "application/grpc", "te": "trailers"}
+    fields |= {"content-type": "application/grpc", "te": "trailers"}  # codespell:ignore te
     headers = b"".join(_literal(name, value) for name, value in fields.items())
     message = struct.pack(">BI", 0, announced) + sent
     return frame(_HEADERS, _END_HEADERS, 1, headers) + frame(_DATA, 0, 1, message)
