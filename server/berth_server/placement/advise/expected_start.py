@@ -64,6 +64,7 @@ class _Forecast:
         free = columns.capacity - view.used - (0 if view.nominated is None else view.nominated)
         self.rival_seconds = 0.0
         self._item = item
+        self._class_keys = [(plugin, plugin.class_key(item)) for plugin in cycle.profile.filters]
         self._now = now
         self._turn = _turn(item) if queued else (-item.priority, float("inf"), "")
         self._needs = self._amounts(item)
@@ -82,9 +83,9 @@ class _Forecast:
             self._ends.setdefault(candidate, []).append((max(other.max_run_time - ran, 0.0), self._amounts(other)))
 
     def add_waiting(self, other: Item) -> None:
-        """Count a waiting item as a rival if it is ahead in the queue, or can overtake because it needs less."""
+        """Count a waiting item as a rival unless it must follow: the queue keeps its order only within a class."""
         amounts = self._amounts(other)
-        follows = other.group is None and _turn(other) > self._turn and _covers(amounts, self._needs)
+        follows = other.group is None and _turn(other) > self._turn and self._is_alike(other)
         if not follows and _covers(self._largest_capacity, amounts):
             self.rival_seconds += other.max_run_time or float("inf")
             self._largest_rival = list(map(max, self._largest_rival, amounts))
@@ -100,6 +101,9 @@ class _Forecast:
                     rivals = self._rivals_to_fill(free)
                     yield end, rivals - before
                     before = rivals
+
+    def _is_alike(self, other: Item) -> bool:
+        return all(plugin.class_key(other) == key for plugin, key in self._class_keys)
 
     def _rivals_to_fill(self, free: Sequence[int]) -> int:
         if self._rivals_repel:

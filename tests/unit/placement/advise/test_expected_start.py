@@ -48,6 +48,7 @@ ME, BUSY = job("me", 2, None), job("busy", 4, 30, ran=20, on=P1)
         pytest.param([ME, BUSY, job("a", 2, 60), job("b", 2, 60)], (10, 70), id="two-ahead-run-side-by-side"),
         pytest.param([ME, BUSY, job("z", 2, None)], (10, 10), id="one-behind"),
         pytest.param([ME, BUSY, job("z", 1, 60)], (10, 30), id="a-smaller-one-may-overtake"),
+        pytest.param([ME, BUSY, job("z", 3, 60)], (10, 70), id="so-may-a-larger-one"),
         pytest.param([ME, BUSY, job("a", 9, None)], (10, 10), id="one-ahead-that-never-fits"),
         pytest.param([ME, BUSY, job("a", 4, None)], None, id="one-ahead-without-a-limit"),
         pytest.param([ME, job("busy", 4, None, on=P1)], None, id="no-limit"),
