@@ -2,8 +2,6 @@
 
 from typing import Final
 
-import numpy as np
-
 from berth_server.framework.contracts import Codes
 from berth_server.framework.cycle import Cycle
 from berth_server.groups.assembly import Whole
@@ -34,12 +32,14 @@ class Rejections:
         self._core = core
         self._explain = explain
         self._reasons: dict[str, None] = {}
+        self._seen: set[tuple[str, int]] = set()
         self._first = ""
 
     def __call__(self, cycle: Cycle, rows: Rows, codes: Codes, first: bool) -> object:  # noqa: FBT001 -- see Explain
         """See Explain."""
-        for code in np.flatnonzero(np.bincount(codes, minlength=1)).tolist():
-            if code:
+        for code in sorted(set(codes.tolist())):
+            if code and (cycle.item.kind, code) not in self._seen:
+                self._seen.add((cycle.item.kind, code))
                 self._reasons[cycle.profile.reasons[code - 1][1]] = None
         if not self._first:
             words = self._core.kind(cycle.item).WORDS

@@ -32,7 +32,8 @@ def _of(core: Core, group: Group) -> tuple[Hashable, ...]:
         parts = [_of(core, child) for child in core.state.groups.children(group)]
         return (None,) if any(None in part for part in parts) else (*rules, *parts)
     members = [core.state.items[uid] for uid in core.state.groups.members(group)]
-    found = {(item.pool, core.reader.likeness(item)) for item in members}
+    others = [item for item in members if (item.spec, item.labels) != (members[0].spec, members[0].labels)]
+    found = {(item.pool, core.reader.likeness(item)) for item in (*members[:1], *others)}
     return (None,) if len(found) > 1 else (*rules, len(members), *found)
 
 
