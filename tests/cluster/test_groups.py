@@ -1,4 +1,4 @@
-"""Groups on a real API server: real PodGroups and CompositePodGroups, whose members another scheduler places."""
+"""Groups on a real API server: real PodGroups and CompositePodGroups, first asked about, then placed."""
 
 from typing import Any
 
@@ -7,17 +7,19 @@ import pytest
 from berth_server.config.file import Config
 from berth_server.config.groups import GroupsConfig
 from berth_server.config.kinds import PodsConfig
+from berth_server.objects.conditions import read_conditions
 from berth_server.placement.group_answers import GroupOutcome, PlanGroupAnswer
 from berth_server.placement.ports import ObjectRef
 from berth_server.placement.questions import GroupRef, PlanGroupQuestion
 from tests.cluster.api import Api, admin
-from tests.cluster.berth import Berth, serving
+from tests.cluster.berth import Berth, serving, until
 from tests.cluster.processes import Cluster
 from tests.cluster.test_pods import create_node
 
 pytestmark = pytest.mark.cluster
 
 READING = Config(pods=PodsConfig("read"), groups=GroupsConfig("v1beta1", "v1alpha3"))
+PLACING = Config(pods=PodsConfig("schedule", ("default-scheduler",)), groups=READING.groups)
 ZONE, RACK = "groups.example.com/zone", "groups.example.com/rack"
 NODES = (
     ("groups-1", "a", "a1", "2"),
@@ -57,6 +59,19 @@ async def ask(berth: Berth, namespace: str, version: int = 0) -> PlanGroupAnswer
     return await berth.service.plan_group(PlanGroupQuestion(GroupRef("CompositePodGroup", namespace, "training")))
 
 
+async def check_placed(cluster: Cluster, api: Api, namespace: str) -> None:
+    """Let Berth be the scheduler: it binds the tree as planned, and the API server takes the status of every group."""
+    async with serving(cluster.kubeconfig(), config=PLACING) as berth:
+
+        def reasons() -> list[str]:
+            groups = [group for group in berth.core.state.groups if group.namespace == namespace]
+            return sorted(each.reason for group in groups for each in read_conditions(group.conditions).values())
+
+        await until(lambda: reasons() == 3 * ["Satisfied"] + 3 * ["Scheduled"], "all groups are scheduled")
+    pods = (await api.send("GET", f"/api/v1/namespaces/{namespace}/pods"))["items"]
+    assert [pod["spec"]["nodeName"] for pod in pods] == ["groups-4", *2 * ["groups-2", "groups-3"]]
+
+
 async def test_a_tree_of_gangs(shared_cluster: Cluster) -> None:
     """It waits for its members, then goes into the one zone that takes both, each group into one rack of it."""
     async with admin(shared_cluster) as api:
@@ -86,6 +101,7 @@ async def test_a_tree_of_gangs(shared_cluster: Cluster) -> None:
                 ]
                 raw = await api.get("Pod", namespace, "worker-0")
                 assert "nodeName" not in raw["spec"]
+            await check_placed(shared_cluster, api, namespace)
         finally:
             await api.clear(namespace)
             for name, *_ in NODES:

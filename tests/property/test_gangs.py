@@ -48,7 +48,7 @@ async def missed(harness: Harness) -> list[str]:
     """WAKE: titles of the trees that would fit now and that nobody is going to try."""
     found = []
     for group in list(harness.core.state.groups):
-        if group.parent or harness.core.queue.state_of(group.uid) is not PendingState.UNSCHEDULABLE:
+        if group.parent or harness.core.queue.state_of(group.uid) not in (PendingState.UNSCHEDULABLE, None):
             continue
         answer = await harness.service.plan_group(
             PlanGroupQuestion(GroupRef(group.kind, group.namespace, group.name, group.uid))

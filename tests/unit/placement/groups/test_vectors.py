@@ -9,6 +9,7 @@ import pytest
 from tests.builders import Json
 from tests.group_objects import RACK, composite, pod_group, stage
 from tests.members import KINDS, Members
+from tests.unit.placement.work.test_group_reporter import conditions, quiet
 
 ZONE = "example.com/zone"
 Place = tuple[str, int, dict[str, str]]
@@ -16,12 +17,16 @@ Place = tuple[str, int, dict[str, str]]
 
 @dataclass(frozen=True)
 class Vector:
-    """Groups, places with room and labels, members as (name, group, where it runs); how many are on each place then."""
+    """Groups, places with room and labels, members as (name, group, where it runs); how many are on each place then.
+
+    `want_reasons`: of each group's InitiallyScheduled condition, where that is not Scheduled.
+    """
 
     groups: Sequence[Json]
     places: Sequence[Place]
     members: Sequence[tuple[str, str, str]]
     want: dict[str, int] = field(default_factory=dict)
+    want_reasons: dict[str, str] = field(default_factory=dict)
 
 
 def gang(count: int, group: str = "g", on: str = "") -> list[tuple[str, str, str]]:
@@ -38,16 +43,20 @@ EXAMPLE = (
     composite("root", 2, key=ZONE),
     *(pod_group(name, size, parent="root", key=RACK) for name, size in (("driver", 1), ("workers", 8))),
 )
+NO_ROOM = {"g": "Unschedulable"}
 VECTORS = {
-    "1 gang of 4, room for 3": Vector([pod_group(minimum=4)], [rack("a", 3)], gang(4)),
+    "1 gang of 4, room for 3": Vector([pod_group(minimum=4)], [rack("a", 3)], gang(4), {}, NO_ROOM),
     "2 gang of 2 with 4, room for 3": Vector([pod_group(minimum=2)], [rack("a", 3)], gang(4), {"a": 3}),
     "3 gang of 4, 3 run, 1 is new": Vector(
         [pod_group(minimum=4)], [rack("a", 3), rack("b", 1)], [*gang(3, on="a"), *gang(1)], {"a": 3, "b": 1}
     ),
+    "3 the new one does not fit": Vector(
+        [pod_group(minimum=4)], [rack("a", 3)], [*gang(3, on="a"), *gang(1)], {"a": 3}, NO_ROOM
+    ),
     "4 gang of 4 is whole, 1 more does not fit": Vector(
         [pod_group(minimum=4)], [rack("a", 4)], [*gang(4, on="a"), *gang(1)], {"a": 4}
     ),
-    "5 basic, no room": Vector([pod_group(minimum=None)], [rack("a", 0)], gang(3)),
+    "5 basic, no room": Vector([pod_group(minimum=None)], [rack("a", 0)], gang(3), {}, NO_ROOM),
     "5 basic, room for 1": Vector([pod_group(minimum=None)], [rack("a", 1)], gang(3), {"a": 1}),
     "6 members in a full rack": Vector(
         [pod_group(minimum=1, key=RACK)],
@@ -56,17 +65,34 @@ VECTORS = {
         {"a": 1},
     ),
     "7 members in two racks": Vector(
-        [pod_group(minimum=1, key=RACK)],
+        [pod_group(minimum=3, key=RACK)],
         [rack("a", 5, "r1"), rack("b", 5, "r2")],
         [("x", "g", "a"), ("y", "g", "b"), *gang(1)],
         {"a": 1, "b": 1},
+        {"g": "SchedulerError"},
+    ),
+    **{
+        f"7 members in {first!r} and {second!r}": Vector(
+            [pod_group(minimum=3, key=RACK)],
+            [("a", 5, {"rack": first}), ("b", 5, {"rack": second})],
+            [("x", "g", "a"), ("y", "g", "b"), *gang(1)],
+            {"a": 1, "b": 1},
+            {"g": "SchedulerError"},
+        )
+        for first, second in (("", "r1"), ("r1", ""))
+    },
+    "8 an empty value is no domain": Vector(
+        [pod_group(minimum=2, key=RACK)], [("a", 5, {"rack": ""})], gang(2), {}, NO_ROOM
     ),
     "8 one place has no label": Vector(
         [pod_group(minimum=2, key=RACK)], [rack("a", 5), rack("b", 2, "r1")], gang(2), {"b": 2}
     ),
-    "8 no place has a label": Vector([pod_group(minimum=2, key=RACK)], [rack("a", 5)], gang(2)),
+    "8 no place has a label": Vector([pod_group(minimum=2, key=RACK)], [rack("a", 5)], gang(2), {}, NO_ROOM),
     "9 the tighter rack": Vector(
         [pod_group(minimum=2, key=RACK)], [rack("a", 8, "r1"), rack("b", 4, "r2")], gang(2), {"b": 2}
+    ),
+    "9 the tighter rack, which takes fewer": Vector(
+        [pod_group(minimum=2, key=RACK)], [rack("a", 40, "r1"), rack("b", 3, "r2")], gang(4), {"b": 3}
     ),
     "10 the zone in which all find a rack": Vector(
         EXAMPLE,
@@ -79,11 +105,14 @@ VECTORS = {
         [rack("a", 3)],
         [*gang(1, "small"), *gang(5, "large")],
         {"a": 1},
+        {"large": "Unschedulable"},
     ),
     "12 one child of two is not enough": Vector(
         [composite("root", 2), pod_group("small", 1, parent="root"), pod_group("large", 5, parent="root")],
         [rack("a", 3)],
         [*gang(1, "small"), *gang(5, "large")],
+        {},
+        dict.fromkeys(("root", "small", "large"), "Unschedulable"),
     ),
 }
 
@@ -91,10 +120,14 @@ VECTORS = {
 @pytest.mark.parametrize("members", KINDS, ids=lambda kind: kind.kind)
 @pytest.mark.parametrize("vector", VECTORS.values(), ids=VECTORS)
 async def test_where_members_go(members: Members, vector: Vector) -> None:
-    """Each group has the room that it needs, or none."""
+    """Each group has the room that it needs, or none, and its condition says so."""
     places = [thing for name, room, labels in vector.places for thing in members.place(name, room, **labels)]
     items = [members.member(name, group, on=on) for name, group, on in vector.members]
     harness = await stage(*vector.groups, *places, *items)
     await harness.drive()
     assert Counter(members.placed(harness).values()) == vector.want
     assert not harness.reservations
+    await quiet(harness)
+    for name, kind in ((each["metadata"]["name"], each["kind"]) for each in vector.groups):
+        reason = vector.want_reasons.get(name, "Scheduled")
+        assert conditions(harness, name, kind)[f"{kind}InitiallyScheduled"][:2] == (str(reason == "Scheduled"), reason)
