@@ -123,7 +123,8 @@ class PlacementService:
         self.reporter = Reporter(self.core)
         self.work = Work(self.core, self.reporter)
         self.group_reporter = GroupReporter(self.core)
-        for source in (ingest, self.work, self.group_reporter):
+        # Groups come before their members, whose messages would use up the budget of writes.
+        for source in (ingest, self.group_reporter, self.work):
             time.add(source)
         self.rescuer = Rescuer(self.core)
         self.partial_groups = PartialGroups(self.core, self.work.groups, timeout=given.partial_timeout)

@@ -106,6 +106,7 @@ class GroupConditions:
             self._again(group.uid, wait)
         else:
             sent.version, sent.failures = version or 0, 0
+            self._again(group.uid, 0.0)  # its echo may have come, and been passed over, before this answer
             for each in news:
                 if each.reason in EVENTS:
                     reason, note = EVENTS[each.reason]

@@ -98,15 +98,18 @@ class GroupReporter:
 
     def next_due(self) -> float:
         """See Timed."""
+        return self._due(self._core.clock.monotonic())
+
+    def _due(self, now: float) -> float:
         head = self._looks.head()
         if head is None:
             return inf
-        return max(head[0], self._not_before, self._core.budget.free_at(self._core.clock.monotonic()))
+        return max(head[0], self._not_before, self._core.budget.free_at(now))
 
     def pass_time(self, now: float) -> None:
         """See Timed: look at what is due, within the budget of writes."""
         left = LOOKS
-        while self.next_due() <= now:
+        while self._due(now) <= now:
             if not self._core.reader.identity.leader:
                 self._not_before = now + ELSEWHERE_SECONDS
             elif not left or self._core.clock.monotonic() > now + STEP_SECONDS:

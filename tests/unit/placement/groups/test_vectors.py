@@ -127,7 +127,7 @@ async def test_where_members_go(members: Members, vector: Vector) -> None:
     await harness.drive()
     assert Counter(members.placed(harness).values()) == vector.want
     assert not harness.reservations
-    await quiet(harness)
+    await quiet(harness, 1.5)
     for name, kind in ((each["metadata"]["name"], each["kind"]) for each in vector.groups):
         reason = vector.want_reasons.get(name, "Scheduled")
         assert conditions(harness, name, kind)[f"{kind}InitiallyScheduled"][:2] == (str(reason == "Scheduled"), reason)

@@ -1,5 +1,7 @@
 """The status of groups: what is written on them, by whom, and how seldom."""
 
+import itertools
+from math import inf
 from typing import Any
 
 import pytest
@@ -252,3 +254,31 @@ async def test_a_group_that_is_gone_leaves_nothing() -> None:
     assert not reporter._failures
     assert not reporter._conditions._sent
     assert not len(reporter._looks)
+
+
+async def test_on_a_clock_that_moves_between_two_readings(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A real one does. The condition and the members' messages are written, and then nothing is due."""
+    harness = await stage(pod_group(), member_run("a"), member_run("b"), POD)
+    standing, readings = harness.clock.monotonic, itertools.count()
+    monkeypatch.setattr(harness.clock, "monotonic", lambda: standing() + next(readings) * 1e-6)
+    for _ in range(4):
+        harness.clock.advance(1)
+        await harness.drive()
+    assert conditions(harness)[LEAF] == ("False", "Unschedulable", TOO_FEW)
+    assert harness.status("a")["message"].startswith(TOO_FEW)
+    assert harness.service.group_reporter.next_due() == harness.service.work.next_due() == inf
+
+
+async def test_a_change_while_a_write_is_unanswered() -> None:
+    """It is written after the answer, even if the echo came long before."""
+    harness = await stage(pod_group(), member_run("a", on=POD), member_run("b", on=POD), POD, held=True)
+    await harness.advance(1)
+    (write,) = harness.store.writes
+    await harness.store.land(write)
+    await harness.delete("Run", "b")
+    harness.pump()
+    await harness.advance(1)
+    harness.store.held = False
+    await harness.store.answer(write)
+    await quiet(harness)
+    assert conditions(harness)["berth.dev/MinCountSatisfied"][1] == "BelowMinCount"
