@@ -3,13 +3,13 @@
 from collections.abc import Iterator
 from dataclasses import replace
 from itertools import zip_longest
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from berth_server.groups.assembly import Whole, seat_of
 from berth_server.groups.evaluation import NOBODY
 from berth_server.groups.outcome import Outcome, Tried, Verdict
 from berth_server.groups.tree import Composite, Leaf, Tree, leaves
-from berth_server.objects.candidate import CandidateRef
+from berth_server.objects.candidate import CandidateRef, PoolKey
 from berth_server.objects.item import Item
 from berth_server.placement.answers import Diagnosis
 from berth_server.placement.core import Core
@@ -26,6 +26,9 @@ from berth_server.placement.group_answers import (
     NearestMiss,
 )
 from berth_server.state.cluster import ClusterState
+
+if TYPE_CHECKING:
+    from berth_server.state.view import View
 
 _OUTCOME: Final = {
     Verdict.FITS: GroupOutcome.FITS,
@@ -110,10 +113,14 @@ class GroupDescriber:
         placed = {} if outcome is None else {each.item.uid: each.candidate for each in outcome.placed}
         refused = {} if outcome is None else {each.item.uid: each.why for each in outcome.refused}
         tried = 0 if outcome is None else outcome.found + len(outcome.refused)
+        views: dict[PoolKey, View] = {}
         for number, item in enumerate(leaf.pending):
             if item.uid in placed:
-                caveats = self._core.kind(item).caveats(item, self._core.state.view(item))
-                yield replace(_member(item, candidate=self._candidate(placed[item.uid])), caveats=caveats)
+                if item.pool not in views:
+                    views[item.pool] = self._core.state.view(item)
+                caveats = self._core.kind(item).caveats(item, views[item.pool])
+                member = _member(item, candidate=self._candidate(placed[item.uid]))
+                yield replace(member, caveats=caveats) if caveats else member
             elif item.uid in refused:
                 diagnosis: Diagnosis = refused[item.uid].diagnosis
                 yield _member(item, message=diagnosis.message, diagnosis=diagnosis)
