@@ -10,6 +10,7 @@ import time
 import urllib.request
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field
+from email.utils import parsedate_to_datetime
 from math import inf
 from typing import Self
 
@@ -91,6 +92,12 @@ class Replica:
         await self.lease_fault(exchange)
         if exchange.code == 409:
             self.renewed = before
+
+    def skew(self) -> float:
+        """Return how many seconds its wall clock is ahead."""
+        with urllib.request.urlopen(self.metrics_url, timeout=30) as answer:
+            answer.read()
+        return parsedate_to_datetime(str(answer.headers["Date"])).timestamp() - time.time()
 
     def metric(self, name: str) -> float:
         """Scrape a series without labels."""

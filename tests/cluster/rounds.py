@@ -10,7 +10,6 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
-from datetime import datetime
 from functools import partial
 from math import ceil
 from pathlib import Path
@@ -144,7 +143,10 @@ async def step_clocks(scene: Scene, hours: int) -> Outcome:
     await asyncio.sleep(Timing().lease + 1)
     await tenant.next_bind("Pod")
     lease = (await tenant.api.send("GET", path))["spec"]
-    assert round((datetime.fromisoformat(lease["renewTime"]).timestamp() - time.time()) / HOUR) == hours
+    assert [round(await asyncio.to_thread(each.skew) / HOUR) for each in (pair.leader, pair.follower)] == [
+        hours,
+        -hours,
+    ]
     assert (lease["holderIdentity"], pair.follower.writes) == (before["holderIdentity"], [])
     began = time.monotonic()
     pair.leader.process.signal(back)
