@@ -1,5 +1,7 @@
 """SAME: after any history of Runs, Pods or groups, a dump replays to identical decisions, redacted or not."""
 
+import asyncio
+from collections import Counter
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
@@ -8,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from berth_server.placement.decide import steps
 from berth_server.placement.history.dump import read
 from tests.conftest import base_seed
 from tests.harness import Harness
@@ -89,3 +92,25 @@ async def test_a_dump_replays_identically(start: Callable[[Random], Awaitable[Se
         dump, state = read((await dump_of(harness, tmp_path, redact=False)).read_bytes()), harness.core.state
         assert (list(dump.items), list(dump.journal)) == (list(state.items.values()), list(state.journal))
     assert identical >= WORLDS
+
+
+@pytest.mark.parametrize("members", KINDS, ids=lambda each: each.kind)
+async def test_groups_that_are_decided_while_the_cluster_changes(
+    members: Any, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """With an event at every pause of an evaluation, a replay still reports no false difference."""
+    monkeypatch.setattr(steps, "STEP_SECONDS", 0.0)
+    counts = Counter[str]()
+    for number in range(WORLDS):
+        harness, blow = await _gangs(members, Random(f"interleaved/{number}"))
+        harness.store.held = False
+        for _ in range(4):
+            driving = asyncio.create_task(harness.drive())
+            for _ in range(STEPS // 2):
+                await blow()
+                await asyncio.sleep(0)
+                harness.pump()
+            await driving
+            await harness.advance(10)
+        counts += await check_replay(harness, tmp_path)
+    assert counts["feasible"], counts
