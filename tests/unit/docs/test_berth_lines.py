@@ -65,6 +65,9 @@ class Page:
         program = folder / "berth"
         program.write_text(f"#!{sys.executable}\nfrom berth.cli import main\nmain(prog_name='berth')\n")
         program.chmod(0o755)
+        kubectl = folder / "kubectl"  # prints the example that the page serves, in place of the reader's cluster
+        kubectl.write_text('#!/bin/sh\ncat "$EXAMPLE"\n')
+        kubectl.chmod(0o755)
 
     async def run(self, line: Line) -> None:
         """Do what a line does. Fails for a command that fails, or prints something else."""
@@ -72,6 +75,7 @@ class Page:
             words = shlex.split(line.command.removeprefix(_SERVER))
             driver = words[2:] != ["--driver", "off"]
             assert words[0] == "--cluster"
+            self._environment["EXAMPLE"] = words[1]
             self._environment["BERTH_SERVER"] = await self._stack.enter_async_context(
                 serving(str(ROOT / words[1]), driver=driver)
             )
