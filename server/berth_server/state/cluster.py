@@ -83,8 +83,8 @@ class ClusterState:
             self.occupancy.vacate(uid)
             self._tell_of_room(self.nominations.forget(uid))
 
-    def put_candidate(self, candidate: Candidate, *, monotonic: float, wall: int) -> None:
-        """The candidate was observed, first or again."""
+    def put_candidate(self, candidate: Candidate, *, monotonic: float, wall: int, pulse: Pulse | None = None) -> None:
+        """The candidate was observed, first or again. `pulse`: the verdict on its heartbeat, if a dump has it."""
         key = _name_of(candidate)
         known = self.candidate_uids.get(key)
         if known is not None and (known != candidate.uid or self.candidates[known].pool != candidate.pool):
@@ -95,7 +95,9 @@ class ClusterState:
         was = self.availability(before) if before is not None else None
         self.candidates[candidate.uid] = candidate
         self.candidate_uids[key] = candidate.uid
-        if candidate.silent is not None:
+        if pulse is not None:
+            self.heartbeats.pin(candidate.uid, pulse)
+        elif candidate.silent is not None:
             self.heartbeats.observe(candidate.uid, candidate.stamp, monotonic=monotonic, wall=wall)
         now = self.availability(candidate)
         if before is not None and was == now and not _differ(before, candidate):

@@ -45,6 +45,10 @@ class Heartbeats:
             self._heartbeats[uid] = observe(before, stamp, monotonic=monotonic)
         return self._judge(uid, monotonic, wall)
 
+    def pin(self, uid: str, pulse: Pulse) -> None:
+        """Take the verdict of a dump in place of a heartbeat. It does not expire."""
+        self._pulses[uid] = pulse
+
     def forget(self, uid: str) -> None:
         """The candidate is gone; seen again, it is seen for the first time."""
         self._heartbeats.pop(uid, None)

@@ -12,6 +12,7 @@ from tests.harness import Harness
 from tests.replays import dump_of
 from tests.unit.cli.asking import QUICKSTART, berth
 from tests.unit.cli.test_writes import Terminal
+from tests.unit.docs.test_berth_lines import masked
 
 
 @pytest.fixture
@@ -27,7 +28,7 @@ def dump(tmp_path: Path) -> Path:
 
 
 async def test_a_dump_answers_as_its_server_did(tmp_path: Path) -> None:
-    """Lists, the queue, scores and decisions."""
+    """Lists, the queue, explanations, scores and decisions."""
     path = tmp_path / "dump.json"
     async with serving(str(QUICKSTART), driver=True) as target:
         terminal = Terminal(target)
@@ -36,6 +37,8 @@ async def test_a_dump_answers_as_its_server_did(tmp_path: Path) -> None:
         for line in (
             "get candidates -A -o wide",
             "get nodes",
+            "why resize-images -n web",
+            "explain aggregate-decade -n data",
             "get runs -A -o name -l app",
             "get pending -n web",
             "score scorer-near -n data",
@@ -44,7 +47,7 @@ async def test_a_dump_answers_as_its_server_did(tmp_path: Path) -> None:
         ):
             live, offline = await terminal(*line.split()), await terminal(*line.split(), "--cluster", str(path))
             assert live.stdout
-            assert offline.stdout == live.stdout, line
+            assert masked(offline.stdout) == masked(live.stdout), line
 
 
 def test_a_dump_can_be_piped(dump: Path) -> None:

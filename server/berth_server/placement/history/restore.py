@@ -1,10 +1,10 @@
 """Loads a dump into an empty service, and rewinds that copy. The service must not follow a cluster."""
 
-from dataclasses import replace
 from typing import Any
 
 from berth_server.placement.core import Core
 from berth_server.placement.history.dump import Dump
+from berth_server.state.freshness import Pulse
 from berth_server.state.journal import Table
 
 
@@ -51,7 +51,9 @@ class Restored:
                 state.put_related(value)
             case Table.CANDIDATES:
                 # The verdict on its heartbeat is part of the dump and is not judged again.
-                state.put_candidate(replace(value[0], unavailable=value[1], silent=None), monotonic=0.0, wall=0)
+                candidate, availability = value
+                pulse = Pulse((candidate.unavailable, *(candidate.silent or ())).index(availability))
+                state.put_candidate(candidate, monotonic=0.0, wall=0, pulse=pulse)
             case Table.GROUPS:
                 state.put_group(value)
             case Table.ITEMS:
