@@ -144,6 +144,9 @@ class PendingQueue:
             self._places.enter(entry, PendingState.IN_FLIGHT)
             self._turns.begin(entry, now)
             popped.append(Popped(entry.attempt, entry.key))
+            if self._turns.has_successor(entry):
+                # The successor may rank above what is active now, which would take its room if it were in this batch.
+                break
         return popped
 
     def planned(self, attempt: int, now: float) -> bool:

@@ -111,6 +111,11 @@ class Turns:
             self._ends.push(entry.key.uid, now + TURN_SECONDS)
             self._nearer(now + TURN_SECONDS)
 
+    def has_successor(self, entry: Entry) -> bool:
+        """Whether another key of its class is activated as soon as this one gets room."""
+        known = self._places.waiting.find(entry.class_id)
+        return known is not None and bool(known.rested or known.resting)
+
     def succeeded(self, entry: Entry, now: float) -> None:
         """The key has got room: there may be more."""
         known = self._places.waiting.find(entry.class_id)

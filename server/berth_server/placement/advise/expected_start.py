@@ -83,7 +83,7 @@ class _Forecast:
             self._ends.setdefault(candidate, []).append((max(other.max_run_time - ran, 0.0), self._amounts(other)))
 
     def add_waiting(self, other: Item) -> None:
-        """Count a waiting item as a rival unless it must follow: the queue keeps its order only within a class."""
+        """Count a waiting item as a rival unless it must follow: one of another class can fit first."""
         amounts = self._amounts(other)
         follows = other.group is None and _turn(other) > self._turn and self._is_alike(other)
         if not follows and _covers(self._largest_capacity, amounts):
