@@ -15,6 +15,7 @@ CLUSTER ?= examples/quickstart.yaml
 
 GOLDEN ?= check
 ROUNDS ?= 50
+WORLDS ?= 1500
 INPUTS ?= 100000
 GRPCURL_VERSION := v1.9.3
 
@@ -24,7 +25,7 @@ help: ## List the targets
 	  '/^# --- / { gsub(/^# --- | -+$$/, ""); printf "\n%s\n", $$0 } \
 	   /^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
 	@echo
-	@echo "Variables: PYTHON=$(PYTHON) LISTEN=$(LISTEN) CLUSTER=$(CLUSTER) GOLDEN=check|update ROUNDS=$(ROUNDS) INPUTS=$(INPUTS)"
+	@echo "Variables: PYTHON=$(PYTHON) LISTEN=$(LISTEN) CLUSTER=$(CLUSTER) GOLDEN=check|update ROUNDS=$(ROUNDS) WORLDS=$(WORLDS) INPUTS=$(INPUTS)"
 
 # --- environment -------------------------------------------------------------------------------------------------
 
@@ -170,6 +171,10 @@ soak-leader: apiserver ## Let leaders fail ROUNDS times in each way, under load 
 .PHONY: soak-day
 soak-day: apiserver ## A day of churn in virtual time on a real API server; fails if memory, tasks, descriptors or series grow
 	@$(BIN)/python -m tests.endurance
+
+.PHONY: agree-groups
+agree-groups: apiserver ## Compare WORLDS random worlds of groups with kube-scheduler 1.38
+	@BERTH_GROUP_WORLDS=$(WORLDS) $(BIN)/pytest -q -n 0 tests/cluster/test_group_agreement.py
 
 .PHONY: fuzz
 fuzz: venv ## Send INPUTS that nobody would send on purpose to both ports of a server, and print what came back

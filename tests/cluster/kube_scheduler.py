@@ -55,8 +55,18 @@ async def extended(binary: Path, cluster: Cluster, folder: Path) -> AsyncIterato
 
 
 @contextmanager
-def scheduling(binary: Path, cluster: Cluster, folder: Path, *extenders: dict[str, Any]) -> Iterator[None]:
-    """Run kube-scheduler: its default profile on all Nodes, without preemption, and with no limit to its requests."""
+def scheduling(
+    binary: Path,
+    cluster: Cluster,
+    folder: Path,
+    *extenders: dict[str, Any],
+    flags: tuple[str, ...] = (),
+    **settings: Any,
+) -> Iterator[None]:
+    """Run kube-scheduler: its default profile on all Nodes, without preemption, and with no limit to its requests.
+
+    `settings` replace fields of its configuration.
+    """
     config = {
         "apiVersion": "kubescheduler.config.k8s.io/v1",
         "kind": "KubeSchedulerConfiguration",
@@ -70,10 +80,11 @@ def scheduling(binary: Path, cluster: Cluster, folder: Path, *extenders: dict[st
             }
         ],
         "extenders": list(extenders),
+        **settings,
     }
     path = folder / "kube-scheduler.yaml"
     path.write_text(yaml.safe_dump(config))
-    process = Process([str(binary), f"--config={path}", "--secure-port=0"], folder / "kube-scheduler.log")
+    process = Process([str(binary), f"--config={path}", "--secure-port=0", *flags], folder / "kube-scheduler.log")
     process.start()
     try:
         yield

@@ -43,6 +43,10 @@ def at_once(evaluation: Coroutine[Any, Any, Outcome]) -> Outcome:
     raise AssertionError("it paused")
 
 
+async def no_shapes(*_: object) -> None:
+    """In the place of `shapes_of`, make an evaluation try every member in every domain."""
+
+
 def where(outcome: Outcome) -> dict[str, str]:
     """Return member -> candidate, by name."""
     return {each.item.name: each.candidate.removeprefix("ns/") for each in outcome.placed}

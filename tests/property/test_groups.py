@@ -12,7 +12,7 @@ from berth_server.groups.outcome import Outcome
 from berth_server.groups.tree import Composite, Leaf, Tree, leaves
 from tests.invariants import canonical
 from tests.oracle import groups as oracle
-from tests.property.group_worlds import World, engines_evaluated, evaluated, pod_gangs, where
+from tests.property.group_worlds import World, engines_evaluated, evaluated, no_shapes, pod_gangs, where
 
 
 def test_everybody_goes_where_the_oracle_says(seed: int) -> None:
@@ -37,10 +37,6 @@ def test_all_or_nothing(seed: int) -> None:
         _check(world, outcome)
 
 
-async def _no_shapes(*_: object) -> None:
-    """Make an evaluation try every member in every domain."""
-
-
 @pytest.mark.parametrize("alike", [True, False], ids=["alike", "mixed"])
 def test_surveys_of_runs_equal_one_by_one(seed: int, monkeypatch: pytest.MonkeyPatch, *, alike: bool) -> None:
     """Both ways agree on what every domain takes, who goes where, who is refused and what is said."""
@@ -49,7 +45,7 @@ def test_surveys_of_runs_equal_one_by_one(seed: int, monkeypatch: pytest.MonkeyP
         with monkeypatch.context() as patch:
             patch.setattr(lockstep, "MIN_MERGED", 2 + number % 3)
             surveyed = evaluated(world.state, world.server)
-            patch.setattr(evaluation, "shapes_of", _no_shapes)
+            patch.setattr(evaluation, "shapes_of", no_shapes)
             assert evaluated(world.state, world.server) == surveyed, f"world {seed}/surveyed/{number}"
 
 
@@ -66,7 +62,7 @@ def test_surveys_of_pods_equal_one_by_one(seed: int, monkeypatch: pytest.MonkeyP
             patch.setattr(lockstep, "_MAX_MERGED", rng.choice((9, 999)))
             patch.setattr(survey, "_MAX_CELLS", rng.choice((20, 999)))
             got = engines_evaluated(state, tree, strategy)
-            patch.setattr(evaluation, "shapes_of", _no_shapes)
+            patch.setattr(evaluation, "shapes_of", no_shapes)
             want = engines_evaluated(state, tree, strategy)
         if not alike:
             got, want = _one_reason_a_shape(got), _one_reason_a_shape(want)

@@ -53,11 +53,11 @@ def leaf_of(found: Whole | Holding | Broken) -> Leaf:
 
 
 def test_members_whichever_came_first() -> None:
-    """Pending ones in order, the places of the others, and nobody of another group."""
+    """Pending ones by age whatever their priority, the places of the others, and nobody of another group."""
     state = world(
         member("late", arrival=9),
         member("early", arrival=1),
-        member("first", priority=5, arrival=99),
+        member("urgent", priority=5, arrival=99),
         member("runs", on="p1"),
         pod_group("g", 2, key=RACK),
         member("other", group="h"),
@@ -66,7 +66,7 @@ def test_members_whichever_came_first() -> None:
     state.put_item(held)
     state.hold(held, "ns/p2")
     leaf = leaf_of(assembled(state))
-    assert [each.name for each in leaf.pending] == ["early", "late", "first"]
+    assert [each.name for each in leaf.pending] == ["early", "late", "urgent"]
     assert leaf.seats == ("ns/p1", "ns/p2")
     assert (leaf.minimum, leaf.key) == (2, RACK)
 

@@ -1,0 +1,106 @@
+"""Groups of Pods against the real kube-scheduler 1.38, on random worlds.
+
+By default they are the same 150 every time. BERTH_GROUP_WORLDS asks for that many new ones, drawn from BERTH_SEED.
+"""
+
+import asyncio
+import os
+import time
+from collections import Counter, defaultdict
+from collections.abc import Mapping
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.api import JSON, Api, admin
+from tests.cluster.binaries import Binaries
+from tests.cluster.gates import workload_flags
+from tests.cluster.group_agreement import DIFFERENT, UNDECIDED, Comparison, Result, result_of, served
+from tests.cluster.group_worlds import WORLD, World
+from tests.cluster.kruntimes import in_parallel
+from tests.cluster.kube_scheduler import scheduling
+from tests.cluster.processes import running
+from tests.conftest import base_seed
+from tests.needs import skip
+
+pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(900)]
+
+RELEASE = "1.38"
+WORLDS = int(os.environ.get("BERTH_GROUP_WORLDS", "150"))
+A_CLUSTER = 150
+"""Worlds that share an API server."""
+PATIENCE = 60.0
+"""Seconds without any change after which a difference stands: longer than any backoff of kube-scheduler here."""
+GROUPS = "scheduling.k8s.io/v1beta1"
+VERSIONS = {"Node": "v1", "Pod": "v1", "PodGroup": GROUPS, "CompositePodGroup": GROUPS}
+
+
+@pytest.mark.parametrize("first", range(0, WORLDS, A_CLUSTER))
+async def test_groups_agree_with_kube_scheduler(
+    first: int, releases: Mapping[str, Binaries], tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Every PodGroup has the same number of members on every Node, and every group the same status and reason."""
+    binaries = releases[RELEASE]
+    if binaries.scheduler is None:
+        skip("there is no kube-scheduler beside the API server: unset KUBEBUILDER_ASSETS_1_38, and it is built")
+    versions, gates = workload_flags(release=RELEASE)
+    flags = (versions, gates, "--disable-admission-plugins=TaintNodesByCondition")
+    seed = base_seed() if "BERTH_GROUP_WORLDS" in os.environ else 1000
+    worlds = [World(seed + number) for number in range(first, min(first + A_CLUSTER, WORLDS))]
+    with running(binaries, tmp_path, tmp_path / "none", flags=flags) as cluster:
+        async with admin(cluster) as api:
+            await in_parallel(_create(api, world) for world in worlds)
+            before = await _objects(api)
+            # It starts last, so that its first cycle sees whole worlds. It scores every Node and every domain.
+            exact = (f"{gates},OpportunisticBatching=false",)
+            with scheduling(binaries.scheduler, cluster, tmp_path, flags=exact, percentageOfPlacementsToScore=100):
+                ours = {name: Comparison(objects, await served(objects)) for name, objects in before.items()}
+                theirs, verdicts = await _settled(api, ours)
+    counts = Counter(verdicts.values())
+    roots = Counter(result.conditions.get("g", "held") for result in theirs.values())
+    with capsys.disabled():
+        print(f"\n{len(worlds)} worlds of groups: {dict(counts)}; roots: {dict(roots)}")
+    different = [name for name, verdict in verdicts.items() if verdict == DIFFERENT]
+    assert not different, "\n".join(f"{name}:\n  its {theirs[name]}\n  our {ours[name].ours}" for name in different)
+    assert counts[UNDECIDED] <= 1 + len(worlds) // 20
+
+
+async def _settled(api: Api, ours: Mapping[str, Comparison]) -> tuple[dict[str, Result], dict[str, str]]:
+    """Return kube-scheduler's results and their verdicts, once they stand still and agree, or stood still for long."""
+    last: dict[str, Result] = {}
+    changed = time.monotonic()
+    while True:
+        await asyncio.sleep(2)
+        theirs = {name: result_of(objects) for name, objects in (await _objects(api)).items()}
+        if theirs != last:
+            last, changed = theirs, time.monotonic()
+            continue
+        is_late = time.monotonic() > changed + PATIENCE
+        if is_late or any(result.conditions for result in theirs.values()):
+            verdicts = {name: await ours[name].verdict(result) for name, result in theirs.items()}
+            if is_late or DIFFERENT not in verdicts.values():
+                return theirs, verdicts
+
+
+async def _create(api: Api, world: World) -> None:
+    await api.create({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": world.name}})
+    for each in (*world.nodes, *world.groups, *world.pods):
+        await api.send("POST", _path(each["kind"], each["metadata"].get("namespace", "")), each)
+
+
+async def _objects(api: Api) -> dict[str, list[JSON]]:
+    """Return all objects by world."""
+    found = defaultdict(list)
+    for kind, version in VERSIONS.items():
+        for each in (await api.send("GET", _path(kind)))["items"]:
+            metadata = each["metadata"]
+            metadata.pop("managedFields", None)
+            found[metadata.get("namespace") or metadata["labels"][WORLD]].append(
+                each | {"kind": kind, "apiVersion": version}
+            )
+    return found
+
+
+def _path(kind: str, namespace: str = "") -> str:
+    root = "/api/v1" if VERSIONS[kind] == "v1" else f"/apis/{GROUPS}"
+    return f"{root}{f'/namespaces/{namespace}' if namespace else ''}/{kind.lower()}s"
