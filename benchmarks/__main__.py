@@ -13,6 +13,8 @@ from benchmarks.crowding import crowding
 from benchmarks.decisions import decisions
 from benchmarks.driving import driving
 from benchmarks.freeing import freeing
+from benchmarks.gang_driving import gang_driving
+from benchmarks.gang_steps import gang_steps
 from benchmarks.gangs import gangs
 from benchmarks.history import history
 from benchmarks.latency import latency
@@ -26,12 +28,15 @@ from benchmarks.serving import serving
 from benchmarks.simulating import simulating
 from benchmarks.starting import starting
 from benchmarks.streaming import streaming
+from benchmarks.waiting_gangs import waiting_gangs
 from benchmarks.watching import watching
 
 LIMITS = Path(__file__).parent / "limits.yaml"
 SUITES: dict[str, Callable[[], Iterable[Figure]]] = {
     "decisions": decisions,
     "gangs": gangs,
+    "gang-steps": gang_steps,
+    "waiting-gangs": waiting_gangs,
     "serving": serving,
     "streaming": streaming,
     "driving": driving,
@@ -46,6 +51,7 @@ SUITES: dict[str, Callable[[], Iterable[Figure]]] = {
     "latency": latency,
     "crowding": crowding,
     "pods": pod_driving,
+    "gang-driving": gang_driving,
     "linting": linting,
     "starting": starting,
 }

@@ -7,8 +7,8 @@ import tracemalloc
 from collections.abc import Iterator
 
 from benchmarks.driving import Silent, service_of
-from benchmarks.measure import Figure
-from benchmarks.memory import RUNS, RUNTIME_PODS, timed
+from benchmarks.measure import Figure, timed
+from benchmarks.memory import RUNS, RUNTIME_PODS
 from benchmarks.worlds import SCHEME, pods, runs
 from berth_server.driver.loop import Driver
 from berth_server.kube.embedded import EmbeddedStore

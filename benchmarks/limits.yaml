@@ -51,7 +51,27 @@
   limit: {at_least: 0.0005, of: yardstick}
 - name: gang of 500 Pods in five alternating shapes, 50 racks
   goal: "<= 50 ms"
-  limit: {at_least: 0.00025, of: yardstick}
+  limit: {at_least: 0.00012, of: yardstick}
+- name: longest step, gang of 1,000
+  goal: "<= 50 ms"
+  limit: {at_most: 0.05}
+- name: longest step, gang of 10,000
+  goal: "<= 50 ms"
+  limit: {at_most: 0.05}
+- name: longest step, gang of 2,000 in five shapes
+  goal: "<= 50 ms"
+  limit: {at_most: 0.05}
+- name: longest step, gang of 100, 5,000 domains
+  goal: "<= 50 ms"
+  limit: {at_most: 0.05}
+- name: longest step, composite of 20 gangs of 100
+  goal: "<= 50 ms"
+  limit: {at_most: 0.05}
+- name: 1,000 waiting gangs of 20 shapes, share of a core
+  goal: "<= 5 %"
+  limit: {at_most: 0.05}
+- name: 1,000 waiting gangs of 1,000 shapes, share of a core
+  goal: "<= 5 %"
 - name: Score, unary, 1 caller, p50
 - name: Score, unary, 32 callers
 - name: Plan dry run, unary, 1 caller, p50
@@ -154,6 +174,24 @@
   goal: ">= 60 %"
 - name: kube-scheduler 1.37.2, 2,000 Pods on 1,000 Nodes
 - name: kube-scheduler 1.37.2, share of the bindings alone
+- name: Berth, 20 gangs of 100
+- name: Berth, 20 gangs of 100, of a bare loop
+  goal: ">= 60 %"
+  limit: {at_least: 0.6}
+- name: kube-scheduler 1.38, 20 gangs of 100
+- name: kube-scheduler 1.38, 20 gangs of 100, of a bare loop
+- name: kube-scheduler 1.38, 20 gangs of 100, first bind
+- name: Berth, 4 rack gangs of 500
+- name: Berth, 4 rack gangs of 500, of a bare loop
+  goal: ">= 60 %"
+  limit: {at_least: 0.6}
+- name: kube-scheduler 1.38, 4 rack gangs of 500
+- name: kube-scheduler 1.38, 4 rack gangs of 500, of a bare loop
+- name: kube-scheduler 1.38, 4 rack gangs of 500, first bind
+- name: Berth, rack gang of 1,000 Runs
+- name: Berth, rack gang of 1,000 Runs, of a bare loop
+  goal: ">= 60 %"
+  limit: {at_least: 0.6}
 - name: lint, 10,000 groups in one YAML file
   goal: "<= 2 s"
 - name: lint, 10,000 groups in one JSON file

@@ -1,8 +1,10 @@
 """How a figure is taken: warm, repeated, the best of several rounds; work in this thread on its own CPU clock."""
 
+import asyncio
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Any
 
 import numpy as np
 
@@ -41,3 +43,16 @@ def yardstick() -> float:
         return int((column * 3 + 1).max(axis=0).argmin()) + sum(table.values())
 
     return rate(work, rounds=3, seconds=0.2)
+
+
+async def timed(work: Any) -> tuple[float, float]:
+    """Return the CPU seconds of this thread that `work` takes, and of its longest turn of the event loop."""
+    task = asyncio.ensure_future(work)
+    began = now = time.thread_time()
+    longest = 0.0
+    while not task.done():
+        await asyncio.sleep(0)
+        before, now = now, time.thread_time()
+        longest = max(longest, now - before)
+    await task
+    return now - began, longest

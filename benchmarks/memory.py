@@ -17,14 +17,14 @@ from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
-from typing import IO, Any, cast
+from typing import IO, cast
 
 import structlog
 import uvloop
 
 from benchmarks import node_worlds, worlds
 from benchmarks.driving import service_of
-from benchmarks.measure import Figure
+from benchmarks.measure import Figure, timed
 from benchmarks.worlds import Json, runs
 from berth_server.framework.kinds import Kinds
 from berth_server.kube.connection import Answer
@@ -126,19 +126,6 @@ async def _collections(ingest: Ingest, kind: str) -> dict[str, float]:
     gc.collect()
     *pauses, whole = (stop - start for start, stop in zip(edges[::2], edges[1::2], strict=True))
     return {"collection": max(pauses), "whole": whole}
-
-
-async def timed(work: Any) -> tuple[float, float]:
-    """Return the CPU seconds of this thread that `work` takes, and of its longest turn of the event loop."""
-    task = asyncio.ensure_future(work)
-    began = now = time.thread_time()
-    longest = 0.0
-    while not task.done():
-        await asyncio.sleep(0)
-        before, now = now, time.thread_time()
-        longest = max(longest, now - before)
-    await task
-    return now - began, longest
 
 
 def _mixed_runs() -> Iterator[Json]:

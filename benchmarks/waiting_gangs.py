@@ -1,126 +1,74 @@
-"""What 1,000 gangs that wait for room cost while 10,000 Runs start and end beside them, a hundred a second.
+"""What 1,000 gangs that wait for room cost while 10,000 Pods start and end beside them, a hundred a second.
 
-Every end frees room that may help a gang, so one of them is tried; and none fits. Measured is the CPU time with the
-gangs less that without them.
+Every Pod that ends frees room, which may help any of the gangs; none fits. The whole service runs on a virtual clock,
+and the figure is its CPU time with the gangs less that without them, per second of that clock.
 """
 
-import asyncio
 import gc
 import time
 from collections.abc import Iterator
-from typing import Final
 
-from benchmarks.driving import Silent, service_of
+import uvloop
+
 from benchmarks.measure import Figure
-from benchmarks.worlds import STAMP, Json, pods
-from berth_server.driver.loop import Driver
-from berth_server.framework.kinds import Kinds
-from berth_server.groups.objects import follows
-from berth_server.kinds.run.kind import RunKind
-from berth_server.kinds.run.objects import GROUP_ANNOTATION
-from berth_server.kube.embedded import EmbeddedStore
-from berth_server.kube.scheme import Scheme
-from berth_server.placement.ports import ObjectRef
-from berth_server.placement.service import PlacementService
+from benchmarks.worlds import Json
+from berth_server.observability.collector import reading_much
+from berth_server.placement.work.sweep import PERIOD_SECONDS
+from tests.group_objects import RACK, member_pod, pod_group, stage
+from tests.harness import Harness
+from tests.pods import node_json, pod_json
 
-KINDS: Final = Kinds([RunKind()], follows(pod_group="v1beta1", composite_pod_group=""))
-SCHEME: Final = Scheme(KINDS.followed, KINDS.decoder)
-RACK: Final = "example.com/rack"
-RACKS: Final = 50
-PODS, SLOTS = 1_000, 2
+NODES, RACKS = 1_000, 50
 GANGS, SIZE = 1_000, 8
-RUNS: Final = 300
-PACE: Final = 100.0
-"""Runs that start, and as many that end, in a second of the cluster."""
+PODS, PACE = 10_000, 100
 
 
 def waiting_gangs() -> Iterator[Figure]:
     """Yield all figures of this module."""
-    alone = asyncio.run(_measure(0))
-    share = (asyncio.run(_measure(GANGS)) - alone) * PACE
-    yield Figure("1,000 gangs wait while Runs start and end, share of a core", share, f"{share:.1%}")
+    alone = uvloop.run(_measure([]))
+    for shapes in (20, GANGS):
+        share = max(uvloop.run(_measure(list(_gangs(shapes)))) - alone, 0.0)
+        yield Figure(f"1,000 waiting gangs of {shapes:,} shapes, share of a core", share, f"{share:.1%}")
 
 
-async def _measure(gangs: int) -> float:
-    """Return the CPU seconds of one Run that starts and ends."""
-    store = EmbeddedStore(SCHEME, history=8 * RUNS)
-    store.load([*_nodes(), *pods(PODS, SLOTS), *_gangs(gangs)])
-    store.load([_running(number) for number in range(PODS * SLOTS)])
-    service = service_of(store, KINDS)
-    await service.start()
-    driver = Driver(service, Silent())
-    await _quiet(service, driver)
-    gc.collect()
-    gc.freeze()
+async def _measure(gangs: list[Json]) -> float:
+    """Return CPU seconds per virtual second, from the moment that every gang was tried and every member told."""
+    nodes = (node_json(f"n{at}", cpu="2", labels={RACK: f"rack-{at % RACKS}"}) for at in range(NODES))
+    with reading_much():
+        harness = await stage(*nodes, *map(_running, range(NODES)), *gangs)
+        await _settle(harness)
     began = time.process_time()
-    for number in range(RUNS):
-        uid = f"busy-{number}"
-        await store.patch_status(
-            ObjectRef("Run", "bench", uid, uid), {"phase": "Succeeded"}, version=service.core.state.items[uid].version
-        )
-        await _seen(service, uid)
-        await _quiet(service, driver)
-        store.load([_running(PODS * SLOTS + number)])
-        while f"busy-{PODS * SLOTS + number}" not in service.core.state.items:  # noqa: ASYNC110 -- its echo
-            await asyncio.sleep(0)
+    for number in range(PODS):
+        await harness.delete("Pod", f"busy-{number}")
+        harness.pump("Pod", "PodGroup")
+        harness.clock.advance(1 / PACE)
+        while await harness.driver.step(wait=0):
+            await harness.driver.settle()
+        harness.put(_running(NODES + number))
+        if number % (PERIOD_SECONDS * PACE) == 0:
+            await harness.service.group_sweeper.sweep()
     took = time.process_time() - began
     gc.unfreeze()
-    await service.stop()
-    return took / RUNS
+    assert len(harness.core.queue) == (GANGS if gangs else 0)
+    assert not gangs or harness.service.work.ended > GANGS, "no gang was woken"
+    return took / (PODS / PACE)
 
 
-async def _seen(service: PlacementService, uid: str) -> None:
-    while service.core.state.items[uid].holds_capacity:  # noqa: ASYNC110 -- until its echo
-        await asyncio.sleep(0)
+async def _settle(harness: Harness) -> None:
+    written = -1
+    while written < harness.store.written:
+        written = harness.store.written
+        await harness.drive()
+        await harness.advance(5)
 
 
-async def _quiet(service: PlacementService, driver: Driver) -> None:
-    """Drive until nothing is left to try."""
-    while await driver.step(wait=0) or service.core.queue.ready(service.core.clock.monotonic()):
-        await driver.settle()
-
-
-def _nodes() -> Iterator[Json]:
-    for number in range(RACKS):
-        name = f"node-{number}"
-        yield {"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "uid": name, "labels": {RACK: name}}}
-
-
-def _gangs(count: int) -> Iterator[Json]:
-    for gang in range(count):
+def _gangs(shapes: int) -> Iterator[Json]:
+    for gang in range(GANGS):
         name = f"gang-{gang:04}"
-        yield {
-            "apiVersion": "scheduling.k8s.io/v1beta1",
-            "kind": "PodGroup",
-            "metadata": {"name": name, "namespace": "bench", "uid": name, "creationTimestamp": STAMP},
-            "spec": {
-                "schedulingPolicy": {"gang": {"minCount": SIZE}},
-                "schedulingConstraints": {"topology": [{"key": RACK}]},
-            },
-        }
+        yield pod_group(name, SIZE, key=RACK)
         for number in range(SIZE):
-            yield _run(f"{name}-{number}", {"phase": "Pending"}, {GROUP_ANNOTATION: name})
+            yield member_pod(f"{name}-{number}", name, cpu=f"{1000 + gang % shapes}m", labels={"job": name})
 
 
 def _running(number: int) -> Json:
-    on = number % PODS
-    status = {"phase": "Running", "assignedPod": f"python-{on:05d}", "assignedPodUID": f"pod-{on}"}
-    return _run(f"busy-{number}", status, {})
-
-
-def _run(name: str, status: Json, annotations: Json) -> Json:
-    metadata = {
-        "name": name,
-        "namespace": "bench",
-        "uid": name,
-        "creationTimestamp": STAMP,
-        "annotations": annotations,
-        "labels": {"job": name.rpartition("-")[0]},
-    }
-    return {
-        "apiVersion": "kruntimes.io/v1alpha1",
-        "kind": "Run",
-        "metadata": metadata,
-        "spec": {"runtime": "python", "resources": {"requests": {"runs": "1"}}},
-        "status": status,
-    }
+    return pod_json(f"busy-{number}", cpu="2", on=f"n{number % NODES}")

@@ -33,13 +33,20 @@ async def create_nodes(api: Api) -> None:
     await in_parallel(create(number) for number in range(NODES))
 
 
-async def create_pods(api: Api, namespace: str, count: int, scheduler: str) -> list[JSON]:
+async def create_pods(api: Api, namespace: str, count: int, scheduler: str, *, group: str = "") -> list[JSON]:
     """Create Pods of 1 cpu each; return them as stored."""
     containers = [{"name": "main", "image": "main:1", "resources": {"requests": {"cpu": "1"}}}]
-    spec = {"schedulerName": scheduler, "containers": containers}
+    spec: JSON = {"schedulerName": scheduler, "containers": containers}
+    if group:
+        spec["schedulingGroup"] = {"podGroupName": group}
     return await in_parallel(
         api.create(
-            {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": f"p{n}", "namespace": namespace}, "spec": spec}
+            {
+                "apiVersion": "v1",
+                "kind": "Pod",
+                "metadata": {"name": f"{group}p{n}", "namespace": namespace},
+                "spec": spec,
+            }
         )
         for n in range(count)
     )
@@ -69,11 +76,11 @@ async def bare_rate(cluster: Cluster, pods: Sequence[JSON]) -> float:
     return len(pods) / took
 
 
-async def bound_rate(api: Api, namespace: str) -> float:
+async def bound_rate(api: Api, namespace: str, *, patience: float = 120) -> float:
     """Return how many Pods a second somebody else binds, from the first one that is bound to the last."""
     waiting = f"/api/v1/namespaces/{namespace}/pods?limit=1&fieldSelector=spec.nodeName="
     bound = f"/api/v1/namespaces/{namespace}/pods?limit=1&fieldSelector=spec.nodeName!="
-    async with asyncio.timeout(120):
+    async with asyncio.timeout(patience):
         while not (await api.send("GET", bound))["items"]:
             await asyncio.sleep(0.02)
         started = time.monotonic()

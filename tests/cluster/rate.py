@@ -50,9 +50,10 @@ async def bare_rate(cluster: Cluster, runs: Sequence[JSON]) -> float:
     return len(runs) / took
 
 
-async def placing_rate(berth: Berth) -> float:
+async def placing_rate(berth: Berth, count: int = RUNS) -> float:
     """Return how many Runs a second are placed, from the driver's start until nothing is left to try."""
     started = time.monotonic()
+    berth.core.reader.let_time_pass()
     driving = asyncio.create_task(berth.driver.run())
 
     def is_done() -> bool:
@@ -60,7 +61,7 @@ async def placing_rate(berth: Berth) -> float:
         return driving.done() or not counts["active"] + counts["in_flight"]
 
     await until(is_done, "all Runs were tried", patience=240)
-    rate = RUNS / (time.monotonic() - started)
+    rate = count / (time.monotonic() - started)
     driving.cancel()
     return rate
 

@@ -41,15 +41,19 @@ async def create_pod(api: Api, namespace: str, name: str, node: str, room: int) 
     return await api.patch("Pod", namespace, name, {"status": alive()})
 
 
-async def create_gang(api: Api, namespace: str, name: str, size: int) -> None:
-    """Create a gang that needs one rack, and all its Runs."""
-    spec = {
-        "schedulingPolicy": {"gang": {"minCount": size}},
-        "schedulingConstraints": {"topology": [{"key": RACK}]},
-    }
+async def create_group(api: Api, namespace: str, name: str, size: int, key: str) -> None:
+    """Create the PodGroup of a gang; with a key, one that needs one domain of it."""
+    spec: JSON = {"schedulingPolicy": {"gang": {"minCount": size}}}
+    if key:
+        spec["schedulingConstraints"] = {"topology": [{"key": key}]}
     path = f"/apis/scheduling.k8s.io/v1beta1/namespaces/{namespace}/podgroups"
     group = {"apiVersion": "scheduling.k8s.io/v1beta1", "kind": "PodGroup", "metadata": {"name": name}, "spec": spec}
     await api.send("POST", path, group)
+
+
+async def create_gang(api: Api, namespace: str, name: str, size: int) -> None:
+    """Create a gang that needs one rack, and all its Runs."""
+    await create_group(api, namespace, name, size, RACK)
 
     def member(number: int) -> JSON:
         manifest = run_manifest(namespace, f"{name}-{number}")

@@ -1,0 +1,79 @@
+"""The longest step of the event loop while the driver places one large tree of groups, from its key to its last bind.
+
+The cluster changes between any two steps, so every check of the decision is made. Steps are in CPU time.
+"""
+
+import asyncio
+import gc
+import time
+from collections.abc import Callable, Iterator
+from typing import Final
+
+import uvloop
+
+from benchmarks.driving import Silent, service_of
+from benchmarks.measure import Figure, timed
+from benchmarks.worlds import Json
+from berth_server.driver.loop import Driver
+from berth_server.framework.kinds import Kinds
+from berth_server.kinds.pod.kind import PodKind
+from berth_server.kube.embedded import EmbeddedStore
+from berth_server.kube.scheme import Scheme
+from berth_server.observability.collector import Collector, reading_much
+from berth_server.placement.service import PlacementService
+from tests.group_objects import FOLLOWED, RACK, composite, member_pod, pod_group
+from tests.pods import SCHEDULING, node_json
+
+KINDS: Final = Kinds([PodKind(SCHEDULING)], FOLLOWED)
+NODES, RACKS = 5_000, 50
+HOST: Final = "kubernetes.io/hostname"
+
+
+def gang_steps() -> Iterator[Figure]:
+    """Yield all figures of this module."""
+    cases: dict[str, Callable[[], list[Json]]] = {
+        "gang of 1,000": lambda: _gang("g", 1_000),
+        "gang of 10,000": lambda: _gang("g", 10_000),
+        "gang of 2,000 in five shapes": lambda: _gang("g", 2_000, shapes=5),
+        "gang of 100, 5,000 domains": lambda: _gang("g", 100, key=HOST),
+        "composite of 20 gangs of 100": lambda: [
+            composite("c", 20),
+            *(each for number in range(20) for each in _gang(f"g{number}", 100, parent="c")),
+        ],
+    }
+    for name, things in cases.items():
+        longest = uvloop.run(_measure(things()))
+        yield Figure(f"longest step, {name}", longest, f"{longest * 1e3:.0f} ms")
+
+
+def _gang(name: str, size: int, *, shapes: int = 1, key: str = RACK, parent: str = "") -> list[Json]:
+    members = (member_pod(f"{name}-{at}", name, cpu=f"{100 + at % shapes * 100}m") for at in range(size))
+    return [pod_group(name, size, key=key, parent=parent), *members]
+
+
+async def _measure(things: list[Json]) -> float:
+    with reading_much():
+        store = EmbeddedStore(Scheme(KINDS.followed, KINDS.decoder), history=4 * (NODES + len(things)))
+        store.load([*(node_json(f"n{at}", cpu="64", labels={RACK: f"r{at % RACKS}"}) for at in range(NODES)), *things])
+        service = service_of(store, KINDS)
+        await service.start()
+        state = service.core.state
+        # Laying out a pool is a cost of the start, whoever asks first.
+        service.core.reader.look(next(iter(state.items.values()))).choose()
+    collecting = asyncio.create_task(Collector(time.monotonic, Silent()).run())
+    _, longest = await timed(_place(service))
+    collecting.cancel()
+    assert all(item.assigned for item in state.items.values())
+    await service.stop()
+    gc.unfreeze()
+    return longest
+
+
+async def _place(service: PlacementService) -> None:
+    core = service.core
+    driving = asyncio.create_task(Driver(service, Silent()).run())
+    node = next(iter(core.state.candidates.values()))
+    while not service.work.ended or len(core.reservations):
+        core.state.put_candidate(node, monotonic=0.0, wall=0)
+        await asyncio.sleep(0)
+    driving.cancel()
