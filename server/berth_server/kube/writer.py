@@ -33,6 +33,8 @@ class _Slot:
     users: int = 0
     superseded: int = 0
     """Rises with every write that is no message: a message that waited since before gives way."""
+    decided: int = 0
+    """The version that the last assignment or end made. A message about an older one would undo that write."""
 
 
 class StatusWriter:
@@ -47,7 +49,9 @@ class StatusWriter:
         """See Writer."""
         slot = self._supersede(item)
         async with self._turn(item, slot):
-            return await (self._bind(item, slot, what) if isinstance(what, Binding) else self._patch(item, slot, what))
+            sent = self._bind(item, slot, what) if isinstance(what, Binding) else self._patch(item, slot, what)
+            slot.decided = await sent
+            return slot.decided
 
     async def fence(self, item: Outgoing, sent: int, what: StatusPatch) -> int:
         """See Writer. A patch that changes nothing succeeds and keeps no other write out: the outcome stays open."""
@@ -64,7 +68,7 @@ class StatusWriter:
         slot = self._slot(item)
         before = slot.superseded
         async with self._turn(item, slot):
-            if slot.superseded != before:
+            if slot.superseded != before or item.version < slot.decided:
                 return None
             return await self._patch(item, slot, what)
 
@@ -79,7 +83,7 @@ class StatusWriter:
         """See Writer. A write that is on its way tells its version when it is answered."""
         self._slots = {uid: slot for uid, slot in self._slots.items() if slot.users}
         for slot in self._slots.values():
-            slot.version = slot.seen = 0
+            slot.version = slot.seen = slot.decided = 0
 
     def _slot(self, item: Outgoing) -> _Slot:
         return self._slots.setdefault(item.ref.uid, _Slot())

@@ -10,6 +10,7 @@ import pytest
 from berth_server.kinds.run import writes
 from berth_server.kube.embedded import EmbeddedStore
 from berth_server.kube.writer import StatusWriter
+from berth_server.objects.writes import StatusPatch
 from berth_server.placement.ports import ConflictError, NotFoundError, ObjectRef, OutcomeUnknownError, Outgoing
 from tests.builders import SCHEME, candidate, run
 from tests.fakes.gated_store import GatedStore
@@ -66,6 +67,24 @@ async def test_assign() -> None:
         "message": "",
         "conditions": [FOREIGN, {**scheduled, "lastTransitionTime": STAMP}],
     }
+
+
+@pytest.mark.parametrize("is_answered", [pytest.param(False, id="in flight"), pytest.param(True, id="answered")])
+@pytest.mark.parametrize(
+    "decision",
+    [ASSIGNMENT, writes.end("Cancelled", ""), writes.end("InvalidResources", "")],
+    ids=lambda write: write.status["phase"],
+)
+async def test_a_message_never_undoes_a_decision(decision: StatusPatch, *, is_answered: bool) -> None:
+    """A message sets the phase Pending, so it is dropped if its sender has not seen the last assignment or end."""
+    desk = Desk(held=not is_answered)
+    await desk.begin(desk.writer.write(desk.item, decision))
+    desk.store.held = False
+    message = await desk.begin(desk.writer.note(desk.item, writes.waiting("no room")))
+    if not is_answered:
+        await desk.answer()
+    assert await message is None
+    assert desk.status["phase"] == decision.status["phase"]
 
 
 async def test_finish() -> None:
