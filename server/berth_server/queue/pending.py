@@ -202,6 +202,11 @@ class PendingQueue:
         entry = self._places.entries.get(uid)
         return entry.state if entry else None
 
+    def key_of(self, attempt: int) -> str | None:
+        """Return the UID of the key that an attempt will move when it is done; None: that key was removed."""
+        entry = self._places.in_flight.get(attempt)
+        return entry.key.uid if entry else None
+
     def ready(self, now: float, paused: Collection[str] = ()) -> bool:
         """Whether `pop` would return something."""
         return self._places.has_next(now, paused)

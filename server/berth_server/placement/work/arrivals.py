@@ -10,7 +10,7 @@ from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
 from berth_server.placement.core import Core
 from berth_server.placement.events.ingest import Change
-from berth_server.placement.work.attempts import Verdict
+from berth_server.placement.work.attempts import Attempt, Verdict
 from berth_server.placement.work.behind import Behind
 from berth_server.placement.work.group_keys import GroupKeys
 from berth_server.placement.work.news import News
@@ -48,10 +48,15 @@ class Arrivals:
         item = self._core.state.items.get(reservation.item.uid)
         if end is End.HANDED_OVER or item is None or not self._is_ours(item):
             return
-        # Its own attempt, if there is one, has it next: an activation would outrun what Done knows of the failure.
-        if attempt is None or attempt.verdict not in {Verdict.CONFLICT, Verdict.ERROR, Verdict.REFUSED}:
+        # An activation would outrun what Done knows of the failure.
+        if attempt is None or not self._is_requeued_by(attempt, item):
             self._wake(item)
             self._core.metrics.queue_activations["reservation_ended"].inc()
+
+    def _is_requeued_by(self, attempt: Attempt, item: Item) -> bool:
+        """Whether Done will requeue the item. It will not if the item has moved to another key since the Pop."""
+        has_failed = attempt.verdict in {Verdict.CONFLICT, Verdict.ERROR, Verdict.REFUSED}
+        return has_failed and self._queue.key_of(attempt.number) == self._groups.key_of(item)
 
     def _changed(self, change: Change) -> None:
         before, after = change.before, change.after

@@ -55,6 +55,11 @@ class GroupKeys:
             return False
         return self._core.state.groups.named(POD_GROUP, item.namespace, item.group) is not None
 
+    def key_of(self, item: Item) -> str:
+        """Return the UID of the key that an item waits under: that of its tree, or its own."""
+        leaf = self._core.state.groups.named(POD_GROUP, item.namespace, item.group or "")
+        return self._top_of(leaf).uid if leaf is not None and self.has(item) else item.uid
+
     def member_changed(self, before: Item | None, after: Item | None, held: str | None) -> None:
         """An item was observed, or is gone. `held`: the candidate on which it was reserved until then."""
         was_delayed = before is not None and before.uid in self._delays
