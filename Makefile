@@ -16,6 +16,7 @@ CLUSTER ?= examples/quickstart.yaml
 GOLDEN ?= check
 ROUNDS ?= 50
 WORLDS ?= 1500
+HISTORIES ?= 0-19999
 INPUTS ?= 100000
 GRPCURL_VERSION := v1.9.3
 
@@ -163,6 +164,14 @@ promtool: $(BIN)/promtool ## Take promtool, which tests the alerts, out of Debia
 .PHONY: test-fast
 test-fast: venv ## The tests for a change in progress: fewer random worlds, nothing slow, no processes, no API server
 	@$(BIN)/pytest -q -n auto -m "not slow and not e2e and not cluster"
+
+.PHONY: soak
+soak: venv ## Run HISTORIES of the state machine (a million steps), and print the report
+	@$(BIN)/python -m tests.machine $(HISTORIES)
+
+.PHONY: mutants
+mutants: venv ## Run the state machine against every defect in tests/mutants, or those in ONLY; it must find each
+	@$(BIN)/python -m tests.mutants $(ONLY)
 
 .PHONY: soak-leader
 soak-leader: apiserver ## Let leaders fail ROUNDS times in each way, under load on a real API server, and print the report

@@ -59,7 +59,8 @@ class Harness:
     """One service, its API, and the hand on everything that moves between them.
 
     `standing`: the clock that judges heartbeats stands still, so only holds, leases and backoffs run. `held`: writes
-    wait for the test. `seen`: kind -> (namespace, name) -> the object as the view was last told of it.
+    wait for the test. `seen`: kind -> (namespace, name) -> the object as the view was last told of it. `clock`
+    and `store`: for a cluster that outlives this service.
     """
 
     def __init__(
@@ -75,12 +76,16 @@ class Harness:
         leader: bool = True,
         kinds: Kinds = KINDS,
         engines: Mapping[str, Engine] | None = None,
+        clock: FakeClock | None = None,
+        store: GatedStore | None = None,
     ) -> None:
-        self.clock = FakeClock(wall=wall)
+        self.clock = clock or FakeClock(wall=wall)
         self.kinds = kinds
-        self.api = EmbeddedStore(Scheme(kinds.followed, kinds.decoder), now=lambda: instant(self.clock.wall()))
+        self.store = store or GatedStore(
+            EmbeddedStore(Scheme(kinds.followed, kinds.decoder), now=lambda: instant(self.clock.wall())), held=held
+        )
+        self.api = self.store.api
         self.api.load(objects)
-        self.store = GatedStore(self.api, held=held)
         self.metrics = metrics or new_metrics()
         self.log = NullLog()
         self.standing_at = standing_at if standing else None

@@ -1,6 +1,7 @@
 """What must hold after every step, whatever happened: CAP, ONE, SAME, and that nothing is left over in the end."""
 
 from collections import Counter
+from collections.abc import Iterable
 from typing import Any
 
 from berth_server.framework.kind import Seen
@@ -63,7 +64,7 @@ def check_one(harness: Harness) -> None:
     assert len(holds) == len(core.reservations), "ONE: an item is reserved twice"
     assert core.state.holds == holds
     binding = [each for each in core.reservations if each.state is State.BINDING]
-    assert len(binding) <= len(harness.service._binder._writes)
+    assert len(binding) <= len(harness.service._binder._writes), "LEAK: a reservation is BINDING without a write"
 
 
 def check_judged(harness: Harness) -> None:
@@ -79,11 +80,20 @@ def check_judged(harness: Harness) -> None:
 
 def check_same(harness: Harness) -> None:
     """SAME: the state that grew event by event equals one that is told everything at once, in another order."""
+    everything = (
+        kind.see(resource, monotonic=harness.clock.monotonic(), before=None)
+        for resources in reversed(harness.seen.values())
+        for resource in reversed(resources.values())
+        for kind, _ in harness.kinds.followers(resource.kind)
+    )
+    check_rebuilt(harness, everything)
+
+
+def check_rebuilt(harness: Harness, everything: Iterable[Seen]) -> None:
+    """SAME: the state equals a new one that is built from `everything` and the reservations."""
     state = ClusterState(harness.standing_at)
-    for resources in reversed(harness.seen.values()):
-        for resource in reversed(list(resources.values())):
-            for kind, _ in harness.kinds.followers(resource.kind):
-                _tell(state, kind.see(resource, monotonic=harness.clock.monotonic(), before=None), harness)
+    for seen in everything:
+        _tell(state, seen, harness)
     for reservation in harness.core.reservations:
         candidate = reservation.candidate
         item = state.items.get(reservation.item.uid, reservation.item)
@@ -112,7 +122,7 @@ def canonical(state: ClusterState) -> dict[str, Any]:
         pools[key] = (
             columns.names,
             columns.uids,
-            columns.availability.tolist(),
+            None if state.heartbeats._standing is None else columns.availability.tolist(),
             {name: columns.capacity[row].tolist() for name, row in sorted(named.items())},
             {name: columns.used[row].tolist() for name, row in sorted(named.items())},
         )
@@ -145,7 +155,7 @@ def check_nothing_left(harness: Harness) -> None:
         "messages": [*service.reporter._wanted, *service.reporter._noted_at, *service.reporter._tasks],
         "views to wait for": service.work.behind,
     }
-    assert not any(left.values()), {name: value for name, value in left.items() if value}
+    assert not any(left.values()), f"LEAK: {[(name, value) for name, value in left.items() if value]}"
 
 
 def misses(harness: Harness) -> list[str]:

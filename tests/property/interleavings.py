@@ -10,7 +10,6 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from random import Random
 from typing import Any, Final
 
 import msgspec
@@ -424,25 +423,3 @@ class Search:
             await model.settle()
         except AssertionError as error:
             raise AssertionError(f"{error}\nafter {list(path)}") from error
-
-
-async def walk(rng: Random, length: int) -> list[str]:
-    """Go one random way through a world in which everything can happen, checking after every step and at the end."""
-    changes = [change for change in CHANGES for _ in range(2)]
-    model = await Model(
-        rng.choice((ONE_RUN, TWO_RUNS)), rng.choice((("driver",), ("driver", "client"))), changes
-    ).start()
-    path: list[str] = []
-    try:
-        for _ in range(length):
-            steps = dict(model.steps())
-            if not steps:
-                break
-            # Most steps are the protocol's own, or the world would be torn down before anything is bound.
-            own = [name for name in steps if name not in CHANGES]
-            path.append(rng.choice(own if own and rng.random() < 0.8 else list(steps)))
-            await model.do(steps[path[-1]])
-        await model.settle()
-    except AssertionError as error:
-        raise AssertionError(f"{error}\nafter {path}") from error
-    return path

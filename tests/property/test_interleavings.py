@@ -6,17 +6,13 @@ from random import Random
 import pytest
 
 from tests.conftest import base_seed
-from tests.property.interleavings import CHANGES, ONE_RUN, TWO_RUNS, Search, walk
+from tests.property.interleavings import CHANGES, ONE_RUN, TWO_RUNS, Search
 
 DRIVER = ("driver",)
 BOTH = ("driver", "client")
 LEAST_STATES = 80
 PAIRS = 8
 """Of the 45 pairs of changes, new ones with every seed."""
-WALKS = 60
-CHUNKS = 6
-SLOW_CHUNKS = 14
-STEPS = 30
 
 
 def pairs() -> list[tuple[str, str]]:
@@ -46,13 +42,6 @@ async def test_two_runs_and_one_slot() -> None:
     assert search.states >= LEAST_STATES
 
 
-@pytest.mark.parametrize("chunk", range(CHUNKS))
-async def test_walks(seed: int, chunk: int) -> None:
-    """Long random ways through a world in which everything can happen twice."""
-    for number in range(WALKS):
-        await walk(Random(f"{seed}/{chunk}/{number}"), STEPS)
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("changes", pairs(), ids=" + ".join)
 async def test_one_run_and_two_changes(changes: tuple[str, str]) -> None:
@@ -68,11 +57,3 @@ async def test_two_runs_and_one_slot_for_longer() -> None:
     search = Search(TWO_RUNS, BOTH, [], most=6)
     await search.go()
     assert search.states >= LEAST_STATES
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("chunk", range(CHUNKS, SLOW_CHUNKS))
-async def test_more_walks(seed: int, chunk: int) -> None:
-    """More of the same."""
-    for number in range(WALKS):
-        await walk(Random(f"{seed}/{chunk}/{number}"), STEPS)

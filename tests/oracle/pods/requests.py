@@ -2,6 +2,7 @@
 
 import math
 from fractions import Fraction
+from functools import cache
 
 from tests.oracle.pods.world import Json
 
@@ -17,6 +18,7 @@ SUFFIXES = {
 }
 
 
+@cache
 def amount(text: str) -> Fraction:
     """Read a quantity."""
     digits = text.rstrip("mKMGi")

@@ -1,0 +1,38 @@
+"""The state machine in CI: the same 2,000 histories of 50 steps in every run."""
+
+import re
+
+import pytest
+
+from tests.machine.process import CI_HISTORIES, run_machine, span
+
+SHARD = 250
+WANT_EVENTS = (
+    "Runs assigned",
+    "Pods assigned",
+    "trees of groups reserved",
+    "HELD ended: expired",
+    "HELD ended: rejected",
+    "BINDING ended: refused",
+    "UNCONFIRMED ended: fenced",
+    "UNCONFIRMED ended: handed_over",
+)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("shard", [CI_HISTORIES[at : at + SHARD] for at in CI_HISTORIES[::SHARD]], ids=span)
+def test_no_history_violates_an_invariant(shard: range) -> None:
+    """Every shard takes all its steps without a violation, and reaches the paths that matter."""
+    ran = run_machine(span(shard))
+    assert ran.returncode == 0, ran.stderr
+    assert int(ran.stdout.split()[0].replace(",", "")) >= 50 * len(shard)
+    assert [event for event in WANT_EVENTS if event not in ran.stdout] == []
+
+
+@pytest.mark.slow
+def test_a_history_depends_on_its_number_alone() -> None:
+    """Another process that runs the same histories in reverse counts the same events."""
+    numbers = [str(number) for number in range(12)]
+    forward, backward = (re.findall(r"\|.*", run_machine(*order).stdout) for order in (numbers, numbers[::-1]))
+    assert len(forward) > 5
+    assert forward == backward
