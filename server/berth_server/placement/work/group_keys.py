@@ -42,6 +42,8 @@ class GroupKeys:
         """UIDs of PodGroups of whose tree something changed."""
         self._delays: LazyHeap[str, float] = LazyHeap()
         """UID of a member -> when its retry delay ends."""
+        self._latest_ends: LazyHeap[str, float] = LazyHeap()
+        """The same for a delay that only the wall clock has ended: a step back brings it back, without an event."""
         self._incomplete: dict[str, QueueKey] = {}
         """Keys that wait for more members. They are not worked out again for each member that arrives."""
         self.news: set[str] = set()
@@ -62,7 +64,7 @@ class GroupKeys:
 
     def member_changed(self, before: Item | None, after: Item | None, held: str | None) -> None:
         """An item was observed, or is gone. `held`: the candidate on which it was reserved until then."""
-        was_delayed = before is not None and before.uid in self._delays
+        was_delayed = before is not None and (before.uid in self._delays or before.uid in self._latest_ends)
         for item in (before, after):
             if item is not None and item.group:
                 kind = self._core.kind(item)
@@ -128,15 +130,16 @@ class GroupKeys:
 
     def next_due(self) -> float:
         """See Timed."""
-        head = self._delays.head()
-        return -inf if self._changed else inf if head is None else head[0]
+        heads = filter(None, (self._delays.head(), self._latest_ends.head()))
+        return -inf if self._changed else min(heads, default=(inf, ""))[0]
 
     def pass_time(self, now: float) -> None:
         """See Timed: bring the keys up to date of all trees in which something changed."""
-        while (head := self._delays.head()) is not None and head[0] <= now:
-            item = self._core.state.items[head[1]]
-            self._time_delay(item, waits=True)  # a step of the wall clock may have made it longer
-            self.freed(item)
+        for ends in (self._delays, self._latest_ends):
+            while (head := ends.head()) is not None and head[0] <= now:
+                item = self._core.state.items[head[1]]
+                self._time_delay(item, waits=True)  # a step of the wall clock may have made it longer
+                self.freed(item)
         if not self._changed:
             return
         changed, self._changed = self._changed, {}
@@ -195,10 +198,15 @@ class GroupKeys:
         """Note when the retry delay of a member ends, if it has one."""
         clock = self._core.clock
         self._delays.discard(item.uid)
-        delay = self._core.kind(item).delayed(item, wall=clock.wall(), monotonic=clock.monotonic()) if waits else None
-        if isinstance(delay, Ineligible) and delay.retry_at is not None:
-            self._delays.push(item.uid, delay.retry_at)
-            self._core.time.nearer(delay.retry_at)
+        self._latest_ends.discard(item.uid)
+        if not waits:
+            return
+        for ends, wall in ((self._delays, clock.wall()), (self._latest_ends, 0)):
+            delay = self._core.kind(item).delayed(item, wall=wall, monotonic=clock.monotonic())
+            if isinstance(delay, Ineligible) and delay.retry_at is not None:
+                ends.push(item.uid, delay.retry_at)
+                self._core.time.nearer(delay.retry_at)
+                return
 
     def _bring_up(self, uid: str, now: float) -> None:
         queue, top = self._core.queue, self._core.state.groups.get(uid)

@@ -1,10 +1,10 @@
-"""Trees of groups that change while their members are reserved or being bound."""
+"""Trees of groups that change while they are being bound, and clocks that step while they wait."""
 
 import pytest
 
 from berth_server.placement.ports import RefusedError
-from tests.builders import Json
-from tests.group_objects import composite, pod_group, stage
+from tests.builders import Json, ago, pod
+from tests.group_objects import composite, member_run, pod_group, stage
 from tests.members import KINDS, Members
 
 TREE = [composite("root", 1), pod_group(parent="root")]
@@ -34,3 +34,17 @@ async def test_refused_members_wake_their_new_tree(members: Members, groups: lis
     await harness.advance(10)
     await harness.drive()
     assert members.placed(harness) == {"a": "p", "b": "p"}
+
+
+@pytest.mark.parametrize("failed_ago", [pytest.param(0, id="delay lasts"), pytest.param(30, id="delay was over")])
+@pytest.mark.parametrize("step", [-3600, 3600])
+async def test_a_retry_delay_ends_whatever_the_wall_clock_does(failed_ago: int, step: int) -> None:
+    """A step back can revive a delay that was over. The gang is then short of a member, and must be woken again."""
+    failed = {"type": "Running", "status": "False", "lastTransitionTime": ago(failed_ago)}
+    retried = member_run("b", status={"attempt": 2, "conditions": [failed]})
+    harness = await stage(pod_group(), member_run("a"), retried, pod())
+    harness.clock.step_wall(step)
+    await harness.drive()
+    await harness.advance(1)
+    await harness.drive()
+    assert len(harness.placements()) == 2
