@@ -13,6 +13,7 @@ from berth_server.app.doctor import examine
 from berth_server.app.needs import needed_rights
 from berth_server.app.wiring import kinds_of
 from berth_server.config.file import Config
+from berth_server.config.groups import GroupsConfig
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
 from berth_server.objects.clock import SECOND
@@ -149,13 +150,14 @@ async def test_an_api_server_that_is_away(shared_cluster: Cluster) -> None:
 
 
 async def test_the_rights_are_enough(shared_cluster: Cluster) -> None:
-    """A user with what doctor asks for, and nothing else, leads and places a Run."""
+    """A user with what doctor asks for, and nothing else, leads, places a Run, and passes doctor."""
     settings = Settings()
     async with admin(shared_cluster) as api:
         namespace = await api.new_namespace()
         kinds = Kinds(kinds_of(settings, Config()))
         rules = [
             {"apiGroups": [each.api.group], "resources": [each.resource], "verbs": [each.verb]}
+            | ({"resourceNames": [each.name]} if each.name else {})
             for each in needed_rights(settings, Config(), kinds, namespace)
         ]
         await api.send("POST", f"{RBAC}/clusterroles", {"metadata": {"name": namespace}, "rules": rules})
@@ -172,5 +174,14 @@ async def test_the_rights_are_enough(shared_cluster: Cluster) -> None:
                 async with asyncio.timeout(40):
                     while (await api.get("Run", namespace, "a")).get("status", {}).get("phase") != "Scheduled":
                         await asyncio.sleep(0.1)
+        code, said = await doctor(shared_cluster, "--lease-namespace", namespace, user="nobody")
         await api.send("DELETE", f"{RBAC}/clusterrolebindings/{namespace}")
         await api.clear(namespace)
+    assert code == 0, said
+
+
+async def test_groups_are_checked(shared_cluster: Cluster) -> None:
+    """If they are switched on, their API must be served and their rights granted."""
+    settings = Settings(kubeconfig=str(shared_cluster.kubeconfig()))
+    found = [each async for each in examine(settings, Config(groups=GroupsConfig("v1beta1", "off")))]
+    assert {each.check for each in found if "podgroups" in each.says} == {"served", "rights"}

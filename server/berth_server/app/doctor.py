@@ -15,7 +15,7 @@ from cryptography import x509
 
 from berth.cli.findings import Finding, State, print_findings
 from berth_server.app.needs import needed_rights
-from berth_server.app.wiring import DEFAULT_NAMESPACE, USER_AGENT, StartError, kinds_of
+from berth_server.app.wiring import DEFAULT_NAMESPACE, USER_AGENT, StartError, groups_of, kinds_of
 from berth_server.config.file import Config
 from berth_server.config.settings import KUBERNETES, Settings
 from berth_server.framework.kinds import Kinds
@@ -59,7 +59,7 @@ async def examine(settings: Settings, config: Config, *, now: int | None = None)
 async def _cluster(
     settings: Settings, config: Config, source: Source, connection: Connection, now: int | None
 ) -> AsyncIterator[Finding]:
-    checkup, kinds = Checkup(connection), Kinds(kinds_of(settings, config))
+    checkup, kinds = Checkup(connection), Kinds(kinds_of(settings, config), groups_of(settings, config))
     try:
         version, there = await checkup.version()
     except KubeError as error:
@@ -102,11 +102,13 @@ def _clock(here: int, there: int | None) -> Finding:
 
 
 async def _leases(settings: Settings, checkup: Checkup, namespace: str, now: int) -> AsyncIterator[Finding]:
-    own = (await checkup.leases(settings.lease_name, namespace)).get(namespace)
+    found = await checkup.leases(settings.lease_name, namespace)
     title = f"{namespace}/{settings.lease_name}"
     if not settings.leader_elect:
         yield Finding("lease", State.OK, "not used: --leader-elect off")
-    elif own is None or not own.holder:
+    elif found is None:
+        return  # the missing right has its own finding
+    elif (own := found.get(namespace)) is None or not own.holder:
         yield Finding("lease", State.OK, f"{title} is held by nobody: who starts first leads")
     elif _age(own, now) < ALIVE_SECONDS:
         yield Finding("lease", State.OK, f"{title} is held by {_holder(own, now)}")
@@ -114,7 +116,12 @@ async def _leases(settings: Settings, checkup: Checkup, namespace: str, now: int
         yield Finding("lease", State.OK, f"{title} was held by {_holder(own, now)}: who starts first leads")
     if settings.lease_name == KRUNTIMES_LEASE:
         return
-    for where, record in (await checkup.leases(KRUNTIMES_LEASE, namespace)).items():
+    others = await checkup.leases(KRUNTIMES_LEASE, namespace)
+    if others is None:
+        remedy = "To see whether the kruntimes scheduler runs, run doctor as a user who may list Leases."
+        yield Finding("lease", State.WARNING, f"may not read {KRUNTIMES_LEASE}", remedy)
+        return
+    for where, record in others.items():
         if record.holder and _age(record, now) < ALIVE_SECONDS:
             yield Finding(
                 "lease",

@@ -33,7 +33,9 @@ def needed_rights(settings: Settings, config: Config, kinds: Kinds, lease_namesp
             yield from (NeededRight(verb, EVENTS) for verb in ("create", "patch"))
     if settings.leader_elect:
         for verb in ("get", "create", "patch") if writes else ("get",):
-            yield NeededRight(verb, LEASES, namespace=lease_namespace)
+            # RBAC cannot limit create to a name.
+            name = "" if verb == "create" else settings.lease_name
+            yield NeededRight(verb, LEASES, namespace=lease_namespace, name=name)
     if settings.reviews_callers:
         yield NeededRight("create", TOKEN_REVIEWS)
         yield NeededRight("create", ACCESS_REVIEWS)

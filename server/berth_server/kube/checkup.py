@@ -15,7 +15,7 @@ from berth_server.kube.lease import LEASES, LeaseClient
 from berth_server.kube.verdicts import UnavailableError, read_failure
 from berth_server.objects.followed import Api
 from berth_server.objects.timestamps import micros
-from berth_server.placement.ports import NotFoundError, RefusedError
+from berth_server.placement.ports import NotFoundError
 
 _SECONDS: Final = 5.0
 _SELF_REVIEWS: Final = Api(
@@ -25,12 +25,13 @@ _SELF_REVIEWS: Final = Api(
 
 @dataclass(frozen=True, slots=True)
 class NeededRight:
-    """A verb on a resource that a process needs. `subresource` and `namespace` may be empty: none, and all."""
+    """A verb on a resource that a process needs. An empty `namespace` or `name` means all."""
 
     verb: str
     api: Api
     subresource: str = ""
     namespace: str = ""
+    name: str = ""
 
     @property
     def resource(self) -> str:
@@ -62,7 +63,7 @@ class Checkup:
     async def may(self, right: NeededRight) -> bool:
         """Whether this process has that right."""
         attributes = {"verb": right.verb, "group": right.api.group, "resource": right.api.plural}
-        attributes |= {"subresource": right.subresource, "namespace": right.namespace}
+        attributes |= {"subresource": right.subresource, "namespace": right.namespace, "name": right.name}
         body = {
             "apiVersion": f"{_SELF_REVIEWS.group}/{_SELF_REVIEWS.version}",
             "kind": _SELF_REVIEWS.name,
@@ -73,13 +74,18 @@ class Checkup:
         )
         return _decoded(_success(answer))["status"].get("allowed") is True
 
-    async def leases(self, name: str, namespace: str) -> dict[str, LeaseRecord]:
-        """Return the Leases of that name by their namespace: of all, or of `namespace` if no others may be seen."""
-        try:
+    async def leases(self, name: str, namespace: str) -> dict[str, LeaseRecord] | None:
+        """Return the Leases of that name by namespace: of all, or only of `namespace`; None if neither may be read.
+
+        It asks for the right first, because refused requests raise alarms in audit logs.
+        """
+        if await self.may(NeededRight("list", LEASES, name=name)):
             found = _decoded(await self._get(LEASES.path(), fieldSelector=f"metadata.name={name}"))
             namespaces = [each["metadata"]["namespace"] for each in found.get("items") or ()]
-        except RefusedError:
+        elif await self.may(NeededRight("get", LEASES, namespace=namespace, name=name)):
             namespaces = [namespace]
+        else:
+            return None
         records = {each: await LeaseClient(self._connection, each, name).read(_SECONDS) for each in namespaces}
         return {each: record for each, record in records.items() if record is not None}
 
