@@ -192,7 +192,7 @@ async def test_which_tokens_are_taken(shared_cluster: Cluster) -> None:
                     caller = Caller(channel, token)
                     found[name] = await caller.verdict("ListRuns", {"namespace": namespace})
                     error = await caller.error("ListRuns", {"namespace": namespace})
-                    assert error is None or error.details() == "The call has no credentials that are valid here."
+                    assert error is None or error.details() == "The call needs a valid token for the audience berth."
         assert found == {name: want for name, (_, want) in tokens.items()}
 
 

@@ -19,7 +19,7 @@ from berth_server.kube.watchlines import LineSplitter, event_of
 from berth_server.objects.decode import Decoder
 from berth_server.objects.followed import Followed
 from berth_server.observability.metrics import Metrics
-from berth_server.placement.ports import GoneError, KubeError, Listing, NotFoundError, WatchEvent
+from berth_server.placement.ports import GoneError, KubeError, Listing, NotFoundError, RefusedError, WatchEvent
 
 PAGE: Final = 500
 PART: Final = 100
@@ -244,6 +244,8 @@ class Informer:
             said = (
                 f"the API server has no {api.resource} of {api.group}/{api.version}: waiting until its CRD is installed"
             )
+        elif isinstance(error, RefusedError) and error.reason == "Forbidden":
+            said = f"{error}: add list and watch on {self._followed.api.resource} to Berth's ClusterRole"
         else:
             said = str(error)
         if said != self._said or now - self._said_at >= SAY_AGAIN_SECONDS:

@@ -95,7 +95,7 @@ class Doorman:
         else:
             user = None
         if user is None:
-            raise PlacementError(Reason.UNAUTHENTICATED, "The call has no credentials that are valid here.")
+            raise PlacementError(Reason.UNAUTHENTICATED, "The call needs a valid token for the audience berth.")
         return Caller(USER + user.name, user)
 
     async def _user(self, token: str) -> User | None:

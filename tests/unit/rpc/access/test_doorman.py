@@ -93,7 +93,7 @@ async def test_who_is_let_in(call: Any, want: str | None) -> None:
     with pytest.raises(PlacementError) as caught:
         await work
     assert caught.value.reason is Reason.UNAUTHENTICATED
-    assert caught.value.message == "The call has no credentials that are valid here."
+    assert caught.value.message == "The call needs a valid token for the audience berth."
     assert not caught.value.metadata
 
 
