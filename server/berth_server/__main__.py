@@ -132,6 +132,8 @@ def _run(flags: Mapping[str, Any], command: str) -> None:
 
     try:
         settings, config = resolve(flags, os.environ)
+        for warning in config.warnings:
+            click.echo(f"berth-server: warning: {settings.config}: {warning}", err=True)
         run(settings, config)
     except (ConfigError, StartError) as error:
         for line in str(error).splitlines():

@@ -140,3 +140,15 @@ def test_a_folder_that_one_may_not_write_to(sockets: Path) -> None:
     address = f"unix://{sockets / 'berth.sock'}"
     with process(*flags(listen=address), wrapper=WITHOUT_PRIVILEGES) as server:
         assert refusal(server) == f"cannot listen on {address}: permission denied"
+
+
+def test_a_deprecated_key_is_one_line_and_an_unknown_key_an_error(tmp_path: Path) -> None:
+    """The server starts despite the first; the second is refused with its path."""
+    file = tmp_path / "berth.yaml"
+    file.write_text("certificates: {a: {user: b}}")
+    with serving("--config", str(file)) as (server, _):
+        want = f"berth-server: warning: {file}: certificates: is deprecated: rename it to certificateUsers"
+        assert server.stderr().splitlines() == [want]
+    file.write_text("kinds: {pod: {mood: read}}")
+    with process(*flags(config=str(file))) as server:
+        assert refusal(server).startswith(f"{file}: kinds.pod.mood: is not known")

@@ -45,6 +45,8 @@ FILE_SETTINGS: Final = (
     "metricsTls",
     "auth",
 )
+RENAMED: Final = {"certificates": "certificateUsers"}
+"""Deprecated top-level keys, which still work, and their replacements."""
 _OF_PODS: Final = ("mode", "schedulerNames", "runtimePods")
 
 
@@ -79,7 +81,7 @@ class CertificateUser:
 class Config:
     """The whole file. There is always a profile `default`; `settings` are its defaults for flags, not yet checked.
 
-    `certificates`: whom a name in certificates stands for.
+    `certificates`: whom a name in certificates stands for. `warnings`: one sentence for each deprecated key.
     """
 
     profiles: tuple[ProfileConfig, ...] = (ProfileConfig(DEFAULT_PROFILE),)
@@ -87,6 +89,7 @@ class Config:
     pods: PodsConfig = field(default_factory=PodsConfig)
     certificates: Mapping[str, CertificateUser] = field(default_factory=dict)
     groups: GroupsConfig = field(default_factory=GroupsConfig)
+    warnings: tuple[str, ...] = ()
 
 
 def parse_config(text: str) -> Config:
@@ -109,19 +112,26 @@ class _Reader:
         self.faults: list[str] = []
 
     def config(self, data: Any) -> Config:
-        fields = self._fields(data, "", ("profiles", "kinds", "groups", "certificates", *FILE_SETTINGS))
+        given = self._object(data, "")
+        renamed = {old: new for old, new in RENAMED.items() if old in given}
+        for old, new in renamed.items():
+            if new in given:
+                self._fault(old, f"is the deprecated name of {new}: set only that one")
+        current = {renamed.get(key, key): value for key, value in given.items()}
+        fields = self._fields(current, "", ("profiles", "kinds", "groups", "certificateUsers", *FILE_SETTINGS))
         settings = {key: fields[key] for key in FILE_SETTINGS if fields.get(key) is not None}
         profiles = self._profiles(fields.get("profiles"))
         if all(profile.name != DEFAULT_PROFILE for profile in profiles):
             profiles = (ProfileConfig(DEFAULT_PROFILE), *profiles)
-        certificates = self._certificates(self._object(fields.get("certificates"), "certificates"))
+        certificates = self._certificates(self._object(fields.get("certificateUsers"), "certificateUsers"))
         pods, groups = self._pods(fields.get("kinds")), self._groups(fields.get("groups"))
-        return Config(profiles, MappingProxyType(settings), pods, certificates, groups)
+        warnings = tuple(f"{old}: is deprecated: rename it to {new}" for old, new in renamed.items())
+        return Config(profiles, MappingProxyType(settings), pods, certificates, groups, warnings)
 
     def _certificates(self, data: dict[str, Any]) -> Mapping[str, CertificateUser]:
         found: dict[str, CertificateUser] = {}
         for name, raw in data.items():
-            path = f"certificates.{name}"
+            path = f"certificateUsers.{name}"
             fields = self._fields(raw, path, ("user", "groups"))
             user, groups = fields.get("user"), fields.get("groups") or []
             if not isinstance(user, str) or not user:

@@ -8,7 +8,7 @@ from berth_server.config.groups import GroupsConfig
 from berth_server.config.kinds import PodsConfig
 
 KNOWN_KEYS = (
-    "profiles, kinds, groups, certificates, cluster, listen, metricsListen, driver, role, asOf, play, logFormat, "
+    "profiles, kinds, groups, certificateUsers, cluster, listen, metricsListen, driver, role, asOf, play, logFormat, "
     "reflection, kubeconfig, context, events, logDecisions, rescueScheduled, traces, "
     "leaderElect, leaseName, leaseNamespace, advertise, tlsCertFile, tlsKeyFile, tlsClientCaFile, healthListen, "
     "metricsTokenFile, metricsTls, auth"
@@ -21,9 +21,17 @@ KNOWN_KEYS = (
         pytest.param("", Config(), id="empty"),
         pytest.param("# nothing\n", Config(), id="a-comment"),
         pytest.param(
-            "certificates: {a.b/c: {user: u, groups: [g]}, d: {user: v}}",
+            "certificateUsers: {a.b/c: {user: u, groups: [g]}, d: {user: v}}",
             Config(certificates={"a.b/c": CertificateUser("u", ("g",)), "d": CertificateUser("v")}),
             id="certificates",
+        ),
+        pytest.param(
+            "certificates: {d: {user: v}}",
+            Config(
+                certificates={"d": CertificateUser("v")},
+                warnings=("certificates: is deprecated: rename it to certificateUsers",),
+            ),
+            id="a deprecated key",
         ),
         pytest.param("profiles:", Config(), id="null"),
         pytest.param("groups: {podGroup: off}", Config(groups=GroupsConfig("off")), id="no groups"),
@@ -154,15 +162,22 @@ def _plugin(text: str) -> str:
             id="unknown-key-of-a-profile",
         ),
         pytest.param("profiles: {}", "profiles: must be a list", id="profiles-object"),
-        pytest.param("certificates: []", "certificates: must be an object with names as keys", id="certificates"),
         pytest.param(
-            "certificates: {a: {groups: [x]}}",
-            "certificates.a.user: must be the name of a user, such as system:serviceaccount:team-a:planner",
+            "{certificates: {}, certificateUsers: {}}",
+            "certificates: is the deprecated name of certificateUsers: set only that one",
+            id="a key under both names",
+        ),
+        pytest.param(
+            "certificateUsers: []", "certificateUsers: must be an object with names as keys", id="certificates"
+        ),
+        pytest.param(
+            "certificateUsers: {a: {groups: [x]}}",
+            "certificateUsers.a.user: must be the name of a user, such as system:serviceaccount:team-a:planner",
             id="certificate-user",
         ),
         pytest.param(
-            "certificates: {a: {user: x, groups: y}}",
-            "certificates.a.groups: must be a list of names",
+            "certificateUsers: {a: {user: x, groups: y}}",
+            "certificateUsers.a.groups: must be a list of names",
             id="certificate-groups",
         ),
         pytest.param("kinds: {node: {}}", "kinds.node: is not known; known are pod", id="kind-unknown"),
