@@ -1,149 +1,210 @@
-# Values of the chart. What a key means stands above it; values.schema.json refuses every other key.
+# values.schema.json refuses every key that is not here. `make chart-docs` copies the `# --` comments to README.md.
 
-# -- In place of the chart's name, in names of objects.
+# -- Replaces the chart's name in object names.
 nameOverride: ""
-# -- In place of the release's and the chart's name.
+# -- Replaces the whole prefix of object names.
 fullnameOverride: ""
-# -- Labels of every object.
+# -- Namespace of the objects; the release's if empty.
+namespaceOverride: ""
+# -- Labels for every object.
 commonLabels: {}
 
 image:
+  # -- Where you pushed the result of `make image`.
   repository: berth-server
   # -- The chart's appVersion if empty.
   tag: ""
   # -- `sha256:...`; wins over the tag.
   digest: ""
+  # -- `Always`, `IfNotPresent` or `Never`.
   pullPolicy: IfNotPresent
+# -- Credentials for a private registry.
 imagePullSecrets: []
 
-# -- One decides, the others answer reads and wait.
+# -- One replica leads; the others answer reads and stand by.
 replicaCount: 2
-# -- `scheduler`, or `reader`: replicas that answer reads and never decide or write.
+# -- `scheduler`, or `reader` for replicas that answer reads and never write.
 role: scheduler
-# -- `in-process` places what is in the queue; `off` leaves it to callers (`berth-server drive`).
+# -- `in-process` places what is in the queue; `off` leaves that to `berth-server drive`.
 driver: in-process
-# -- Whether Kubernetes Events are written.
+# -- Write Kubernetes Events.
 events: true
+# -- `json` or `text`.
 logFormat: json
 
 leaderElection:
-  # -- The Lease. That of the kruntimes scheduler, for one, makes Berth wait for it.
+  # -- Name of the Lease. With the Lease of another scheduler, Berth waits until that one stops.
   leaseName: berth
-  # -- Its namespace; the release's if empty.
+  # -- Namespace of the Lease; the release's if empty. If set, `helm uninstall` keeps the Lease.
   leaseNamespace: ""
 
 kinds:
   pod:
-    # -- `off`, `read` or `schedule`: Pods whose schedulerName is listed are bound.
+    # -- `off`, `read` (answer questions about Pods) or `schedule` (also bind them).
     mode: "off"
+    # -- Berth schedules the Pods whose `schedulerName` is listed here.
     schedulerNames: [berth]
-    # -- Whether Runtime Pods of kruntimes are scheduled as well.
+    # -- Also schedule the Runtime Pods of kruntimes.
     runtimePods: false
 groups:
-  # -- `off`, `v1beta1`, `v1alpha3` or `v1alpha2`: the version in which PodGroups are followed.
+  # -- API version of PodGroups: `off`, `v1beta1`, `v1alpha3` or `v1alpha2`.
   podGroup: "off"
+  # -- API version of CompositePodGroups: `off`, `v1beta1` or `v1alpha3`.
   compositePodGroup: "off"
 
-# -- The rest of the configuration file, such as `profiles` and `certificates`; wins over what the chart writes there.
+# -- The rest of the configuration file, such as `profiles`. It is merged over what the chart writes.
 config: {}
 
 tls:
-  # -- `generated` (an authority and a certificate made by Helm and kept on upgrades), `secret`, `certManager`, or
-  # `disabled`: then the port is on loopback, for a sidecar in the same Pod, and there is no Service for it.
+  # -- `generated` (by Helm, kept on upgrades), `secret`, `certManager`, or `disabled` (loopback only, no Service).
   mode: generated
-  # -- For `secret`: a Secret of type kubernetes.io/tls.
+  # -- For mode `secret`: a Secret with `tls.crt`, `tls.key` and `ca.crt`.
   secretName: ""
-  # -- Whether callers must have a certificate of the authority in `ca.crt` of that Secret.
+  # -- Require client certificates signed by the `ca.crt` of the Secret.
   clientCertificates: false
   certManager:
+    # -- For mode `certManager`: the Issuer or ClusterIssuer.
     issuerRef: {}
+    # -- Lifetime of the certificate.
     duration: 2160h
-  # -- More names that the certificate is for.
+  # -- More DNS names for the certificate. In mode `generated` a change also replaces the CA.
   extraNames: []
-# -- `kubernetes`: the API server is asked who calls and what they may do. `none`: whoever is let in may do everything;
-# then `tls.clientCertificates` decides who that is.
+# -- `kubernetes` checks tokens and RBAC with the API server. `none` allows everything, and needs client certificates.
 auth: kubernetes
 
 service:
+  # -- `ClusterIP`, `NodePort` or `LoadBalancer`.
   type: ClusterIP
+  # -- gRPC port of the Service. The headless Service always has 50051.
   port: 50051
+  # -- Annotations of the Service.
   annotations: {}
+socket:
+  # -- Also listen on `unix:///run/berth/berth.sock`, in the volume `socket`, which `extraContainers` can mount.
+  enabled: false
 
 metrics:
+  # -- Serve Prometheus metrics.
   enabled: true
+  # -- Port of `/metrics`.
   port: 9464
-  # -- A Secret with key `token` that scrapes must send; none if empty.
+  # -- A Secret whose key `token` scrapes must send; no token is required if empty.
   tokenSecretName: ""
-  # -- Metrics over TLS, with the certificate of the server.
+  # -- Serve metrics over TLS, with the server's certificate.
   tls: false
+  service:
+    # -- Annotations of the metrics Service, such as `prometheus.io/scrape`.
+    annotations: {}
+  # -- What to do without the CRDs of the Prometheus Operator: `skipIfMissing`, `failIfMissing` or `alwaysRender`.
+  renderMode: skipIfMissing
   serviceMonitor:
+    # -- Create a ServiceMonitor.
     enabled: false
+    # -- Time between scrapes.
     interval: 30s
+    # -- Time limit of a scrape.
     scrapeTimeout: 10s
+    # -- Labels by which your Prometheus selects it.
     labels: {}
+    # -- Relabeling of targets.
     relabelings: []
+    # -- Relabeling of samples.
     metricRelabelings: []
   prometheusRule:
+    # -- Create a PrometheusRule with the alerts.
     enabled: false
+    # -- Labels by which your Prometheus selects it.
     labels: {}
-# -- A dashboard for Grafana as a ConfigMap, found by its sidecar.
 grafanaDashboard:
+  # -- Create a ConfigMap with the dashboard.
   enabled: false
+  # -- Labels by which Grafana's sidecar finds it.
   labels: {grafana_dashboard: "1"}
 
 serviceAccount:
+  # -- Create the server's ServiceAccount.
   create: true
+  # -- Its name; required if it is not created.
   name: ""
+  # -- Its annotations.
   annotations: {}
 rbac:
-  # -- Roles and their bindings, no more than the kinds above need.
+  # -- Create roles with exactly the rights that these values need.
   create: true
+  # -- Also create a ClusterRole and a ServiceAccount `NAME-viewer` that may read from Berth in all namespaces.
+  viewer: true
 
+# -- Resources of the server; docs/sizing.md has measurements.
 resources:
   requests: {cpu: 100m, memory: 256Mi}
   limits: {memory: 1Gi}
+# -- Update strategy of the Deployment.
 strategy:
   type: RollingUpdate
   rollingUpdate: {maxUnavailable: 0, maxSurge: 1}
-# -- Longer than the 25 s in which writes that are out may end.
-terminationGracePeriodSeconds: 30
+# -- How long a deleted Pod keeps serving while it is removed from the Services.
+preStopSleepSeconds: 5
+# -- Must exceed `preStopSleepSeconds` plus the 25 s that calls in progress may take.
+terminationGracePeriodSeconds: 35
 podDisruptionBudget:
-  # -- Rendered with more than one replica only.
+  # -- Create a PodDisruptionBudget if there is more than one replica.
   enabled: true
+  # -- A number of replicas, or a percentage.
   minAvailable: 1
 networkPolicy:
+  # -- Create a NetworkPolicy.
   enabled: false
-  # -- Who may call: peers as in a NetworkPolicy; all if empty.
+  # -- Peers that may call; all if empty.
   callers: []
-  # -- Who may scrape; all if empty.
+  # -- Peers that may scrape; all if empty.
   scrapers: []
+  # -- Egress rules. The default allows DNS and the usual ports of API servers; add your proxy or trace collector.
+  egress:
+    - ports: [{port: 53, protocol: UDP}, {port: 53}, {port: 443}, {port: 6443}, {port: 8443}]
+# -- Annotations of the Pods.
 podAnnotations: {}
+# -- Labels of the Pods.
 podLabels: {}
+# -- Security context of the Pods. The default meets the Pod Security Standard `restricted`.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532
   runAsGroup: 65532
   fsGroup: 65532
   seccompProfile: {type: RuntimeDefault}
+# -- Security context of the container.
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
+# -- Consider `system-cluster-critical`: nothing is placed while Berth is down.
 priorityClassName: ""
+# -- Node selector of the Pods.
 nodeSelector: {}
+# -- Tolerations of the Pods.
 tolerations: []
+# -- Affinity of the Pods.
 affinity: {}
-# -- Replicas are kept on different Nodes where that is possible.
+# -- Spreads the replicas over Nodes where possible. `labelSelector` defaults to this release.
 topologySpreadConstraints:
   - maxSkew: 1
     topologyKey: kubernetes.io/hostname
     whenUnsatisfiable: ScheduleAnyway
-startupProbe: {periodSeconds: 2, failureThreshold: 90}
-livenessProbe: {periodSeconds: 10, failureThreshold: 6}
-readinessProbe: {periodSeconds: 3, failureThreshold: 3}
+# -- Timing of the gRPC startup probe.
+startupProbe: {periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 90}
+# -- Timing of the gRPC liveness probe.
+livenessProbe: {periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
+# -- Timing of the gRPC readiness probe. A replica is ready once it has read the whole cluster.
+readinessProbe: {periodSeconds: 3, timeoutSeconds: 3, failureThreshold: 3}
+# -- More flags for `berth-server serve`.
 extraArgs: []
+# -- More environment variables.
 extraEnv: []
+# -- More volumes.
 extraVolumes: []
+# -- More volume mounts.
 extraVolumeMounts: []
-# -- Whole manifests, each rendered as a template.
+# -- More containers in each Pod, such as a controller that has Berth as its sidecar.
+extraContainers: []
+# -- More manifests, each rendered as a template.
 extraObjects: []

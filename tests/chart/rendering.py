@@ -2,6 +2,7 @@
 
 import json
 import subprocess
+from itertools import product
 from pathlib import Path
 from typing import Any, Final
 
@@ -36,6 +37,11 @@ class Rendered:
         (found,) = (each for each in self.all(kind) if each["metadata"]["name"] == name)
         return found
 
+    def rights(self, kind: str, name: str) -> set[tuple[str, str, str]]:
+        """Return what a role grants, as (group, resource, verb)."""
+        rules = self.named(kind, name)["rules"]
+        return {right for rule in rules for right in product(rule["apiGroups"], rule["resources"], rule["verbs"])}
+
     @property
     def kinds(self) -> set[str]:
         """The kinds that there are."""
@@ -43,10 +49,9 @@ class Rendered:
 
     @property
     def container(self) -> Json:
-        """The container of the Deployment."""
-        (found,) = self["Deployment"]["spec"]["template"]["spec"]["containers"]
-        result: Json = found
-        return result
+        """The server's container."""
+        found: Json = self["Deployment"]["spec"]["template"]["spec"]["containers"][0]
+        return found
 
     @property
     def config(self) -> str:
@@ -61,9 +66,10 @@ class Chart:
     def __init__(self, helm: Path) -> None:
         self._helm = helm
 
-    def render(self, values: Json | None = None, namespace: str = "placing") -> Rendered:
-        """Render as release `berth`. Raises RefusedError."""
+    def render(self, values: Json | None = None, namespace: str = "placing", *, operator: bool = True) -> Rendered:
+        """Render as release `berth`, for a cluster with or without the Prometheus `operator`. Raises RefusedError."""
         command = ["template", "berth", str(CHART), "--namespace", namespace, "--values", "-"]
+        command += ["--api-versions", "monitoring.coreos.com/v1"] if operator else []
         return Rendered(self.run(command, json.dumps(values or {})))
 
     def run(self, command: list[str], given: str = "") -> str:

@@ -2,7 +2,6 @@
 
 import json
 import re
-from collections import defaultdict
 from pathlib import Path
 from typing import Final
 
@@ -17,15 +16,17 @@ from berth_server.config.addresses import TcpAddress
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings, resolve
 from berth_server.framework.kinds import Kinds
+from berth_server.objects.access import API_GROUP
+from berth_server.rpc.access.rights import READS, RIGHTS
+from tests.chart.reference import README, readme
 from tests.chart.rendering import CHART, Chart, Json, Rendered
 
 SCHEDULES: Final[Json] = {"kinds": {"pod": {"mode": "schedule"}}}
 GROUPS: Final[Json] = {"groups": {"podGroup": "v1beta1", "compositePodGroup": "v1beta1"}}
-Rights = dict[tuple[str, str], set[str]]
-"""(group, resource) -> verbs."""
+MUTUAL: Final[Json] = {"mode": "secret", "secretName": "ours", "clientCertificates": True}
 
 
-def understood(rendered: Rendered, folder: Path) -> tuple[Settings, Config]:
+def understood(rendered: Rendered, folder: Path, pod_ip: str = "10.0.0.7") -> tuple[Settings, Config]:
     """Let the server read its file and its flags, as its container would."""
     file = folder / "berth.yaml"
     file.write_text(rendered.config)
@@ -33,19 +34,8 @@ def understood(rendered: Rendered, folder: Path) -> tuple[Settings, Config]:
     assert command == "serve"
     flags = dict(each.removeprefix("--").split("=", 1) for each in args)
     assert flags.pop("config") == "/etc/berth/config/berth.yaml"
-    flags = {name: value.replace("$(POD_IP)", "10.0.0.7") for name, value in flags.items()}
+    flags = {name: value.replace("$(POD_IP)", pod_ip) for name, value in flags.items()}
     return resolve({name.replace("-", "_"): value for name, value in flags.items()} | {"config": str(file)}, {})
-
-
-def granted(rendered: Rendered, kind: str) -> Rights:
-    """Return what the roles of a kind grant."""
-    found: Rights = defaultdict(set)
-    for role in rendered.all(kind):
-        for rule in role["rules"]:
-            for group in rule["apiGroups"]:
-                for resource in rule["resources"]:
-                    found[group, resource] |= set(rule["verbs"])
-    return found
 
 
 @pytest.mark.parametrize(
@@ -58,7 +48,7 @@ def granted(rendered: Rendered, kind: str) -> Rights:
         pytest.param(SCHEDULES | GROUPS, id="groups of both"),
         pytest.param({"role": "reader"} | SCHEDULES, id="reader"),
         pytest.param({"events": False}, id="no Events"),
-        pytest.param({"auth": "none", "tls": {"clientCertificates": True}}, id="certificates"),
+        pytest.param({"auth": "none", "tls": MUTUAL}, id="certificates"),
         pytest.param({"tls": {"mode": "disabled"}}, id="loopback"),
         pytest.param({"leaderElection": {"leaseNamespace": "elsewhere", "leaseName": "kruntimes"}}, id="another lease"),
     ],
@@ -68,17 +58,13 @@ def test_the_rights_are_those_that_the_server_uses(chart: Chart, values: Json, t
     rendered = chart.render(values)
     settings, config = understood(rendered, tmp_path)
     kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
-    in_cluster: Rights = defaultdict(set)
-    of_leases: set[str] = set()
+    needed: dict[str, set[tuple[str, str, str]]] = {}
     for right in needed_rights(settings, config, kinds, settings.lease_namespace):
-        if right.api.plural == "leases":
-            of_leases.add(right.verb)
-            assert right.namespace == rendered["Role"]["metadata"]["namespace"]
-        else:
-            resource = f"{right.api.plural}/{right.subresource}" if right.subresource else right.api.plural
-            in_cluster[right.api.group, resource].add(right.verb)
-    assert granted(rendered, "ClusterRole") == in_cluster
-    assert granted(rendered, "Role") == {("coordination.k8s.io", "leases"): of_leases}
+        needed.setdefault(right.namespace, set()).add((right.api.group, right.resource, right.verb))
+    assert needed == {
+        "": rendered.rights("ClusterRole", "berth"),
+        rendered["Role"]["metadata"]["namespace"]: rendered.rights("Role", "berth-lease"),
+    }
     names = [rule.get("resourceNames") for rule in rendered["Role"]["rules"] if "create" not in rule["verbs"]]
     assert names == [[settings.lease_name]]
     assert "*" not in str([role["rules"] for kind in ("Role", "ClusterRole") for role in rendered.all(kind)])
@@ -86,7 +72,7 @@ def test_the_rights_are_those_that_the_server_uses(chart: Chart, values: Json, t
 
 def test_the_server_listens_where_the_objects_say(chart: Chart, tmp_path: Path) -> None:
     """Ports, files that are mounted, its address for others."""
-    values = {"metrics": {"port": 8080, "tls": True, "tokenSecretName": "t"}, "tls": {"clientCertificates": True}}
+    values = {"metrics": {"port": 8080, "tls": True, "tokenSecretName": "t"}, "tls": MUTUAL}
     rendered = chart.render(values)
     settings, _ = understood(rendered, tmp_path)
     ports = {each["name"]: each["containerPort"] for each in rendered.container["ports"]}
@@ -142,22 +128,38 @@ def test_alerts_and_dashboard_are_whole() -> None:
     assert all(each["type"] == "row" or each["targets"] for each in panels)
 
 
-def test_every_value_is_in_the_documentation() -> None:
-    """By its name at the top level."""
-    page = (CHART.parents[1] / "docs" / "install.md").read_text()
-    told = {
-        name
-        for line in page.splitlines()
-        if line.startswith("| `")
-        for name in re.findall(r"`(\w+)`", line.split("|")[1])
-    }
-    assert told == set(yaml.safe_load((CHART / "values.yaml").read_text()))
+def test_the_table_of_values_is_up_to_date() -> None:
+    """The chart's README is what values.yaml gives."""
+    assert README.read_text() == readme(), "run make chart-docs"
+
+
+def test_a_viewer_may_only_read(chart: Chart) -> None:
+    """Its rights are those of RPCs that change nothing, and it has none on the API server."""
+    reading = {(API_GROUP, right.resource, right.verb) for method in READS for right in RIGHTS[method]}
+    assert {(API_GROUP, "placements", "get")} < chart.render().rights("ClusterRole", "berth-viewer") <= reading
+
+
+def test_a_sidecar_shares_its_socket(chart: Chart, tmp_path: Path) -> None:
+    """With the example's values the server reads, on loopback and on a socket that the other container mounts."""
+    rendered = chart.render(yaml.safe_load((CHART.parents[1] / "examples/helm/reader-sidecar.yaml").read_text()))
+    settings, _ = understood(rendered, tmp_path)
+    assert settings.role == "reader"
+    assert [str(each) for each in settings.listen] == ["127.0.0.1:50051", "unix:///run/berth/berth.sock"]
+    containers = rendered["Deployment"]["spec"]["template"]["spec"]["containers"]
+    assert [{"name": "socket", "mountPath": "/run/berth"} in each["volumeMounts"] for each in containers] == [True] * 2
+
+
+def test_a_pod_may_have_an_ipv6_address(chart: Chart, tmp_path: Path) -> None:
+    """The server accepts it as its advertised address."""
+    settings, _ = understood(chart.render(), tmp_path, pod_ip="fd00::7")
+    assert settings.advertise == TcpAddress("fd00::7", 50051)
 
 
 def test_the_commands_of_the_documentation_render(chart: Chart, tmp_path: Path) -> None:
-    """Each `helm install` of the page; that in place of the scheduler of kruntimes has its Lease."""
-    page = (CHART.parents[1] / "docs" / "install.md").read_text().replace("\\\n", " ")
-    commands = re.findall(r"^\$ helm install berth charts/berth (.*)$", page, re.MULTILINE)
+    """Each `helm install` of the pages; that in place of the scheduler of kruntimes has its Lease."""
+    page = "".join((CHART.parents[1] / "docs" / name).read_text() for name in ("install.md", "migrating.md"))
+    page = page.replace("\\\n", " ")
+    commands = re.findall(r"^ *\$ helm install berth charts/berth (.*)$", page, re.MULTILINE)
     leases = set()
     for command in commands:
         flags = command.replace("--create-namespace", "").split()

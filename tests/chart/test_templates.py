@@ -1,13 +1,15 @@
 """Every template of the chart, for a table of values."""
 
 import base64
+import json
+import re
 from typing import Any, Final
 
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
-from tests.chart.rendering import Chart, Json, RefusedError
+from tests.chart.rendering import CHART, Chart, Json, RefusedError
 
 ALL: Final[Json] = {
     "metrics": {
@@ -34,6 +36,7 @@ USUAL: Final = {
     "Deployment",
     "PodDisruptionBudget",
     "Pod",
+    "Lease",
 }
 
 
@@ -42,6 +45,8 @@ USUAL: Final = {
     [
         pytest.param({}, set(), set(), id="defaults"),
         pytest.param(ALL, {"ServiceMonitor", "PrometheusRule", "NetworkPolicy"}, set(), id="everything"),
+        pytest.param({"role": "reader"}, set(), {"Lease"}, id="readers delete no Lease"),
+        pytest.param({"leaderElection": {"leaseName": "theirs"}}, set(), {"Lease"}, id="a shared Lease stays"),
         pytest.param({"replicaCount": 1}, set(), {"PodDisruptionBudget"}, id="one replica"),
         pytest.param(
             {"rbac": {"create": False}, "serviceAccount": {"create": False, "name": "theirs"}},
@@ -65,7 +70,8 @@ USUAL: Final = {
     ],
 )
 def test_what_is_rendered(chart: Chart, values: Json, want_more: set[str], want_less: set[str]) -> None:
-    """The kinds; each object but those of the cluster has the namespace, and all have the labels."""
+    """The kinds; each object but those of the cluster has the namespace, and all have the labels; lint passes."""
+    assert "0 chart(s) failed" in chart.run(["lint", "--strict", str(CHART), "--values", "-"], json.dumps(values))
     rendered = chart.render(values)
     assert rendered.kinds == (USUAL | want_more) - want_less
     for each in rendered.objects:
@@ -75,9 +81,49 @@ def test_what_is_rendered(chart: Chart, values: Json, want_more: set[str], want_
         assert ("namespace" in each["metadata"]) == (not each["kind"].startswith("ClusterRole"))
 
 
-def test_it_passes_lint(chart: Chart) -> None:
-    """As strictly as helm can."""
-    assert "0 chart(s) failed" in chart.run(["lint", "--strict", "charts/berth"])
+def test_every_template_is_covered(chart: Chart) -> None:
+    """The values `ALL` of the table render each template that has objects."""
+    sources = set(re.findall(r"^# Source: berth/(.+)$", chart.render(ALL).text, re.MULTILINE))
+    files = {str(path.relative_to(CHART)) for path in (CHART / "templates").rglob("*.yaml")}
+    assert sources == files - {"templates/validate.yaml"}
+
+
+def test_the_namespace_can_be_overridden(chart: Chart) -> None:
+    """No object, subject, name or alert keeps the release's."""
+    assert not re.search(r"\bplacing\b", chart.render(ALL | {"namespaceOverride": "other"}).text)
+
+
+def test_a_cluster_may_lack_the_prometheus_operator(chart: Chart) -> None:
+    """Its objects are skipped, rendered or refused, as `renderMode` says."""
+
+    def kinds(mode: str) -> set[str]:
+        return chart.render({"metrics": ALL["metrics"] | {"renderMode": mode}}, operator=False).kinds - USUAL
+
+    assert kinds("skipIfMissing") == set()
+    assert kinds("alwaysRender") == {"ServiceMonitor", "PrometheusRule"}
+    with pytest.raises(RefusedError, match="install the Prometheus Operator"):
+        kinds("failIfMissing")
+
+
+def test_the_test_pod_runs_where_the_server_does(chart: Chart) -> None:
+    """It can pull the image, tolerates the same taints, and passes the NetworkPolicy."""
+    shared = {"imagePullSecrets": [{"name": "a"}], "nodeSelector": {"b": "c"}, "tolerations": [{"key": "d"}]}
+    caller = {"namespaceSelector": {"matchLabels": {"team": "a"}}}
+    rendered = chart.render({**shared, "networkPolicy": {"enabled": True, "callers": [caller]}})
+    pod, policy = rendered["Pod"], rendered["NetworkPolicy"]["spec"]
+    assert {key: pod["spec"][key] for key in shared} == shared
+    given, own = policy["ingress"][0]["from"]
+    assert given == caller
+    assert own["podSelector"]["matchLabels"].items() <= pod["metadata"]["labels"].items()
+    assert policy["policyTypes"] == ["Ingress", "Egress"]
+    assert {53, 443, 6443} <= {each["port"] for each in policy["egress"][0]["ports"]}
+
+
+def test_the_headless_service_has_the_port_of_the_pods(chart: Chart) -> None:
+    """Nothing translates ports for it."""
+    services = chart.render({"service": {"port": 443}}).all("Service")
+    ports = {each["metadata"]["name"]: each["spec"]["ports"][0]["port"] for each in services}
+    assert ports == {"berth": 443, "berth-replicas": 50051, "berth-metrics": 9464}
 
 
 def test_the_container_is_restricted(chart: Chart) -> None:
@@ -114,10 +160,11 @@ def test_the_generated_certificate_is_for_the_service(chart: Chart) -> None:
     certificate.verify_directly_issued_by(authority)
     names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     assert set(names.get_values_for_type(x509.DNSName)) == {
-        "berth",
-        "berth.placing",
-        "berth.placing.svc",
-        "berth.placing.svc.cluster.local",
+        *(
+            service + domain
+            for service in ("berth", "berth-replicas")
+            for domain in ("", ".placing", ".placing.svc", ".placing.svc.cluster.local")
+        ),
         "localhost",
         "berth.example.com",
     }
@@ -168,6 +215,13 @@ def test_the_monitor_scrapes_as_the_server_asks(chart: Chart) -> None:
         pytest.param({"kinds": {"pod": {"mode": "on"}}}, "at '/kinds/pod/mode'", id="no such mode of Pods"),
         pytest.param({"tls": {"mode": "secret"}}, "tls.secretName: name the Secret", id="no Secret"),
         pytest.param({"tls": {"mode": "certManager"}}, "tls.certManager.issuerRef: name the issuer", id="no issuer"),
+        pytest.param({"livenessProbe": {"period": 1}}, "at '/livenessProbe': additional", id="unknown in a probe"),
+        pytest.param({"tls": {"clientCertificates": True}}, "tls.clientCertificates: the key", id="no CA for clients"),
+        pytest.param({"preStopSleepSeconds": 40}, "terminationGracePeriodSeconds: must exceed", id="no time to stop"),
+        pytest.param({"config": {"events": False}}, "config.events: the roles depend on it", id="past the roles"),
+        pytest.param(
+            {"config": {"kinds": {"pod": {"mode": "read"}}}}, "set the value kinds.pod.mode", id="nested past the roles"
+        ),
         pytest.param({"auth": "none"}, "auth: none lets whoever reaches the port do everything", id="open to all"),
         pytest.param(
             {"metrics": {"tls": True}, "tls": {"mode": "disabled"}}, "metrics.tls: needs a certificate", id="no TLS"

@@ -16,6 +16,8 @@ from tests.cluster.processes import Cluster
 __all__ = ["chart", "tools"]  # fixtures
 pytestmark = pytest.mark.cluster
 MORE = {
+    "strategy": {"type": "Recreate"},
+    "socket": {"enabled": True},
     "networkPolicy": {"enabled": True},
     "grafanaDashboard": {"enabled": True},
     "kinds": {"pod": {"mode": "schedule"}},

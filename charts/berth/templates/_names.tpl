@@ -12,6 +12,10 @@
 {{- end -}}
 {{- end -}}
 
+{{- define "berth.namespace" -}}
+{{- default .Release.Namespace .Values.namespaceOverride -}}
+{{- end -}}
+
 {{- define "berth.selector" -}}
 app.kubernetes.io/name: {{ include "berth.name" . }}
 app.kubernetes.io/instance: {{ .Release.Name }}
@@ -45,7 +49,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end -}}
 
 {{- define "berth.leaseNamespace" -}}
-{{- default .Release.Namespace .Values.leaderElection.leaseNamespace -}}
+{{- default (include "berth.namespace" .) .Values.leaderElection.leaseNamespace -}}
 {{- end -}}
 
 {{- define "berth.tlsSecret" -}}
@@ -56,9 +60,36 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end -}}
 {{- end -}}
 
-{{/* Every name by which callers may know the Service. */}}
+{{/* Every name by which callers may know the two Services. */}}
 {{- define "berth.dnsNames" -}}
 {{- $name := include "berth.fullname" . -}}
-{{- $names := list $name (printf "%s.%s" $name .Release.Namespace) (printf "%s.%s.svc" $name .Release.Namespace) (printf "%s.%s.svc.cluster.local" $name .Release.Namespace) "localhost" -}}
+{{- $names := list "localhost" -}}
+{{- range list $name (print $name "-replicas") -}}
+{{- $host := printf "%s.%s" . (include "berth.namespace" $) -}}
+{{- $names = concat $names (list . $host (print $host ".svc") (print $host ".svc.cluster.local")) -}}
+{{- end -}}
 {{- concat $names .Values.tls.extraNames | toJson -}}
+{{- end -}}
+
+{{/* The name of the read-only account and its role; empty if there is none. */}}
+{{- define "berth.viewer" -}}
+{{- if and .Values.rbac.create .Values.rbac.viewer (eq .Values.auth "kubernetes") (ne .Values.tls.mode "disabled") -}}
+{{- include "berth.fullname" . }}-viewer
+{{- end -}}
+{{- end -}}
+
+{{/* Selects the Pod of `helm test`, which the selector of the Services must not match. */}}
+{{- define "berth.testSelector" -}}
+app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/component: test
+{{- end -}}
+
+{{/* Not empty if objects of the Prometheus Operator can be rendered. */}}
+{{- define "berth.monitored" -}}
+{{- if not .Values.metrics.enabled -}}
+{{- else if or (.Capabilities.APIVersions.Has "monitoring.coreos.com/v1") (eq .Values.metrics.renderMode "alwaysRender") -}}
+true
+{{- else if eq .Values.metrics.renderMode "failIfMissing" -}}
+{{- fail "metrics.renderMode: the cluster does not serve monitoring.coreos.com/v1: install the Prometheus Operator" -}}
+{{- end -}}
 {{- end -}}

@@ -13,6 +13,9 @@
   "kinds" .Values.kinds
   "groups" .Values.groups
 -}}
+{{- if .Values.socket.enabled -}}
+{{- $_ := set $own "listen" (append $own.listen "unix:///run/berth/berth.sock") -}}
+{{- end -}}
 {{- if $encrypted -}}
 {{- $_ := set $own "tlsCertFile" "/etc/berth/tls/tls.crt" -}}
 {{- $_ := set $own "tlsKeyFile" "/etc/berth/tls/tls.key" -}}
@@ -30,7 +33,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "berth.fullname" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "berth.namespace" . }}
   labels: {{- include "berth.labels" . | nindent 4 }}
 data:
   berth.yaml: |

@@ -3,7 +3,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "berth.fullname" . }}-dashboard
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "berth.namespace" . }}
   labels:
     {{- include "berth.labels" . | nindent 4 }}
     {{- with .Values.grafanaDashboard.labels }}

@@ -1,19 +1,14 @@
-{{- if and (eq .Values.auth "none") (not .Values.tls.clientCertificates) (ne .Values.tls.mode "disabled") -}}
-{{- fail "auth: none lets whoever reaches the port do everything: set tls.clientCertificates, or leave auth at kubernetes" -}}
-{{- end -}}
-{{- if and .Values.metrics.tls (eq .Values.tls.mode "disabled") -}}
-{{- fail "metrics.tls: needs a certificate, see tls.mode" -}}
-{{- end -}}
 {{- $encrypted := ne .Values.tls.mode "disabled" -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ include "berth.fullname" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "berth.namespace" . }}
   labels: {{- include "berth.labels" . | nindent 4 }}
 spec:
   replicas: {{ .Values.replicaCount }}
-  strategy: {{- toYaml .Values.strategy | nindent 4 }}
+  {{- /* Helm merges in the default rollingUpdate, which the API server refuses beside Recreate. */}}
+  strategy: {{- eq .Values.strategy.type "Recreate" | ternary (pick .Values.strategy "type") .Values.strategy | toYaml | nindent 4 }}
   selector:
     matchLabels: {{- include "berth.selector" . | nindent 6 }}
   template:
@@ -32,6 +27,8 @@ spec:
     spec:
       serviceAccountName: {{ include "berth.serviceAccount" . }}
       automountServiceAccountToken: true
+      # They would be named BERTH_*, like the server's own variables.
+      enableServiceLinks: false
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
       securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
       {{- with .Values.imagePullSecrets }}
@@ -63,14 +60,13 @@ spec:
             - serve
             - --config=/etc/berth/config/berth.yaml
             {{- if $encrypted }}
-            - --advertise=$(POD_IP):50051
+            # An IPv6 address needs the brackets, and an IPv4 address may have them.
+            - --advertise=[$(POD_IP)]:50051
             {{- end }}
             {{- with .Values.extraArgs }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
           env:
-            - name: POD_NAME
-              valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             {{- with .Values.extraEnv }}
@@ -91,6 +87,10 @@ spec:
           readinessProbe:
             grpc: {port: 50052, service: berth.v1.PlacementService}
             {{- toYaml .Values.readinessProbe | nindent 12 }}
+          {{- with .Values.preStopSleepSeconds }}
+          lifecycle:
+            preStop: {exec: {command: [sleep, {{ quote . }}]}}
+          {{- end }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           securityContext: {{- toYaml .Values.securityContext | nindent 12 }}
           volumeMounts:
@@ -101,9 +101,15 @@ spec:
             {{- if .Values.metrics.tokenSecretName }}
             - {name: metrics-token, mountPath: /etc/berth/metrics, readOnly: true}
             {{- end }}
+            {{- if .Values.socket.enabled }}
+            - {name: socket, mountPath: /run/berth}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
+        {{- with .Values.extraContainers }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       volumes:
         - name: config
           configMap: {name: {{ include "berth.fullname" . }}}
@@ -114,6 +120,9 @@ spec:
         {{- with .Values.metrics.tokenSecretName }}
         - name: metrics-token
           secret: {secretName: {{ . }}, defaultMode: 0440}
+        {{- end }}
+        {{- if .Values.socket.enabled }}
+        - {name: socket, emptyDir: {}}
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}

@@ -3,17 +3,21 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ include "berth.fullname" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "berth.namespace" . }}
   labels: {{- include "berth.labels" . | nindent 4 }}
 spec:
   podSelector:
     matchLabels: {{- include "berth.selector" . | nindent 6 }}
-  # What goes out is left alone: the API server has no labels that a policy could name. kubelet's probes are let in.
-  policyTypes: [Ingress]
+  policyTypes: [Ingress, Egress]
+  egress: {{- toYaml .Values.networkPolicy.egress | nindent 4 }}
+  # The kubelet's probes need no rule: a Pod's own Node always reaches it.
   ingress:
     - ports: [{port: grpc}]
       {{- with .Values.networkPolicy.callers }}
-      from: {{- toYaml . | nindent 8 }}
+      from:
+        {{- toYaml . | nindent 8 }}
+        - podSelector:
+            matchLabels: {{- include "berth.testSelector" $ | nindent 14 }}
       {{- end }}
     {{- if .Values.metrics.enabled }}
     - ports: [{port: metrics}]

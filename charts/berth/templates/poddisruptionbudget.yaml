@@ -3,7 +3,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ include "berth.fullname" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "berth.namespace" . }}
   labels: {{- include "berth.labels" . | nindent 4 }}
 spec:
   minAvailable: {{ .Values.podDisruptionBudget.minAvailable }}

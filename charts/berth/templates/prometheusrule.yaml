@@ -1,11 +1,11 @@
-{{- if and .Values.metrics.enabled .Values.metrics.prometheusRule.enabled -}}
-{{- $series := printf `job="%s-metrics",namespace="%s"` (include "berth.fullname" .) .Release.Namespace -}}
+{{- if and .Values.metrics.prometheusRule.enabled (include "berth.monitored" .) -}}
+{{- $series := printf `job="%s-metrics",namespace="%s"` (include "berth.fullname" .) (include "berth.namespace" .) -}}
 {{- $file := .Files.Get "files/alerts.yaml" | replace `job="berth-metrics",namespace="berth"` $series | fromYaml -}}
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ include "berth.fullname" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "berth.namespace" . }}
   labels:
     {{- include "berth.labels" . | nindent 4 }}
     {{- with .Values.metrics.prometheusRule.labels }}

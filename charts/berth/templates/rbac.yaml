@@ -83,7 +83,7 @@ metadata:
   labels: {{- include "berth.labels" . | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ include "berth.fullname" . }}}
 subjects:
-  - {kind: ServiceAccount, name: {{ include "berth.serviceAccount" . }}, namespace: {{ .Release.Namespace }}}
+  - {kind: ServiceAccount, name: {{ include "berth.serviceAccount" . }}, namespace: {{ include "berth.namespace" . }}}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -111,5 +111,5 @@ metadata:
   labels: {{- include "berth.labels" . | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ include "berth.fullname" . }}-lease}
 subjects:
-  - {kind: ServiceAccount, name: {{ include "berth.serviceAccount" . }}, namespace: {{ .Release.Namespace }}}
+  - {kind: ServiceAccount, name: {{ include "berth.serviceAccount" . }}, namespace: {{ include "berth.namespace" . }}}
 {{- end }}

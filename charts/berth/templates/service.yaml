@@ -3,7 +3,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "berth.fullname" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "berth.namespace" . }}
   labels: {{- include "berth.labels" . | nindent 4 }}
   {{- with .Values.service.annotations }}
   annotations: {{- toYaml . | nindent 4 }}
@@ -20,13 +20,13 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "berth.fullname" . }}-replicas
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "berth.namespace" . }}
   labels: {{- include "berth.labels" . | nindent 4 }}
 spec:
   clusterIP: None
   selector: {{- include "berth.selector" . | nindent 4 }}
   ports:
-    - {name: grpc, port: {{ .Values.service.port }}, targetPort: grpc}
+    - {name: grpc, port: 50051, targetPort: grpc}
 {{- end }}
 {{- if .Values.metrics.enabled }}
 ---
@@ -34,10 +34,13 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "berth.fullname" . }}-metrics
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "berth.namespace" . }}
   labels:
     {{- include "berth.labels" . | nindent 4 }}
     app.kubernetes.io/component: metrics
+  {{- with .Values.metrics.service.annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
   clusterIP: None
   selector: {{- include "berth.selector" . | nindent 4 }}

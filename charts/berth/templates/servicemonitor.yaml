@@ -1,9 +1,9 @@
-{{- if and .Values.metrics.enabled .Values.metrics.serviceMonitor.enabled -}}
+{{- if and .Values.metrics.serviceMonitor.enabled (include "berth.monitored" .) -}}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: {{ include "berth.fullname" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "berth.namespace" . }}
   labels:
     {{- include "berth.labels" . | nindent 4 }}
     {{- with .Values.metrics.serviceMonitor.labels }}
@@ -14,7 +14,7 @@ spec:
     matchLabels:
       {{- include "berth.selector" . | nindent 6 }}
       app.kubernetes.io/component: metrics
-  namespaceSelector: {matchNames: [{{ .Release.Namespace }}]}
+  namespaceSelector: {matchNames: [{{ include "berth.namespace" . }}]}
   endpoints:
     - port: metrics
       path: /metrics
@@ -23,7 +23,7 @@ spec:
       {{- if .Values.metrics.tls }}
       scheme: https
       tlsConfig:
-        serverName: {{ printf "%s.%s.svc" (include "berth.fullname" .) .Release.Namespace }}
+        serverName: {{ printf "%s.%s.svc" (include "berth.fullname" .) (include "berth.namespace" .) }}
         ca: {secret: {name: {{ include "berth.tlsSecret" . }}, key: ca.crt}}
       {{- end }}
       {{- with .Values.metrics.tokenSecretName }}

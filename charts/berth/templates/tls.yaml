@@ -1,12 +1,12 @@
 {{- $secret := include "berth.tlsSecret" . -}}
 {{- $names := include "berth.dnsNames" . | fromJsonArray -}}
 {{- if eq .Values.tls.mode "generated" -}}
-{{- $before := lookup "v1" "Secret" .Release.Namespace $secret -}}
+{{- $before := lookup "v1" "Secret" (include "berth.namespace" .) $secret -}}
 {{- $data := dict -}}
-{{- if and $before $before.data (hasKey $before.data "tls.key") -}}
+{{- if and $before $before.data (eq (dig "metadata" "annotations" "berth.dev/dns-names" "" $before) (join "," $names)) -}}
 {{- $data = $before.data -}}
 {{- else -}}
-{{- $authority := genCA (printf "%s.%s" (include "berth.fullname" .) .Release.Namespace) 3650 -}}
+{{- $authority := genCA (printf "%s.%s" (include "berth.fullname" .) (include "berth.namespace" .)) 3650 -}}
 {{- $pair := genSignedCert (include "berth.fullname" .) (list "127.0.0.1") $names 3650 $authority -}}
 {{- $data = dict "ca.crt" ($authority.Cert | b64enc) "tls.crt" ($pair.Cert | b64enc) "tls.key" ($pair.Key | b64enc) -}}
 {{- end -}}
@@ -14,8 +14,11 @@ apiVersion: v1
 kind: Secret
 metadata:
   name: {{ $secret }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "berth.namespace" . }}
   labels: {{- include "berth.labels" . | nindent 4 }}
+  annotations:
+    # An upgrade keeps the certificate unless these change.
+    berth.dev/dns-names: {{ join "," $names | quote }}
 type: kubernetes.io/tls
 data: {{- toYaml $data | nindent 2 }}
 {{- else if eq .Values.tls.mode "certManager" -}}
@@ -23,7 +26,7 @@ apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
   name: {{ $secret }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "berth.namespace" . }}
   labels: {{- include "berth.labels" . | nindent 4 }}
 spec:
   secretName: {{ $secret }}

@@ -1,29 +1,43 @@
-{{- if ne .Values.tls.mode "disabled" -}}
-# `helm test`: the Service answers over TLS with the certificate that callers trust, and says that it serves.
+{{- if and (ne .Values.tls.mode "disabled") (not .Values.tls.clientCertificates) -}}
+{{- $viewer := include "berth.viewer" . -}}
+# `helm test`: a ready replica answers through the Service, over TLS and with a token, and simulates a Run.
 apiVersion: v1
 kind: Pod
 metadata:
   name: {{ include "berth.fullname" . }}-test
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "berth.namespace" . }}
   labels:
     helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
-    app.kubernetes.io/component: test
+    {{- include "berth.testSelector" . | nindent 4 }}
+    {{- with .Values.commonLabels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
   annotations:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   restartPolicy: Never
   automountServiceAccountToken: false
-  serviceAccountName: {{ include "berth.serviceAccount" . }}
+  serviceAccountName: {{ $viewer | default (include "berth.serviceAccount" .) }}
+  enableServiceLinks: false
+  {{- pick .Values "imagePullSecrets" "nodeSelector" "tolerations" | toYaml | nindent 2 }}
   securityContext: {{- toYaml .Values.podSecurityContext | nindent 4 }}
   containers:
     - name: ask
       image: {{ include "berth.image" . | quote }}
       imagePullPolicy: {{ .Values.image.pullPolicy }}
-      command: [berth, version]
+      command:
+        - sh
+        - -ec
+        - |
+          berth version
+          {{- if and $viewer (eq .Values.role "scheduler") }}
+          echo '{apiVersion: kruntimes.io/v1alpha1, kind: Run, metadata: {name: test}, spec: {runtime: test}}' | berth simulate -f -
+          {{- end }}
+      resources: {{- toYaml .Values.resources | nindent 8 }}
       env:
         - name: BERTH_SERVER
-          value: {{ printf "%s.%s.svc:%d" (include "berth.fullname" .) .Release.Namespace (int .Values.service.port) | quote }}
+          value: {{ printf "%s.%s.svc:%d" (include "berth.fullname" .) (include "berth.namespace" .) (int .Values.service.port) | quote }}
         - {name: BERTH_CA_FILE, value: /tls/ca.crt}
         - {name: BERTH_TOKEN_FILE, value: /token/token}
       securityContext: {{- toYaml .Values.securityContext | nindent 8 }}

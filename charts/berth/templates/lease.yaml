@@ -1,0 +1,14 @@
+{{- $lease := .Values.leaderElection -}}
+{{- if and (eq .Values.role "scheduler") (not $lease.leaseNamespace) (has $lease.leaseName (list "berth" (include "berth.fullname" .))) -}}
+# The server creates its Lease; this hook makes `helm uninstall` delete it. As an ordinary object of the release it
+# could be replaced by an upgrade, which would let a second replica lead. A Lease that may be shared is left alone.
+apiVersion: coordination.k8s.io/v1
+kind: Lease
+metadata:
+  name: {{ $lease.leaseName }}
+  namespace: {{ include "berth.namespace" . }}
+  labels: {{- include "berth.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: post-delete
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+{{- end }}

@@ -1,0 +1,22 @@
+{{- /* Combinations of values that cannot work, and that the schema cannot explain. Renders nothing. */ -}}
+{{- if and (eq .Values.auth "none") (not .Values.tls.clientCertificates) (ne .Values.tls.mode "disabled") -}}
+{{- fail "auth: none lets whoever reaches the port do everything: set tls.clientCertificates, or leave auth at kubernetes" -}}
+{{- end -}}
+{{- if and .Values.tls.clientCertificates (eq .Values.tls.mode "generated") -}}
+{{- fail "tls.clientCertificates: the key of a generated CA is not kept, so it can sign none: set tls.mode to secret or certManager" -}}
+{{- end -}}
+{{- if and .Values.metrics.tls (eq .Values.tls.mode "disabled") -}}
+{{- fail "metrics.tls: needs a certificate, see tls.mode" -}}
+{{- end -}}
+{{- if ge (int .Values.preStopSleepSeconds) (int .Values.terminationGracePeriodSeconds) -}}
+{{- fail "terminationGracePeriodSeconds: must exceed preStopSleepSeconds, or a leader is killed before it releases its Lease" -}}
+{{- end -}}
+{{- range $path := list "role" "events" "auth" "leaseName" "leaseNamespace" "kinds.pod.mode" "groups.podGroup" "groups.compositePodGroup" -}}
+{{- $given := $.Values.config -}}
+{{- range splitList "." $path -}}
+{{- $given = get (kindIs "map" $given | ternary $given dict) . -}}
+{{- end -}}
+{{- if toString $given -}}
+{{- fail (printf "config.%s: the roles depend on it: set the value %s%s instead" $path (hasPrefix "lease" $path | ternary "leaderElection." "") $path) -}}
+{{- end -}}
+{{- end -}}
