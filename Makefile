@@ -110,14 +110,36 @@ BASE ?= docker.io/library/python:3.13-slim-bookworm
 IMAGE ?= localhost/berth-server:dev
 
 .PHONY: packages
-packages: ## Install the Debian packages with which an image can be built and started; needs root
+packages: ## Install the Debian packages with which the image is built and the test node runs; needs root
 	@apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
-	  buildah podman runc mmdebstrap > /dev/null
+	  buildah podman runc mmdebstrap containerd containernetworking-plugins dnsmasq-base iproute2 iptables > /dev/null
 
 .PHONY: image
 image: ## Build IMAGE on BASE with buildah; BUILD_FLAGS go to it
 	@buildah bud --quiet --build-arg BASE=$(BASE) --build-arg REVISION=$$(git rev-parse HEAD) $(BUILD_FLAGS) --tag $(IMAGE) . > /dev/null
 	@echo "built $(IMAGE)"
+
+# --- in a cluster ------------------------------------------------------------------------------------------------
+
+.PHONY: chart-docs
+chart-docs: venv ## Regenerate the table of values in charts/berth/README.md
+	@$(BIN)/python -m tests.chart.reference
+
+.PHONY: node-tools
+node-tools: helm grpcurl ## Build kubelet, kube-controller-manager and kube-proxy for the test node
+	@$(BIN)/python -m tests.node.binaries
+
+.PHONY: node
+node: node-tools ## Install, break, upgrade and remove the chart on a real one-node cluster; needs root and make packages
+	@$(BIN)/python -m tests.node.launch -m pytest -xvs --no-header tests/node/scenario.py
+
+.PHONY: node-shell
+node-shell: node-tools ## Open a shell on that cluster, with the image imported; leaving it removes the cluster
+	@$(BIN)/python -m tests.node.launch -m tests.node.daemons
+
+.PHONY: sizing
+sizing: apiserver ## Measure memory and CPU of a replica at 1,000, 10,000 and 100,000 Runs and Pods
+	@$(BIN)/python -m benchmarks.sizing
 
 # --- checks ------------------------------------------------------------------------------------------------------
 

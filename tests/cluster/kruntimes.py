@@ -6,7 +6,7 @@ Running=False; the reaper does that for Runs whose Runtime Pod is gone.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime
 from typing import Any
@@ -67,8 +67,14 @@ async def in_parallel(work: Iterable[Any], at_once: int = 32) -> list[Any]:
     return list(await asyncio.gather(*(one(each) for each in work)))
 
 
+async def _report_alive(api: Api, namespace: str, name: str) -> None:
+    await api.patch("Pod", namespace, name, {"status": alive()})
+
+
 @asynccontextmanager
-async def beating(api: Api, pods: Iterable[JSON]) -> AsyncIterator[None]:
+async def beating(
+    api: Api, pods: Iterable[JSON], heartbeat: Callable[[Api, str, str], Awaitable[None]] = _report_alive
+) -> AsyncIterator[None]:
     """Give heartbeats of these Pods, evenly spread over the period; a Pod that is gone gives none."""
     names = [(pod["metadata"]["namespace"], pod["metadata"]["name"]) for pod in pods]
 
@@ -77,7 +83,7 @@ async def beating(api: Api, pods: Iterable[JSON]) -> AsyncIterator[None]:
         while True:
             # An API server that is away answers nobody; the next heartbeat comes anyway.
             with suppress(Exception):
-                await api.patch("Pod", namespace, name, {"status": alive()})
+                await heartbeat(api, namespace, name)
             await asyncio.sleep(HEARTBEAT_SECONDS)
 
     tasks = [

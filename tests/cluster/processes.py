@@ -15,9 +15,10 @@ import sys
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from functools import cache
+from itertools import islice
 from pathlib import Path
 from typing import Any, Final
 
@@ -150,6 +151,14 @@ class Cluster:
         """Return the newest version of anything."""
         answer = self._etcd_call("kv/range", {"key": base64.b64encode(b"/").decode(), "limit": 1})
         return int(answer["header"]["revision"])
+
+    def preload(self, objects: Iterable[tuple[str, dict[str, Any]]]) -> None:
+        """Write (key below /registry, object) straight to etcd: much faster than the API, and with no validation."""
+        texts = ({"key": f"/registry/{key}", "value": json.dumps(value)} for key, value in objects)
+        puts = ({name: base64.b64encode(text.encode()).decode() for name, text in each.items()} for each in texts)
+        # etcd limits a transaction to 128 operations and 1.5 MiB.
+        while batch := list(islice(puts, 50)):
+            self._etcd_call("kv/txn", {"success": [{"request_put": each} for each in batch]})
 
     def history(self, resource: str, since: int) -> Iterator[tuple[str, int, dict[str, Any]]]:
         """Yield (type, version, object) of every change of a custom resource after `since`, as etcd has them.

@@ -60,16 +60,16 @@ class Process:
             self._lines.put(line)
         self._lines.put(None)
 
-    def line(self) -> str | None:
+    def line(self, deadline: float = DEADLINE) -> str | None:
         """Return the next line of stdout, None at its end. Raises queue.Empty after the deadline."""
-        line = self._lines.get(timeout=DEADLINE)
+        line = self._lines.get(timeout=deadline)
         if line is not None:
             self.said.append(line.rstrip("\n"))
         return line
 
-    def until(self, message: str) -> dict[str, Any]:
+    def until(self, message: str, deadline: float = DEADLINE) -> dict[str, Any]:
         """Return the log line with that message, as soon as it is there."""
-        while (line := self.line()) is not None:
+        while (line := self.line(deadline)) is not None:
             if line.startswith("{") and (said := json.loads(line))["msg"] == message:
                 return dict(said)
         raise AssertionError(f"the server ended without saying {message!r}: {self.stderr()}")

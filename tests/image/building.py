@@ -1,5 +1,6 @@
 """Builds the image on a base made of Debian packages, with no registry, and runs programs in it as a cluster would."""
 
+import fcntl
 import json
 import os
 import shutil
@@ -61,16 +62,35 @@ class Image:
 
 
 def build() -> Image:
-    """Build the base, unless it is here, and the image."""
+    """Build the base, unless it is here, and the image. Concurrent callers take turns and reuse the layers."""
+    with (ROOT / "Dockerfile").open() as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        _build()
+    return Image()
+
+
+def export(image: str, archive: Path, name: str) -> None:
+    """Write an image to an archive, from which containerd imports it as `name`."""
+    _run(["buildah", "push", "--quiet", image, f"docker-archive:{archive}:{name}"])
+
+
+def export_program(program: Path, archive: Path, name: str) -> None:
+    """Like `export`, for an image that holds one static program and nothing else."""
+    container = _run(["buildah", "from", "scratch"]).strip()
+    _run(["buildah", "copy", "--chmod", "755", container, str(program), "/program"])
+    _run(["buildah", "config", "--entrypoint", '["/program"]', "--user", "65532", container])
+    _run(["buildah", "commit", "--quiet", "--rm", container, f"docker-archive:{archive}:{name}"])
+
+
+def _build() -> None:
     if not _run(["podman", "images", "--quiet", BASE]).strip():
         with TemporaryDirectory() as folder:
             archive = Path(folder) / "base.tar"
             _run(["mmdebstrap", "--quiet", "--variant=minbase", f"--include={PACKAGES}", SUITE, str(archive)])
             _run(["podman", "import", "--quiet", str(archive), BASE])
     mounts = " ".join(f"-v {file}:{file}:ro" for file in _HOST_FILES if Path(file).exists())
-    flags = f"--isolation chroot --network host {mounts}"
+    flags = f"--layers --isolation chroot --network host {mounts}"
     _run(["make", "--no-print-directory", "image", f"BASE={BASE}", f"IMAGE={IMAGE}", f"BUILD_FLAGS={flags}"])
-    return Image()
 
 
 def _inspected(image: str) -> dict[str, Any]:

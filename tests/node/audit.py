@@ -1,0 +1,98 @@
+"""Reads the API server's audit log: what each Pod of Berth requested, when, and with which result.
+
+It is the witness that does not depend on Berth's own logs or metrics.
+"""
+
+import json
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from datetime import datetime
+from http import HTTPStatus
+from pathlib import Path
+from typing import Any, Final
+
+_WRITTEN: Final = frozenset({HTTPStatus.OK, HTTPStatus.CREATED})
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """A request about a resource. `pod`: whose token it had. `right`: (group, resource, verb). `at`: Unix time."""
+
+    user: str
+    pod: str
+    right: tuple[str, str, str]
+    target: str
+    code: int
+    at: float
+    body: dict[str, Any]
+
+    @property
+    def refused(self) -> bool:
+        """Whether it lacked credentials or a right."""
+        return self.code in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}
+
+    @property
+    def binds(self) -> bool:
+        """Whether it assigned a Run or bound a Pod."""
+        tries = self.right[1] == "pods/binding" or bool(self.body.get("status", {}).get("assignedPod"))
+        return tries and self.code in _WRITTEN
+
+    @property
+    def holder(self) -> str | None:
+        """The holder that it wrote to a Lease, empty if it released the Lease; None for any other request."""
+        return self.body.get("spec", {}).get("holderIdentity") if self.code in _WRITTEN else None
+
+
+@dataclass(frozen=True, slots=True)
+class Handover:
+    """A change of leader. `gap`: seconds from the last bind of the old one to the first bind of the new one."""
+
+    gap: float
+    released: bool
+
+
+class AuditLog:
+    """The log of a running API server, which leaves out the administrator."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._offset = 0
+        self._requests: list[Request] = []
+
+    def requests(self) -> list[Request]:
+        """Return all requests so far, in the order of their arrival."""
+        with self._path.open("rb") as file:
+            file.seek(self._offset)
+            # The last line may be half written.
+            *lines, _ = file.read().split(b"\n")
+        self._offset += sum(len(line) + 1 for line in lines)
+        self._requests += (_request(event) for event in map(json.loads, lines) if "objectRef" in event)
+        return sorted(self._requests, key=lambda each: each.at)
+
+
+def handovers(requests: Iterable[Request], since: float) -> Iterator[Handover]:
+    """Yield the changes of leader after a Unix time. Fails if a Pod binds that does not hold the Lease."""
+    holder, binder, bound_at, released = "", "", 0.0, False
+    for request in requests:
+        if request.holder is not None:
+            holder = request.holder
+            released |= not holder
+        elif request.binds:
+            assert holder.startswith(f"{request.pod}_"), f"{request.pod} bound {request.target}, and {holder!r} led"
+            if holder != binder and bound_at > since:
+                yield Handover(request.at - bound_at, released)
+            binder, bound_at, released = holder, request.at, False
+
+
+def _request(event: dict[str, Any]) -> Request:
+    user, target = event["user"], event["objectRef"]
+    resource = "/".join(target[key] for key in ("resource", "subresource") if key in target)
+    return Request(
+        user=user.get("username", ""),
+        pod=user.get("extra", {}).get("authentication.kubernetes.io/pod-name", [""])[0],
+        right=(target.get("apiGroup", ""), resource, event["verb"]),
+        target="/".join(target.get(key, "") for key in ("resource", "namespace", "name")),
+        code=event.get("responseStatus", {}).get("code", 0),
+        at=datetime.fromisoformat(event["requestReceivedTimestamp"]).timestamp(),
+        body=event.get("requestObject") or {},
+    )

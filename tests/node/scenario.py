@@ -1,0 +1,295 @@
+"""The life of one release on a real node, from `helm install` to `helm uninstall`.
+
+Each step builds on those before it. pytest runs this file inside the node's namespaces, for `make node` and for
+`test_node.py`. The latter leaves out the one step that judges wall-clock time, because it shares the machine.
+"""
+
+import asyncio
+import json
+import re
+from collections import Counter
+from collections.abc import AsyncIterator, Iterator
+from itertools import count
+from typing import Final
+
+import pytest
+import pytest_asyncio
+
+from tests.chart.rendering import Rendered
+from tests.cluster.api import JSON
+from tests.cluster.kruntimes import run_manifest
+from tests.cluster.processes import Cluster
+from tests.e2e.usage import usage_of
+from tests.node.audit import Handover
+from tests.node.commands import PATIENCE, eventually, sh, until_prints
+from tests.node.daemons import running_node
+from tests.node.launch import REPOSITORY, VERSION
+from tests.node.release import USER, Release, container_id, idle_pod, is_ready, prepared
+from tests.node.webhook import interrupting
+
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(3 * PATIENCE)]
+WAIT: Final = f"--wait --timeout {PATIENCE}s"
+NEXT_VERSION: Final = f"{int(VERSION.partition('.')[0]) + 1}.0.0"
+BERTH: Final = (
+    "BERTH_SERVER=localhost:50051 BERTH_CA_FILE=~/berth-ca.crt BERTH_TOKEN_FILE=~/berth-token berth"  # as in the notes
+)
+Handovers = dict[str, list[Handover]]
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[Cluster]:
+    """The node."""
+    with running_node() as node:
+        yield node
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module", autouse=True)
+async def release(cluster: Cluster) -> AsyncIterator[Release]:
+    """The witnesses of the release. What the containers logged is saved at the end."""
+    async with prepared(cluster) as made:
+        yield made
+        await sh("cp -r /var/log/pods ~; kubectl get pods,events --all-namespaces > ~/objects.log")
+
+
+@pytest.fixture(scope="module")
+def handovers() -> Handovers:
+    """The changes of leader, by what caused them."""
+    return {}
+
+
+async def follow_the_notes() -> str:
+    """Run the commands in Helm's notes, in place of an earlier port-forward; return what they print."""
+    commands = "\n".join(re.findall(r"^  (.+)$", await sh("helm get notes berth -n berth"), re.MULTILINE))
+    forward, calls = commands.split(" &\n")
+    await sh("kill -KILL $(cat ~/forward.pid) || true; rm -f ~/forward.log")
+    await sh(f"{forward} &> ~/forward.log & echo $! > ~/forward.pid")
+    await until_prints("cat ~/forward.log", "Forwarding from")
+    return await until_prints(f"cd ~\n{calls}", ", leads)")
+
+
+async def test_install_with_defaults(release: Release) -> None:
+    """Without values, cert-manager or Prometheus, two restricted Pods pass their gRPC probes, and one leads."""
+    await sh(f"helm install berth charts/berth -n berth {WAIT}")
+    await release.leader()
+
+
+async def test_the_notes_work_as_printed() -> None:
+    """The port-forward, grpcurl, the CLI and doctor."""
+    output = await follow_the_notes()
+    assert "berth.v1.PlacementService" in output
+    assert '"status": "SERVING"' in output
+
+
+async def test_the_examples_are_scheduled_or_explained() -> None:
+    """One Run is assigned; for the other `berth why` says what is lacking; a simulation counts the free room."""
+    await sh("kubectl apply -f examples/cluster/")
+    assert re.search(r"hello .*Scheduled .*python-0", await until_prints(f"{BERTH} get runs", "Scheduled"))
+    await until_prints("kubectl get run too-large -o jsonpath={.status.message}", "0/1")
+    assert "InsufficientCapacity" in await sh(f"{BERTH} why run/too-large")
+    assert "3 more fit" in await sh(f"{BERTH} simulate run/hello --count max")
+
+
+async def test_a_wrong_audience_is_one_line_with_the_fix() -> None:
+    """A token for the API server is not a token for Berth."""
+    await sh("kubectl -n berth create token berth-viewer > ~/wrong-token")
+    (line,) = (await sh(f"{BERTH.replace('berth-token', 'wrong-token')} get runs", want_code=1)).splitlines()
+    assert "token for the audience berth" in line
+
+
+async def test_200_runs_fill_their_runtime_pods(release: Release) -> None:
+    """Four Pods with room for 50 get 50 each."""
+    runs = [await release.api.create(run_manifest("batch", f"r{number}")) for number in range(200)]
+    await release.until_assigned(runs)
+    placed = Counter(run["status"]["assignedPod"] for run in await release.items("Run", "batch"))
+    assert placed == {f"py-{number}": 50 for number in range(4)}
+
+
+async def test_grpcurl_through_the_services() -> None:
+    """The cluster IP and each endpoint answer a ServiceAccount's token, with a certificate for the Service's name."""
+    service = await sh("kubectl -n berth get service berth -o jsonpath={.spec.clusterIP}")
+    slices = "endpointslices -l kubernetes.io/service-name=berth-replicas"
+    endpoints = (await sh(f"kubectl -n berth get {slices} -o 'jsonpath={{..addresses[0]}}'")).split()
+
+    async def leads(name: str, address: str) -> bool:
+        flags = f'-cacert ~/berth-ca.crt -authority {name}.berth.svc -H "authorization: Bearer $(cat ~/berth-token)"'
+        answer = await sh(f"grpcurl -emit-defaults {flags} {address}:50051 berth.v1.InspectionService/GetServerInfo")
+        return bool(json.loads(answer)["leader"])
+
+    await leads("berth", service)
+    assert sorted([await leads("berth-replicas", each) for each in endpoints]) == [False, True]
+
+
+async def test_helm_test() -> None:
+    """A Pod reaches the Service by its DNS name."""
+    assert "Succeeded" in await sh(f"helm test berth -n berth --timeout {PATIENCE}s")
+
+
+async def test_the_replicas_fit_their_memory_request(release: Release) -> None:
+    """Also prints the figures for docs/sizing.md."""
+    pids = dict(line.split()[:2] for line in (await sh("ctr tasks list")).splitlines())
+    pods = {int(pids[container_id(pod)]): pod for pod in (await release.replicas()).values()}
+    before, window = {pid: usage_of(pid) for pid in pods}, 5
+    await asyncio.sleep(window)
+    for pid, pod in pods.items():
+        usage = usage_of(pid)
+        millicores = (usage.cpu_seconds - before[pid].cpu_seconds) / window * 1000
+        print(
+            f"\n  {pod['metadata']['name']}: {usage.peak_mib:.0f} MiB at most, {millicores:.0f}m CPU at rest", end=" "
+        )
+        assert usage.peak_mib < int(pod["spec"]["containers"][0]["resources"]["requests"]["memory"].removesuffix("Mi"))
+
+
+async def test_the_leaders_pod_is_deleted(release: Release, handovers: Handovers) -> None:
+    """It releases the Lease, and no Run is lost."""
+
+    async def delete(leader: JSON) -> None:
+        await sh(f"kubectl -n berth delete pod {leader['metadata']['name']}")
+
+    handovers["delete"] = await release.under_load(delete)
+    assert {each.released for each in handovers["delete"]} == {True}
+
+
+async def test_the_leaders_container_is_killed(release: Release, handovers: Handovers) -> None:
+    """The Lease expires, the kubelet restarts the container, and no Run is lost."""
+
+    async def kill(leader: JSON) -> None:
+        await sh(f"ctr tasks kill --signal KILL {container_id(leader)}")
+        await until_prints(f"kubectl -n berth get pod {leader['metadata']['name']} -o jsonpath={{..exitCode}}", "137")
+
+    handovers["kill"] = await release.under_load(kill)
+    assert {each.released for each in handovers["kill"]} == {False}
+
+
+async def test_upgrade(release: Release, handovers: Handovers) -> None:
+    """The next version, with Pods and groups, starts beside the old one; the CA stays, and no Run is lost."""
+    await sh(f"ctr images tag {REPOSITORY}:{VERSION} {REPOSITORY}:{NEXT_VERSION}")
+    await sh(f"helm package charts/berth --version {NEXT_VERSION} --app-version {NEXT_VERSION} --destination ~")
+    old = await release.replicas()
+
+    async def upgrade(_: JSON) -> None:
+        values = "kinds.pod.mode=schedule,groups.podGroup=v1beta1"
+        await sh(f"helm upgrade berth ~/berth-{NEXT_VERSION}.tgz -n berth --set {values} {WAIT}")
+
+    handovers["upgrade"] = await release.under_load(upgrade)
+    assert {each.released for each in handovers["upgrade"]} == {True}
+    new, requests = await release.replicas(), release.audit.requests()
+    assert {pod["spec"]["containers"][0]["image"] for pod in new.values()} == {f"berth-server:{NEXT_VERSION}"}
+    started = min(each.at for each in requests if each.pod in new)
+    assert any(each.binds and each.pod in old and each.at > started for each in requests), "both versions ran at once"
+    await sh(r"kubectl -n berth get secret berth-tls -o 'jsonpath={.data.ca\.crt}' | base64 -d | cmp - ~/berth-ca.crt")
+
+
+async def test_a_gang_is_simulated_and_then_placed() -> None:
+    """Simulating changes no resourceVersion and reserves nothing; once applied, the gang goes where it said."""
+    await follow_the_notes()
+    state = f"kubectl get runs,podgroups -o jsonpath={{..resourceVersion}}; {BERTH} get reservations"
+    before = await sh(state)
+    assert "python-0 (2)" in await sh(f"{BERTH} simulate -f examples/gang.yaml")
+    assert await sh(state) == before
+    await sh("kubectl apply -f examples/gang.yaml")
+    await until_prints("kubectl get runs producer consumer -o jsonpath={..assignedPod}", "python-0 python-0")
+    await until_prints("kubectl get podgroup pair -o 'jsonpath={.status.conditions[*].status}'", "True")
+
+
+async def test_50_pods_are_bound_and_started(release: Release) -> None:
+    """Berth binds them, and containerd runs them; one that fits nowhere is marked Unschedulable."""
+    names = {f"p{number}" for number in range(50)}
+    for name in names:
+        await release.api.create(idle_pod("batch", name, schedulerName="berth"))
+    await release.api.create(idle_pod("default", "nowhere", schedulerName="berth", nodeSelector={"no": "such"}))
+
+    async def started() -> set[str]:
+        pods = [pod for pod in await release.items("Pod", "batch", "!runtime") if is_ready(pod)]
+        assert len(pods) == len(names)
+        return {container_id(pod) for pod in pods}
+
+    assert await eventually(started) <= set(re.findall(r"(\w+) +\d+ +RUNNING", await sh("ctr tasks list")))
+    bound = {each.target for each in release.audit.requests() if each.binds and each.user == USER}
+    assert {f"pods/batch/{name}" for name in names} <= bound
+    await until_prints("kubectl get pod nowhere -o jsonpath={..reason}", "Unschedulable")
+
+
+async def test_interrupted_binds_are_settled(release: Release) -> None:
+    """A Run and a Pod whose first bind has an unknown outcome are placed all the same."""
+    async with interrupting(release.cluster, release.api, "interrupted"):
+        await release.api.create(run_manifest("load", "interrupted"))
+        await release.api.create(idle_pod("load", "interrupted", schedulerName="berth"))
+        await until_prints("kubectl -n load get run interrupted -o jsonpath={.status.phase}", "Scheduled")
+        await until_prints("kubectl -n load get pod interrupted -o jsonpath={.status.phase}", "Running")
+
+
+async def test_a_pod_asks_its_own_reader() -> None:
+    """The sidecar example gets its answer over the unix socket."""
+    await sh(f"helm install planner charts/berth --values examples/helm/reader-sidecar.yaml {WAIT}")
+    await until_prints("kubectl logs deploy/planner-berth -c controller", "python-0")
+
+
+async def test_a_repeated_failure_is_one_event(release: Release) -> None:
+    """A minute after its first failure the Event of a Run becomes a series."""
+    gpus = count(1001)
+
+    async def fail_again() -> None:
+        spec = {"resources": {"requests": {"gpu": next(gpus)}}}
+        await release.api.patch("Run", "default", "too-large", {"spec": spec}, status=False)
+        events = await release.api.send("GET", "/apis/events.k8s.io/v1/namespaces/default/events")
+        assert any("series" in each for each in events["items"] if each["regarding"]["name"] == "too-large")
+
+    await eventually(fail_again)
+
+
+async def test_nothing_was_bound_twice(release: Release) -> None:
+    """According to the audit log, and to every version of every Run."""
+    binds = Counter(each.target for each in release.audit.requests() if each.binds)
+    print(f"\n  {binds.total()} binds", end=" ")
+    assert set(binds.values()) == {1}
+    release.observer.judge()
+
+
+async def test_the_roles_are_exactly_what_was_used(release: Release) -> None:
+    """Nothing was refused, and the verbs in the audit log equal the rendered rules, for scheduler and reader."""
+    requests = release.audit.requests()
+    assert [each for each in requests if each.refused] == []
+    # Doctor asks this, which every user may.
+    own_rights = ("authorization.k8s.io", "selfsubjectaccessreviews", "create")
+    for namespace, name, account in (("berth", "berth", "berth"), ("default", "planner", "planner-berth")):
+        rendered = Rendered(await sh(f"helm get manifest {name} -n {namespace}"))
+        used = {each.right for each in requests if each.user == f"system:serviceaccount:{namespace}:{account}"}
+        granted = rendered.rights("ClusterRole", account) | rendered.rights("Role", f"{account}-lease")
+        assert used - {own_rights} == granted
+        print(f"\n  {account}: {len(granted)} rights granted and used", end=" ")
+
+
+async def test_uninstall_leaves_nothing() -> None:
+    """Apart from Events, only what Kubernetes puts into every namespace remains."""
+    await sh(f"helm uninstall planner {WAIT}; helm uninstall berth -n berth {WAIT}")
+    await until_prints("kubectl get pods -A -l app.kubernetes.io/name=berth", "No resources found")
+    kinds = "$(kubectl api-resources --verbs=list --namespaced={} -o name | grep -v ^events | paste -sd,)"
+
+    async def nothing_is_left() -> None:
+        left = await sh(f"kubectl -n berth get {kinds.format('true')} -o name 2> /dev/null")
+        assert left.split() == ["configmap/kube-root-ca.crt", "serviceaccount/default"]
+
+    await eventually(nothing_is_left)
+    left = await sh(f"kubectl get {kinds.format('false')} -o name")
+    assert [each for each in left.split() if "berth" in each] == ["namespace/berth"]
+
+
+async def test_missing_rights_and_crds_are_one_line_with_the_fix() -> None:
+    """A replica names the role that it lacks, then the CRD, and becomes ready once it has both."""
+    crd, log = "tests/cluster/crds/persistentworkspaces.yaml", "kubectl -n berth logs deploy/berth"
+    await sh(
+        f"kubectl delete -f {crd}; helm install berth charts/berth -n berth --set rbac.create=false,replicaCount=1"
+    )
+    await until_prints(log, "to Berth's ClusterRole")
+    await sh("helm upgrade berth charts/berth -n berth --set replicaCount=1")
+    output = await until_prints(log, "waiting until its CRD is installed")
+    assert "Traceback" not in output
+    await sh(f"kubectl apply -f {crd}; kubectl -n berth rollout status deploy/berth --timeout {PATIENCE}s")
+
+
+async def test_the_gaps_are_short(handovers: Handovers) -> None:
+    """At most 3 s without a bind after a clean exit, and less than 20 s after a crash."""
+    gaps = {cause: max(each.gap for each in found) for cause, found in handovers.items()}
+    print("\n  " + ", ".join(f"{cause}: {gap:.1f} s" for cause, gap in gaps.items()), end=" ")
+    assert max(gaps["delete"], gaps["upgrade"]) <= 3
+    assert gaps["kill"] < 20
