@@ -17,7 +17,21 @@ def fields_of(message: "Message") -> dict[str, Any]:
     from google.protobuf.json_format import MessageToDict  # noqa: PLC0415 - brings protobuf
 
     content: dict[str, Any] = MessageToDict(message)
+    _sort_maps(content, message.DESCRIPTOR)
     return content
+
+
+def _sort_maps(content: dict[str, Any], descriptor: Any) -> None:
+    """Order the keys of every map in place: protobuf's own order differs from one message to the next."""
+    for name, value in content.items():
+        nested = descriptor.fields_by_camelcase_name[name].message_type
+        if nested is None or nested.file.package == "google.protobuf":
+            continue
+        if nested.GetOptions().map_entry:
+            content[name] = dict(sorted(value.items()))
+        else:
+            for each in value if isinstance(value, list) else [value]:
+                _sort_maps(each, nested)
 
 
 def print_data(content: Mapping[str, Any], form: str) -> None:

@@ -1,6 +1,7 @@
 """`berth get` and `berth describe`: columns, forms, names, and what is not there."""
 
 import json
+import re
 from pathlib import Path
 
 import pytest
@@ -181,3 +182,12 @@ def test_describe_needs_a_kind(what: str) -> None:
         2,
         True,
     )
+
+
+@pytest.mark.parametrize("form", ["json", "yaml"])
+@pytest.mark.parametrize("what", ["runs", "candidates"])
+def test_maps_are_printed_in_order(tmp_path: Path, what: str, form: str) -> None:
+    """The same state prints the same text, so that two outputs can be compared."""
+    amounts = {f"resource-{letter}": 1 for letter in "hcfadgbe"}
+    cluster = Cluster(tmp_path, pod("p", capacity=amounts), run("r", requests=amounts))
+    assert re.findall(r"resource-\w", cluster.ask("get", what, "-o", form).stdout) == sorted(amounts)
