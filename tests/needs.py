@@ -2,7 +2,6 @@
 
 import os
 import shutil
-import sys
 from pathlib import Path
 from typing import NoReturn
 
@@ -17,7 +16,7 @@ def skip(why: str) -> NoReturn:
 
 
 def tool(name: str, hint: str) -> str:
-    """Return the path of a program: that of the environment, else that of the PATH."""
-    own = Path(sys.executable).parent / name
+    """Return the path of a program: the one that make installed, whichever Python runs this, else the PATH's."""
+    own = Path(__file__).parents[1] / ".venv" / "bin" / name
     found = str(own) if os.access(own, os.X_OK) else shutil.which(name)
     return found or skip(f"{name} is not installed: {hint}")
