@@ -2,7 +2,7 @@
 
 import argparse
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
 
@@ -64,21 +64,20 @@ def main() -> int:
     chosen = parser.parse_args().only or list(SUITES)
     entries: list[dict[str, Any]] = yaml.safe_load(LIMITS.read_text())
     figures = {"yardstick": yardstick()}
-    print(f"{'case':<60} {'figure':>12} {'goal':>12}  limit", flush=True)
+    width = max(len(entry["name"]) for entry in entries)
+    print(f"{'case':<{width}} {'figure':>12} {'goal':>13}  limit", flush=True)
     broken = 0
     known = {entry["name"]: entry for entry in entries}
-    for figure in _measure(chosen):
-        figures[figure.name] = figure.value
-        entry = known[figure.name]
-        verdict, holds = _judge(figure, entry.get("limit"), figures)
-        broken += not holds
-        print(f"{figure.name:<60} {figure.text:>12} {entry.get('goal', ''):>12}  {verdict}", flush=True)
+    for suite in chosen:
+        # A limit may refer to a later figure of its suite.
+        measured = list(SUITES[suite]())
+        figures.update((figure.name, figure.value) for figure in measured)
+        for figure in measured:
+            entry = known[figure.name]
+            verdict, holds = _judge(figure, entry.get("limit"), figures)
+            broken += not holds
+            print(f"{figure.name:<{width}} {figure.text:>12} {entry.get('goal', ''):>13}  {verdict}", flush=True)
     return 1 if broken else 0
-
-
-def _measure(chosen: list[str]) -> Iterator[Figure]:
-    for name in chosen:
-        yield from SUITES[name]()
 
 
 def _judge(figure: Figure, limit: dict[str, Any] | None, figures: dict[str, float]) -> tuple[str, bool]:
