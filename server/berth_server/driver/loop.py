@@ -26,8 +26,8 @@ OWNER: Final = "driver"
 BATCH: Final = 32
 MAX_BINDS: Final = 64
 WAIT_SECONDS: Final = 20.0
-TURN: Final = 8
-"""Items that are planned before other tasks of the loop get their turn."""
+PIPELINED_TURN: Final = 8
+"""Plans that share a message. In process it is one a turn of the loop: writes sent together are answered together."""
 
 
 class Driver:
@@ -54,7 +54,7 @@ class Driver:
         """Place what can be taken from the queue now, at most one batch; return how many keys were taken."""
         popped = await self._service.pop(max_items=BATCH, wait=wait)
         items = iter(popped)
-        while turn := list(islice(items, TURN)):
+        while turn := list(islice(items, PIPELINED_TURN if self._pipelined else 1)):
             for item in turn:
                 task = asyncio.create_task(self._place(item), name=f"drive {item.item.name}")
                 self._placing.add(task)

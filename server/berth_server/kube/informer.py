@@ -26,7 +26,7 @@ PART: Final = 100
 """Objects of a page that are decoded, and taken, in one turn of the loop: a Node with its images takes 0.2 ms."""
 MAX_EMPTY_PAGES: Final = 3
 """In a row. A page may be empty, and a list of nothing but empty pages never ends."""
-TURN: Final = 64
+TURN: Final = 16
 """Events in a row after which a backlog lets the other tasks of the loop run."""
 WATCH_SECONDS: Final = 30
 """The server ends a watch after that long, a sixth more or less, and tells before how far it is: so a quiet view is

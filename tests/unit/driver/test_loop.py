@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from berth_server.driver.loop import BATCH, MAX_BINDS, TURN, Driver
+from berth_server.driver.loop import BATCH, MAX_BINDS, Driver
 from berth_server.placement.answers import PlanAnswer, PoppedItem
 from berth_server.placement.failures import PlacementError, Reason
 from berth_server.placement.questions import BindQuestion, PlanQuestion
@@ -101,14 +101,14 @@ async def test_pipelined_order() -> None:
 
 async def test_others_get_their_turn() -> None:
     """A batch is planned a few items at a time."""
-    _, service, driver = await scripted(*(run(f"r{number}") for number in range(3 * TURN)), pod("p1"))
+    _, service, driver = await scripted(*(run(f"r{number}") for number in range(BATCH)), pod("p1"))
     stepping = asyncio.create_task(driver.step(wait=0))
     planned = []
     while not stepping.done():
         await asyncio.sleep(0)
         planned.append(sum(what == "plan" for what, _ in service.calls))
-    assert max(after - before for before, after in pairwise(planned)) <= TURN
-    assert planned[-1] == 3 * TURN
+    assert max(after - before for before, after in pairwise(planned)) == 1
+    assert planned[-1] == BATCH
     await driver.settle()
 
 
