@@ -4,9 +4,11 @@ import asyncio
 import sys
 import time
 from collections import defaultdict
+from itertools import cycle, groupby, islice
 from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
+from typing import Final
 
 import click
 import uvloop
@@ -14,6 +16,9 @@ import uvloop
 from tests.cluster.berth import until
 from tests.cluster.binaries import MISSING, Binaries, obtain
 from tests.cluster.rounds import FAULTS, RATES, Scene, scene_on
+
+WAYS: Final = {way: list(variants) for way, variants in groupby(FAULTS, key=lambda name: name.partition("-")[0])}
+"""The variants of each way to fail, such as a clock that is ahead or behind. They take turns."""
 
 
 async def soak(binaries: Binaries, folder: Path, faults: list[str], load: float, seed: int) -> bool:
@@ -58,13 +63,14 @@ def report(scene: Scene, seconds: float) -> str:
 @click.command()
 @click.argument("rounds", type=click.IntRange(1))
 @click.option("--load", default=1.0, help="Share of 50 Runs and 20 Pods a second.")
-@click.option("--only", multiple=True, type=click.Choice(list(FAULTS)), help="This fault alone; may be repeated.")
+@click.option("--only", multiple=True, type=click.Choice(list(WAYS)), help="This fault alone; may be repeated.")
 @click.option("--seed", default=0, help="Of the order and the moments of the faults.")
 def main(rounds: int, load: float, only: tuple[str, ...], seed: int) -> None:
     """Let leaders fail ROUNDS times in each way. Exits with 1 after a violation, or a failover that took too long."""
     binaries = obtain(sys.stderr) or sys.exit(MISSING)
+    faults = [fault for way in only or WAYS for fault in islice(cycle(WAYS[way]), rounds)]
     with TemporaryDirectory() as folder:
-        in_time = uvloop.run(soak(binaries, Path(folder), list(only or FAULTS) * rounds, load, seed))
+        in_time = uvloop.run(soak(binaries, Path(folder), faults, load, seed))
     sys.exit(not in_time)
 
 
