@@ -23,9 +23,11 @@ def fields_of(message: "Message") -> dict[str, Any]:
 
 def _sort_maps(content: dict[str, Any], descriptor: Any) -> None:
     """Order the keys of every map in place: protobuf's own order differs from one message to the next."""
+    if descriptor.file.package == "google.protobuf":
+        return  # Struct, Timestamp and the like have JSON forms of their own
     for name, value in content.items():
         nested = descriptor.fields_by_camelcase_name[name].message_type
-        if nested is None or nested.file.package == "google.protobuf":
+        if nested is None:
             continue
         if nested.GetOptions().map_entry:
             content[name] = dict(sorted(value.items()))
