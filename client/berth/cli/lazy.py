@@ -1,12 +1,16 @@
 """A group of commands that imports one when it is run. Its listing is written down beside, and imports none."""
 
+import gc
 from collections.abc import Mapping
 from importlib import import_module
-from typing import Any
+from typing import Any, Final
 
 import click
 
 from berth.cli.failures import CommandLineError
+
+_YOUNG: Final = 100_000
+"""Containers created between two garbage collections: more than all imports create."""
 
 
 class LazyGroup(click.Group):
@@ -15,6 +19,14 @@ class LazyGroup(click.Group):
     def __init__(self, *, verbs: Mapping[str, tuple[str, str]], **settings: Any) -> None:
         super().__init__(**settings)
         self._verbs = verbs
+
+    def __call__(self, *arguments: Any, **named: Any) -> Any:
+        """Run as the program. Garbage collections during imports and at exit would take a sixth of a short command."""
+        gc.set_threshold(_YOUNG)
+        try:
+            return super().__call__(*arguments, **named)
+        finally:
+            gc.freeze()
 
     def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002 - as click calls it
         """In the order in which they are written down."""
