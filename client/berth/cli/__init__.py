@@ -11,9 +11,9 @@ except ModuleNotFoundError:
     raise SystemExit("error: the command line needs its extra: pip install 'berth-scheduler[cli]'") from None
 
 VERBS = {
-    "get": ("berth.cli.get:get", "List Runs, Pods, candidates, reservations, or what waits."),
-    "describe": ("berth.cli.describe:describe", "Show everything about a Run, a Pod or a candidate."),
-    "why": ("berth.cli.why:why", "Say why a Run or a Pod waits, and what would help."),
+    "get": ("berth.cli.get:get", "List Runs, Pods, groups, candidates, reservations or the queue."),
+    "describe": ("berth.cli.describe:describe", "Show everything about a Run, Pod, group or candidate."),
+    "why": ("berth.cli.why:why", "Say why a Run, Pod or group waits, and what would help."),
     "explain": ("berth.cli.explain:explain", "Show what every plugin says about every candidate."),
     "simulate": ("berth.cli.simulate:simulate", "Ask what would fit, also with more Nodes or fewer items."),
     "filter": ("berth.cli.reads:filter_", "Judge every candidate: could it take the item, and if not, why."),
