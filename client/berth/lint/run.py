@@ -40,7 +40,7 @@ def lint(
     for one in found:
         identity = _identity(one, target)
         findings = [*_judged(one, identity, classes, target, strict=strict), *related.get(id(one), ())]
-        if any(each.severity == "error" for each in findings):
+        if findings and any(each.severity == "error" for each in findings):
             summary.refused += 1
         elif isinstance(identity, Identity) and not identity.known:
             summary.skipped[identity.kind] += 1

@@ -1,16 +1,16 @@
 """Documents to objects: lists taken apart as kubectl does. Nothing here judges an object."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import Any
+
+from msgspec import Struct
 
 from berth.manifests.documents import Document
 from berth.manifests.faults import shown
 from berth.manifests.places import Path
 
 
-@dataclass(frozen=True, slots=True)
-class Object:
+class Object(Struct, frozen=True):
     """One object of a document: where in it, and its JSON, with the kind that its list gives it.
 
     `lists` is how many lists it is in: kubectl takes one.

@@ -5,8 +5,9 @@ Whatever does not make sense ends the request with a `Refusal`; nothing here loo
 
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Any, Literal, TypeAlias
+
+from msgspec import Struct
 
 from berth.workload.admission import Forbidden, PriorityClasses, admit
 from berth.workload.answer import Refusal
@@ -22,8 +23,7 @@ from berth.workload.rules import Rules
 FieldValidation: TypeAlias = Literal["Ignore", "Warn", "Strict"]
 
 
-@dataclass(frozen=True, slots=True)
-class Request:
+class Request(Struct, frozen=True):
     """What was asked, apart from the object itself."""
 
     version: str
@@ -35,8 +35,7 @@ class Request:
     release: Release
 
 
-@dataclass(frozen=True, slots=True)
-class StoredUnder:
+class StoredUnder(Struct, frozen=True):
     """The server that the stored object comes from. `hides`: it took the fields of closed gates out of manifests."""
 
     release: Release

@@ -5,8 +5,9 @@ list does not have. On update a rule does not judge values that did not change (
 """
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 from typing import TypeAlias
+
+from msgspec import Struct
 
 from berth.workload.errors import FieldError, invalid, required
 from berth.workload.gates import Gate
@@ -17,8 +18,7 @@ Errors: TypeAlias = Iterator[FieldError]
 Format: TypeAlias = Callable[[str], Iterator[str]]
 
 
-@dataclass(frozen=True, slots=True)
-class Case:
+class Case(Struct, frozen=True):
     """One request to judge. `rules` has those of the release, too."""
 
     update: bool
@@ -37,7 +37,8 @@ CREATION = Case(update=False, gates=NEWEST.all_gates | NEWEST.graduated, rules=N
 
 def formatted(value: str, path: str, check: Format) -> Errors:
     """A value that is set must have the format."""
-    yield from (invalid(path, value, problem) for problem in check(value))
+    for problem in check(value):
+        yield invalid(path, value, problem)
 
 
 def required_name(value: str, path: str, check: Format) -> Errors:

@@ -49,10 +49,14 @@ def generated_name(prefix: str) -> str:
 def _common(new: ObjectMeta, path: str) -> Errors:
     if new.generation < 0:
         yield invalid(f"{path}.generation", new.generation, "must not be negative")
-    yield from _labels(new.labels, f"{path}.labels")
-    yield from _annotations(new.annotations, f"{path}.annotations")
-    yield from _owners(new.owner_references, f"{path}.ownerReferences")
-    yield from _finalizers(new.finalizers, f"{path}.finalizers")
+    if new.labels:
+        yield from _labels(new.labels, f"{path}.labels")
+    if new.annotations:
+        yield from _annotations(new.annotations, f"{path}.annotations")
+    if new.owner_references:
+        yield from _owners(new.owner_references, f"{path}.ownerReferences")
+    if new.finalizers:
+        yield from _finalizers(new.finalizers, f"{path}.finalizers")
 
 
 def _long_name_prefix(text: str) -> Iterator[str]:
