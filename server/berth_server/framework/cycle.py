@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Any, Final
 
 import numpy as np
@@ -134,7 +135,7 @@ class Cycle:
 
         `measures`: that plugin's, of all rows, if they are known already.
         """
-        rows = np.flatnonzero(codes == 0) if np.count_nonzero(codes) else np.arange(len(codes))
+        rows = np.flatnonzero(codes == 0) if np.count_nonzero(codes) else _all_rows(len(codes))
         beside = self.speakers.beside
         if beside is None or not len(rows):
             return self.score(rows).best()
@@ -172,11 +173,19 @@ class Cycle:
         raise AssertionError(f"code {code} is of no filter that spoke")
 
 
+@lru_cache(maxsize=16)
+def _all_rows(count: int) -> Rows:
+    rows = np.arange(count)
+    rows.flags.writeable = False
+    return rows
+
+
 def _checked(plugin: str, values: Any, count: int) -> Int64s:
     if not isinstance(values, np.ndarray) or values.dtype != np.int64 or values.shape != (count,):
         found = f"{values.dtype}{list(values.shape)}" if isinstance(values, np.ndarray) else type(values).__name__
         raise PluginError(plugin, f"a score must be int64[{count}], not {found}")
     # Read as unsigned what is below 0 is above all others: one pass does for both ends.
-    if values.view(np.uint64).max() > MAX_NODE_SCORE:
+    unsigned = values.view(np.uint64)
+    if unsigned.item(unsigned.argmax()) > MAX_NODE_SCORE:
         raise PluginError(plugin, f"a score is outside 0..{MAX_NODE_SCORE}")
     return values

@@ -68,7 +68,7 @@ class LoadOrder:
             ratios = np.divide(units, capacity, out=np.zeros(units.shape), where=capacity > 0)
             return [ratios.max(axis=0, initial=0.0), ratios.sum(axis=0)]
         if (units.max(axis=1, initial=0) <= self._scale.limit_of_all).all():
-            ratios = units * of_rows(self._scale.factor, rows)
+            ratios = np.multiply(units, of_rows(self._scale.factor, rows), out=units)
             return [ratios.max(axis=0, initial=0), ratios.sum(axis=0)]
         beyond = units > self._scale.limit[:, rows]
         ratios = np.where(beyond, 0, units) * self._scale.factor[:, rows]
@@ -83,7 +83,7 @@ class LoadOrder:
         if self._scale is None:
             return None
         largest, total = measures
-        return None if largest.max(initial=0) == _TOO_FULL else (largest, total)
+        return None if len(largest) and largest[largest.argmax()] == _TOO_FULL else (largest, total)
 
     def masked(self, rows: Rows | slice, feasible: NDArray[np.bool_]) -> list[NDArray[Any]]:
         """Return what `measure` does, with a largest load beyond all others where a row is not feasible."""
