@@ -265,7 +265,8 @@ class Binder:
         if isinstance(error, RefusedError):
             attempt.reasons = (f"{error.code} {error.reason}",)
         if core.brakes.refused(reservation.item, error, core.kind(reservation.item).WORDS.rights):
-            core.log.warning("the driver stops taking keys", reason=core.brakes.reason(reservation.item.kind))
+            reason = core.brakes.reason(reservation.item.kind)
+            core.log.warning("the driver stops taking keys", reason=reason, error=str(error))
 
     def _failed(self, reservation: Reservation, error: Exception) -> _Written:
         item = reservation.item

@@ -82,9 +82,10 @@ class Brakes:
         if refusals.in_a_row < REFUSALS_IN_A_ROW or len(refusals.items) < DIFFERENT_ITEMS:
             return False
         remedy = f"the rights on {rights} and the admission webhooks" if error.code else "the way to the API server"
+        # Every caller may read this. The error's own text names an item of some tenant, and goes to the log only.
         self._on[item.kind] = brake = _Brake(
             f"the API server refused {refusals.in_a_row} binds of {len(refusals.items)} items in a row"
-            f" ({cause}: {error}): check {remedy}; one bind is tried every few seconds"
+            f" ({cause}): check {remedy}; one bind is tried every few seconds"
         )
         self._wait_for_probe(brake)
         return True

@@ -230,3 +230,12 @@ async def test_writes_that_cannot_be_settled_stop_the_taking(monkeypatch: pytest
     await harness.delete("Run", "r0")
     harness.pump()
     assert {taken.item.name for taken in harness.service.work.take(8)} >= {"r2", "r3"}
+
+
+async def test_the_brake_names_no_tenant() -> None:
+    """Every caller may ask GetServerInfo, so the API server's own message is in the log only."""
+    refusal = RefusedError('runs "secret" is forbidden in the namespace "team-b"', code=403, reason="Forbidden")
+    harness = await refused_by_turns(*[refusal] * 20)
+    brake = (await harness.service.inspector.server_info()).brake
+    assert ("403 Forbidden" in brake, "secret" in brake) == (True, False)
+    assert ("the driver stops taking keys", {"reason": brake, "error": str(refusal)}) in harness.log.lines
