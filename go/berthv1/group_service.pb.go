@@ -433,7 +433,8 @@ type GroupResult struct {
 	// The label key of its topology constraint, if it has one, and the domain that it would get.
 	TopologyKey string `protobuf:"bytes,11,opt,name=topology_key,json=topologyKey,proto3" json:"topology_key,omitempty"`
 	Domain      string `protobuf:"bytes,12,opt,name=domain,proto3" json:"domain,omitempty"`
-	// All domains that were tried, in name order. Empty without a topology constraint.
+	// All domains that were tried, in name order. Empty without a topology constraint, and once the groups before this
+	// one have listed 5,000.
 	Domains []*DomainResult `protobuf:"bytes,13,rep,name=domains,proto3" json:"domains,omitempty"`
 	// Of a PodGroup: those that are somewhere, then the others in the order in which they are tried.
 	Members []*MemberResult `protobuf:"bytes,14,rep,name=members,proto3" json:"members,omitempty"`

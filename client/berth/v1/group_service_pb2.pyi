@@ -251,7 +251,9 @@ class GroupResult(_message.Message):
     domain: _builtins.str
     @_builtins.property
     def domains(self) -> _containers.RepeatedCompositeFieldContainer[Global___DomainResult]:
-        """All domains that were tried, in name order. Empty without a topology constraint."""
+        """All domains that were tried, in name order. Empty without a topology constraint, and once the groups before this
+        one have listed 5,000.
+        """
 
     @_builtins.property
     def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___MemberResult]:

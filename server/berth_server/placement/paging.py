@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+import re
 from bisect import bisect_right
 from collections.abc import Callable, Collection, Sequence
 from heapq import nsmallest
@@ -34,10 +35,7 @@ def decode(token: str, scope: str) -> str:
     except ValueError:  # no ASCII, no base64, no UTF-8
         separator, found, after = "", "", ""
     if not separator:
-        description = "must be empty or the next_page_token of an earlier answer"
-        raise PlacementError(
-            Reason.INVALID_FIELD, f"page_token {description}.", violations=[FieldViolation("page_token", description)]
-        )
+        raise _no_token()
     if found != scope:
         raise PlacementError(
             Reason.STALE_EPOCH,
@@ -46,6 +44,21 @@ def decode(token: str, scope: str) -> str:
             retry_after=0.0,
         )
     return after
+
+
+def offset(token: str, scope: str) -> int:
+    """Decode a token whose key is the number of rows before the page. Raises as `decode` does."""
+    after = decode(token, scope)
+    if not re.fullmatch(r"[0-9]{0,18}", after):
+        raise _no_token()
+    return int(after or 0)
+
+
+def _no_token() -> PlacementError:
+    description = "must be empty or the next_page_token of an earlier answer"
+    return PlacementError(
+        Reason.INVALID_FIELD, f"page_token {description}.", violations=[FieldViolation("page_token", description)]
+    )
 
 
 async def smallest(

@@ -30,6 +30,8 @@ from berth_server.state.cluster import ClusterState
 if TYPE_CHECKING:
     from berth_server.state.view import View
 
+MAX_DOMAINS: Final = 5000
+"""Once an answer lists this many, further groups list none. An answer is built and encoded in one step."""
 _OUTCOME: Final = {
     Verdict.FITS: GroupOutcome.FITS,
     Verdict.UNSCHEDULABLE: GroupOutcome.UNSCHEDULABLE,
@@ -56,6 +58,7 @@ class GroupDescriber:
         self._misses = NearestMisses(core.kinds)
         self._core = core
         self._whole = whole
+        self._listed = 0
 
     def describe(self, outcome: Outcome) -> GroupAnswer:
         """Describe the tree from the root."""
@@ -78,6 +81,8 @@ class GroupDescriber:
                 ref, GroupOutcome.NOT_TRIED, counts, topology_key=tree.key, members=members, children=children
             )
         came, message = verdict_of(outcome)
+        tried = outcome.tried if self._listed < MAX_DOMAINS else ()
+        self._listed += len(tried)
         return GroupAnswer(
             ref,
             came,
@@ -85,7 +90,7 @@ class GroupDescriber:
             message=message,
             topology_key=tree.key,
             domain=dict(outcome.region).get(tree.key, "") if came.is_success else "",
-            domains=[_domain(each, self._misses.of_domain(tree, each)) for each in outcome.tried],
+            domains=[_domain(each, self._misses.of_domain(tree, each)) for each in tried],
             nearest_miss=self._misses.of_group(outcome),
             members=members,
             children=() if isinstance(tree, Leaf) else self._children(tree, outcome),

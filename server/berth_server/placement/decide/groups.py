@@ -14,6 +14,7 @@ from berth_server.groups.outcome import Outcome
 from berth_server.groups.tree import leaves
 from berth_server.placement.core import Core
 from berth_server.placement.decide.group_tree import GroupDescriber, verdict_of
+from berth_server.placement.decide.inline_group import check_size
 from berth_server.placement.decide.nearest_miss import Refusal, refusal_of
 from berth_server.placement.decide.steps import ShortSteps
 from berth_server.placement.decide.trees import Trees
@@ -44,6 +45,8 @@ class GroupPlanner:
         if not isinstance(whole, Whole):
             return self.not_evaluated(whole)
         ground = Ground(core.state, engines, core.kinds, Trial(core.state), ShortSteps(core.clock))
+        if isinstance(question.what, InlineGroup):
+            await check_size(ground, whole.tree, "inline_group")
         outcome = await evaluate(ground, whole.tree, self.explain)
         return self.evaluated(whole, outcome, state)
 

@@ -5,12 +5,15 @@ or a waiting member of the same name. A member that already has a place keeps it
 """
 
 from collections.abc import Mapping
+from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass, replace
-from typing import Final, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from berth_server.groups.assembly import Broken, Held, Holding, root_of, seat_of
+from berth_server.groups.ground import Ground, PinnedError
 from berth_server.groups.objects import GroupResource, group_of
+from berth_server.groups.tree import Leaf, Tree
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.placement.core import Core
@@ -20,6 +23,11 @@ from berth_server.placement.questions import InlineGroup, InlineObject
 from berth_server.state.cluster import ClusterState
 from berth_server.state.groups import Groups
 
+if TYPE_CHECKING:
+    from berth_server.groups.outcome import Region
+
+MAX_TRIES: Final = 100_000
+"""Pairs of a group and a topology domain. An evaluation keeps a record of each."""
 _MADE_UP: Final = "inline:"
 """Prefix of the UIDs that tell inline objects apart during an evaluation."""
 _Name = tuple[str, str]
@@ -65,6 +73,24 @@ async def draft_of(core: Core, inline: InlineGroup) -> Draft:
     for item in state.items.values():
         state.groups.follow(None, item)
     return Draft(state, _root(state, inline.namespace, fields))
+
+
+async def check_size(ground: Ground, root: Tree, field: str) -> None:
+    """Raise PlacementError INVALID_FIELD if evaluating an inline tree could take more than MAX_TRIES."""
+    left: list[tuple[Tree, list[Region]]] = [(root, [()])]
+    tries = 0
+    while left:
+        tree, regions = left.pop()
+        places: list[Region] = []
+        for region in regions:
+            await ground.pause()
+            with suppress(PinnedError):  # the evaluation reports it
+                places += ground.placements(tree, region)
+        tries += max(len(places), len(regions))
+        if tries > MAX_TRIES:
+            fault = f"its groups would be tried in more than {MAX_TRIES} topology domains in all: ask about fewer"
+            raise invalid_field(field, fault)
+        left += [] if isinstance(tree, Leaf) else [(child, places) for child in tree.children]
 
 
 def _group(core: Core, given: InlineObject) -> Group:

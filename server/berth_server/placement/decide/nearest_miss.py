@@ -57,6 +57,9 @@ class NearestMisses:
         """Return the miss of the domain that lacks the fewest members; None if room is not what the group lacks."""
         if outcome.verdict is not Verdict.UNSCHEDULABLE or any(each.verdict is Verdict.FITS for each in outcome.tried):
             return None
+        if outcome.tried and isinstance(outcome.group, Leaf):
+            fullest_first = sorted(outcome.tried, key=lambda each: -each.placed)
+            return next(filter(None, (self.of_domain(outcome.group, each) for each in fullest_first)), None)
         if outcome.tried:
             return _nearest([self.of_domain(outcome.group, each) for each in outcome.tried])
         if isinstance(outcome.group, Leaf):

@@ -15,6 +15,7 @@ from berth_server.placement.decide.diagnosis import NOTHING_TO_JUDGE, summarize
 from berth_server.placement.decide.dry_run import answered, dry_run
 from berth_server.placement.decide.quota import check_quota
 from berth_server.placement.decide.read import chosen, rejection_at
+from berth_server.placement.decide.steps import ShortSteps
 from berth_server.placement.decisions import Basis
 from berth_server.placement.failures import PlacementError
 from berth_server.placement.history import results
@@ -59,7 +60,9 @@ class Planner:
         """See ports.Service."""
         trial = None if independent else Trial(self._core.state)
         results: list[answers.PlanAnswer | answers.Failure] = []
+        pause = ShortSteps(self._core.clock)
         for question in batch:
+            await pause()
             if isinstance(question, answers.Failure):
                 results.append(question)
                 continue

@@ -123,6 +123,9 @@ class Reader:
         """Return the item of a manifest. Raises PlacementError INVALID_FIELD at `field`."""
         item = self._kinds[ref.kind].see(self.decode(ref, field), monotonic=self._clock.monotonic(), before=None)
         assert isinstance(item, Item)
+        if self._state.items.get(item.uid, item).namespace != item.namespace:
+            # Rights were checked in the manifest's namespace, so it must not stand for an item of another one.
+            item = replace(item, uid="")
         # It was never seen: whatever version the manifest carries is none of this view.
         return replace(item, version=0)
 

@@ -8,7 +8,6 @@ from hashlib import sha256
 from importlib.metadata import version as version_of
 
 from berth_server.framework.engine import Engine
-from berth_server.framework.kind import Kind
 from berth_server.framework.profile import Profile
 from berth_server.objects.candidate import Candidate, CandidateRef
 from berth_server.objects.item import Item
@@ -20,6 +19,7 @@ from berth_server.placement.advice import ExplainAnswer, ExplainQuestion
 from berth_server.placement.advise.explain import Explainer
 from berth_server.placement.core import Core
 from berth_server.placement.decide.described import reservation_info
+from berth_server.placement.decide.steps import ShortSteps
 from berth_server.placement.decide.trees import Trees
 from berth_server.placement.decisions import DecisionsAnswer, DecisionsQuestion
 from berth_server.placement.history import dump
@@ -164,7 +164,7 @@ class Inspector:
         self._core.reader.lead()
         self._core.reader.let_time_pass()
         scope, state = f"pending/{namespace}", self._core.state
-        start = int(paging.decode(page_token, scope) or 0)
+        start = paging.offset(page_token, scope)
         shown: list[answers.PendingItem] = []
         number = 0
         for found in self._core.queue.listed():
@@ -196,6 +196,7 @@ class Inspector:
         """See ports.Inspection."""
         core = self._core
         core.reader.let_time_pass()
+        counts = await self._counts()
         views = [
             answers.ViewInfo(kind, len(view.held), view.version, core.ingest.age(kind), view.undecodable)
             for kind, view in core.ingest.views.items()
@@ -209,7 +210,7 @@ class Inspector:
             generation=core.state.generation,
             views=views,
             profiles=[_profile(name, engines.values()) for name, engines in core.reader.engines.items()],
-            counts=self._counts(),
+            counts=counts,
             brake=core.brakes.reason(),
             as_of=self._as_of,
         )
@@ -225,26 +226,25 @@ class Inspector:
         as_of = None if self._as_of is None else micros(format_time(self._as_of))
         return dump.write(await dump.take(self._core, as_of, redact=redact))
 
-    def _counts(self) -> dict[str, int]:
+    async def _counts(self) -> dict[str, int]:
         core = self._core
         state = core.state
+        by_kind, uncompiled = Counter[str](), 0
+        async for item in ShortSteps(core.clock).each(list(state.items.values())):
+            by_kind[item.kind] += 1
+            if state.occupancy.where(item.uid):
+                uncompiled += core.kind(item).uncompiled(item)
         by_state = dict.fromkeys((f"reservations_{each.value.lower()}" for each in State), 0)
         for reservation in core.reservations:
             by_state[f"reservations_{reservation.state.value.lower()}"] += 1
         return {
             "candidates": len(state.candidates),
-            **{kind.WORDS.items: count for kind, count in self._items_by_kind()},
+            **{kind.WORDS.items: by_kind[kind.NAME] for kind in core.kinds},
             "overcommitted_candidates": len(state.overcommits),
-            "uncompiled_terms": sum(
-                core.kind(item).uncompiled(item) for item in state.items.values() if state.occupancy.where(item.uid)
-            ),
+            "uncompiled_terms": uncompiled,
             **by_state,
             **{f"pending_{name}": count for name, count in self._work.counts().items()},
         }
-
-    def _items_by_kind(self) -> Iterable[tuple[Kind, int]]:
-        found = Counter(item.kind for item in self._core.state.items.values())
-        return ((kind, found[kind.NAME]) for kind in self._core.kinds)
 
     def _item(self, item: Item) -> answers.ItemSummary:
         fault = self._core.kind(item).fault(item)

@@ -18,7 +18,9 @@ from berth_server.placement.answers import SnapshotInfo
 from berth_server.placement.core import Core
 from berth_server.placement.decide.described import not_eligible
 from berth_server.placement.decide.diagnosis import NOTHING_TO_JUDGE, diagnose
+from berth_server.placement.decide.group_tree import MAX_DOMAINS
 from berth_server.placement.decide.groups import GroupPlanner
+from berth_server.placement.decide.inline_group import check_size
 from berth_server.placement.decide.read import chosen
 from berth_server.placement.decide.steps import ShortSteps
 from berth_server.placement.decide.trees import Trees
@@ -34,6 +36,10 @@ from berth_server.state.trial import Trial
 Subject = Item | Group | Holding | InlineGroup
 """What a step is about. An item that is not in the cluster has no UID."""
 LIMIT_REACHED: Final = "LimitReached"
+
+
+class _LimitReachedError(Exception):
+    """Ends the evaluation of a tree; the text says which limit it was."""
 
 
 class Placer:
@@ -54,7 +60,7 @@ class Placer:
         self._trees = Trees(self._core)
         self._planner = GroupPlanner(self._core, self._trees)
         self._placed = 0
-        self._described = 0
+        self._described = self._domains = 0
 
     async def run(self, step: Step, subject: Subject) -> StepResult:
         """Place what the step asks for, up to the first copy that does not fit."""
@@ -66,6 +72,11 @@ class Placer:
         if self._placed >= MAX_PLACED:
             return f"a simulation places at most {MAX_PLACED} items"
         return "the simulation ran out of time" if self._core.clock.monotonic() >= self._until else ""
+
+    async def _pause_within_limits(self) -> bool:
+        if limit := self._limit():
+            raise _LimitReachedError(limit)
+        return await self._pause()
 
     # --- items ----------------------------------------------------------------------------------------------------
 
@@ -128,8 +139,14 @@ class Placer:
         fork, step = self._fork, result.step
         placed, placements, outcome, limit = 0, Counter[str](), None, ""
         while (step.fill or placed < step.requested) and not (limit := self._limit()):
-            ground = Ground(fork, self._engines, self._core.kinds, Trial(fork), self._pause)
-            outcome = await evaluate(ground, whole.tree, self._planner.explain)
+            ground = Ground(fork, self._engines, self._core.kinds, Trial(fork), self._pause_within_limits)
+            try:
+                if outcome is None and isinstance(step.what, InlineGroup):
+                    await check_size(ground, whole.tree, step.field)
+                outcome = await evaluate(ground, whole.tree, self._planner.explain)
+            except _LimitReachedError as error:
+                limit = str(error)
+                break
             placed += self._planner.briefly(outcome).outcome.is_success
             if not outcome.placed:
                 break
@@ -138,8 +155,9 @@ class Placer:
         pending = [item for leaf in leaves(whole.tree) for item in leaf.pending]
         result = replace(result, placed=placed, placements=placements, pools=sorted({item.pool for item in pending}))
         if outcome is not None:
-            # An answer lists a bounded number of members, however many trees the steps name.
-            in_full = self._described < MAX_MEMBERS
+            # An answer lists a bounded number of members and domains, however many trees the steps name.
+            in_full = self._described < MAX_MEMBERS and self._domains < MAX_DOMAINS
+            self._domains += _domains_in(outcome)
             self._described += sum(state.groups.size(group) for group in whole.objects.values())
             plan = self._planner.evaluated(whole, outcome, state) if in_full else self._planner.briefly(outcome)
             result = self._with_plan(result, plan)
@@ -159,6 +177,10 @@ class Placer:
     def _with_plan(self, result: StepResult, plan: PlanGroupAnswer) -> StepResult:
         group = replace(plan, snapshot=self._snapshot)
         return replace(result, group=group, reason=plan.reason, message=plan.message if plan.reason else "")
+
+
+def _domains_in(outcome: Outcome) -> int:
+    return len(outcome.tried) + sum(map(_domains_in, outcome.children))
 
 
 def _recreated(item: Item) -> Item:

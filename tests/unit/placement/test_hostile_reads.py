@@ -1,0 +1,94 @@
+"""Reads by a hostile tenant: they reveal nothing of other namespaces, and their work and answers are bounded."""
+
+import asyncio
+from typing import Any
+
+import msgspec
+import pytest
+
+import berth
+from berth import whatif
+from berth_server.placement import paging
+from berth_server.placement.advice import ExplainQuestion
+from berth_server.placement.decide import group_tree, inline_group, steps
+from berth_server.placement.failures import PlacementError
+from berth_server.placement.questions import HypotheticalItem, PlanQuestion
+from berth_server.placement.simulate import placer
+from berth_server.rpc.codec.decode_groups import plan_group_question
+from tests.builders import pod, run
+from tests.group_objects import composite, member_pod, pod_group, stage
+from tests.pods import node_json
+from tests.simulating import simulate
+
+NODES = [node_json(f"n{number}", cpu="99") for number in range(4)]
+WIDE = berth.inline_group(
+    composite("c", 3),
+    *(pod_group(name, 1, parent="c", key="kubernetes.io/hostname") for name in "fgh"),
+    *(member_pod(name, name) for name in "fgh"),
+)
+"""Three groups, each of which is tried in four domains."""
+
+
+@pytest.mark.parametrize(("namespace", "want_shown"), [("ns", True), ("other", False)])
+async def test_a_manifest_with_the_uid_of_a_reserved_item(namespace: str, *, want_shown: bool) -> None:
+    """Rights are checked in the manifest's namespace, so its UID must not reach into another one."""
+    harness = await stage(pod(), run("secret", uid="u1"))
+    await harness.reserve("secret")
+    item = HypotheticalItem("Run", msgspec.json.encode(run("mine", namespace=namespace, uid="u1")), namespace)
+    planned = await harness.service.plan(PlanQuestion(item, owner="me", dry_run=True))
+    explained = await harness.service.inspector.explain(ExplainQuestion(item))
+    assert ["secret" in repr(each) for each in (planned, explained)] == [want_shown] * 2
+
+
+@pytest.mark.parametrize("after", ["x", "-1", "²", pytest.param("9" * 5000, id="long")])
+async def test_a_forged_page_token(after: str) -> None:
+    """It is the caller's mistake, not a bug of the server."""
+    inspector = (await stage()).service.inspector
+    with pytest.raises(PlacementError, match="page_token must be"):
+        await inspector.list_pending(namespace="", page_size=1, page_token=paging.encode("pending/", after))
+
+
+@pytest.mark.parametrize("rpc", ["PlanBatch", "GetServerInfo"])
+async def test_long_reads_let_the_loop_run(rpc: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Here every piece of work fills a step."""
+    harness = await stage(pod(), *(run(f"r{number}") for number in range(300)))
+    monkeypatch.setattr(steps, "STEP_SECONDS", -1.0)
+    service, batch = harness.service, [PlanQuestion(harness.run("r0"), owner="me", dry_run=True)] * 5
+    call: Any = service.plan_batch(batch) if rpc == "PlanBatch" else service.inspector.server_info()
+    running, turns = asyncio.create_task(call), 0
+    while not running.done():
+        await asyncio.sleep(0)
+        turns += 1
+    await running
+    assert turns >= 5
+
+
+async def test_an_answer_lists_a_bounded_number_of_domains(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Later groups keep their chosen domain, and later steps of a simulation their verdict."""
+    monkeypatch.setattr(group_tree, "MAX_DOMAINS", 5)
+    monkeypatch.setattr(placer, "MAX_DOMAINS", 5)
+    first, second = await simulate(await stage(*NODES), *[whatif.step(WIDE, 1)] * 2)
+    assert [len(each.domains) for each in first.group.root.children if each.domain] == [4, 4, 0]
+    assert (second.fits, second.group.HasField("root")) == (True, False)
+
+
+async def test_an_inline_tree_is_tried_in_a_bounded_number_of_domains(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An evaluation keeps a record for each pair of group and domain."""
+    monkeypatch.setattr(inline_group, "MAX_TRIES", 11)
+    harness = await stage(*NODES)
+    with pytest.raises(PlacementError, match="more than 11 topology domains"):
+        await harness.service.plan_group(plan_group_question(WIDE, deadline=None))
+    with pytest.raises(PlacementError, match=r"steps\[0\].*more than 11 topology domains"):
+        await simulate(harness, WIDE)
+
+
+async def test_a_simulation_runs_out_of_time_within_a_tree(monkeypatch: pytest.MonkeyPatch) -> None:
+    """One evaluation can take longer than a whole simulation may."""
+    harness, evaluate = await stage(*NODES), vars(placer)["evaluate"]
+
+    async def slowly(*arguments: Any) -> Any:
+        harness.clock.advance(60)
+        return await evaluate(*arguments)
+
+    monkeypatch.setattr(placer, "evaluate", slowly)
+    assert [(each.reason, each.placed) for each in await simulate(harness, WIDE)] == [("LimitReached", 0)]
