@@ -7,6 +7,7 @@ from types import TracebackType
 from typing import Final, Self
 
 from berth_server.placement.failures import PlacementError, Reason
+from berth_server.rpc.callers import known_caller
 
 DEFAULT_LIMIT: Final = 256
 
@@ -15,12 +16,15 @@ class Admission:
     """Counts the calls of our services while they are in progress: `with admission: ...`.
 
     Entering raises PlacementError OVER_LIMIT when the limit is reached, and SHUTTING_DOWN after `close`.
+    A known caller gets three quarters of the limit at most, so that its waiting calls can't lock out the others.
     """
 
     def __init__(self, limit: int = DEFAULT_LIMIT, what: str = "calls") -> None:
         self._what = what
         self._limit = limit
         self._in_progress = 0
+        self._share = limit - limit // 4
+        self._by_caller: dict[str, int] = {}
         self._closed = False
         self._turned_away = 0
 
@@ -48,6 +52,15 @@ class Admission:
                 f"The server has {self._limit} {self._what} in progress, which is its limit: try again in a second.",
                 metadata={"limit": str(self._limit), "subject": f"concurrent {self._what}"},
             )
+        if caller := known_caller():
+            count = self._by_caller.get(caller, 0)
+            if count >= self._share:
+                raise PlacementError(
+                    Reason.OVER_LIMIT,
+                    f"{caller} has {count} {self._what} in progress, the limit for one caller: wait for one to end.",
+                    metadata={"limit": str(self._share), "subject": caller},
+                )
+            self._by_caller[caller] = count + 1
         self._in_progress += 1
         return self
 
@@ -55,6 +68,8 @@ class Admission:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self._in_progress -= 1
+        if (caller := known_caller()) and (count := self._by_caller.pop(caller)) > 1:
+            self._by_caller[caller] = count - 1
 
 
 def shutting_down() -> PlacementError:

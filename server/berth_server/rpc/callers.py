@@ -27,6 +27,12 @@ calling: Final[ContextVar[Caller | None]] = ContextVar("calling", default=None)
 """Who calls, for the rest of a call and whatever it starts. None: nobody was asked."""
 
 
+def known_caller() -> str:
+    """Return the identity of the current caller if quotas apply to it, else the empty string."""
+    caller = calling.get()
+    return "" if caller is None or caller.user is None else caller.identity
+
+
 def caller_of(context: grpc.aio.ServicerContext[Any, Any]) -> str:
     """Return the identity of a caller: whom a doorman admitted, else what the transport knows."""
     caller = calling.get()

@@ -21,6 +21,7 @@ from berth_server.observability.tracing import OtelTracer
 from berth_server.placement.failures import PlacementError, Reason
 from berth_server.rpc import errors
 from berth_server.rpc.access.doorman import Doorman
+from berth_server.rpc.access.long_calls import LONG_CALLS, one_at_a_time
 from berth_server.rpc.access.pace import Pace
 from berth_server.rpc.access.rights import READS, RIGHTS
 from berth_server.rpc.admission import Admission, shutting_down
@@ -28,6 +29,7 @@ from berth_server.rpc.deadlines import Deadlines, time_remaining
 from berth_server.rpc.turns import Turns
 
 DEADLINE_KEY: Final = "berth-deadline-seconds"
+MAX_STREAMS: Final = 1024
 _OURS: Final = "/berth."
 _DRAIN_SECONDS: Final = 0.2  # a watcher of health gets to see NOT_SERVING before its stream ends
 
@@ -68,6 +70,7 @@ class CallGuard:
         """What reads wait for, also those within a stream."""
         self._now = deadlines.clock.monotonic
         self._streams: set[asyncio.Timeout] = set()
+        self._open_streams = Admission(MAX_STREAMS, "streams")
         self._draining = False
 
     def add_generic_rpc_handlers(self, handlers: Sequence[grpc.GenericRpcHandler]) -> None:
@@ -95,9 +98,7 @@ class CallGuard:
         assert not method.startswith(_OURS) or method in RIGHTS, f"rpc.access.rights does not say what {method} needs"
         doorman = None if service in self._open_to_all else self._doorman
         observe = self._metrics.call_observer(service, name)
-        work = (
-            self._streaming(handler, doorman) if handler.response_streaming else self._unary(method, handler, doorman)
-        )
+        work = (self._streaming if handler.response_streaming else self._unary)(method, handler, doorman)
 
         # grpc.aio asks whether this is a coroutine function, so it can be no partial and no callable object.
         async def answer(request: Any, context: Context) -> Any:
@@ -119,11 +120,13 @@ class CallGuard:
         gate = self._admission if method.startswith(_OURS) else _OPEN
         turns = self.turns if method in READS else None
         behaviour: Behaviour = handler.unary_unary or handler.stream_unary  # type: ignore[assignment]
+        if method.rpartition("/")[2] in LONG_CALLS:
+            behaviour = one_at_a_time(behaviour)
 
         async def admitted(request: Any, context: Context) -> Any:
             # Before anything else: of a stranger not even the message is read, and none takes the place of a caller.
             if doorman is not None:
-                await self._admit(doorman, context)
+                await self._admit(doorman, context, request)
             with gate:
                 if turns is not None:
                     await turns.take()
@@ -134,23 +137,27 @@ class CallGuard:
 
         return work
 
-    def _streaming(self, handler: Handler, doorman: Doorman | None) -> Behaviour:
+    def _streaming(self, method: str, handler: Handler, doorman: Doorman | None) -> Behaviour:
+        gate = self._open_streams if method.startswith(_OURS) else _OPEN
         behaviour: Behaviour = handler.unary_stream or handler.stream_stream  # type: ignore[assignment]
 
         async def work(request: Any, context: Context) -> None:
             if doorman is not None:
-                await self._admit(doorman, context)
-            answer: Any = behaviour(_decoded(handler, request), context)
-            if isasyncgen(answer):
-                answer = _write_all(answer, context)
-            await self._until_drained(answer)
+                await self._admit(doorman, context, request)
+            with gate:
+                answer: Any = behaviour(_decoded(handler, request), context)
+                if isasyncgen(answer):
+                    answer = _write_all(answer, context)
+                await self._until_drained(answer)
 
         return work
 
-    async def _admit(self, doorman: Doorman, context: Context) -> None:
+    async def _admit(self, doorman: Doorman, context: Context, request: object) -> None:
         caller = await doorman.admit(context)
         if caller.user is not None:
             self.pace.take(caller.identity)
+            if isinstance(request, bytes):
+                self.pace.charge(caller.identity, len(request))
 
     async def _in_time(self, behaviour: Behaviour, request: Any, context: Context) -> Any:
         """Call with the server's own deadline if the client set none (else gRPC itself cancels in time)."""

@@ -10,6 +10,7 @@ from berth_server.placement.failures import PlacementError, Reason
 CALLS_PER_SECOND: Final = 1000.0
 BURST: Final = 2000.0
 """Calls at once after a pause."""
+BYTES_PER_CALL: Final = 1024
 _MOST: Final = 4096
 _SHORTEST: Final = 0.001
 """Seconds."""
@@ -40,6 +41,11 @@ class Pace:
                 metadata={"limit": f"{self._rate:g}", "subject": identity},
                 retry_after=wait,
             )
+
+    def charge(self, identity: str, size: int, paid: float = 1.0) -> None:
+        """Count a request by its bytes if that is more than it `paid` to get in. Later calls pay off the debt."""
+        if (bucket := self._buckets.get(identity)) is not None:
+            bucket.left -= max(size / BYTES_PER_CALL - paid, 0.0)
 
     def wait(self, identity: str, count: float) -> float:
         """Count calls, or return how many seconds it takes until they may be made; then they are not counted.

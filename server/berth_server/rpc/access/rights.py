@@ -59,4 +59,4 @@ _READING: Final = frozenset({READ, ITEMS, CANDIDATES, RESERVATIONS, PENDING})
 READS: Final = frozenset(
     method for method, rights in RIGHTS.items() if _READING.issuperset(rights) and not method.endswith("/GetServerInfo")
 )
-"""What only looks: such calls wait for each other. GetServerInfo costs nothing, and is asked when all else is slow."""
+"""What only looks: such calls wait for each other. GetServerInfo does not: it is asked when all else is slow."""

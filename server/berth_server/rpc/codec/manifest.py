@@ -26,6 +26,7 @@ DEFAULT_NAME: Final = "hypothetical"
 DEFAULT_NAMESPACE: Final = "default"
 _API_VERSION: Final = {RUN: "kruntimes.io/v1alpha1", POD: "v1", **{kind: at[0] for kind, at in TEMPLATES.items()}}
 _EXACT: Final = 2.0**53  # from here up neighbouring integers share a double
+_MAX_PATH: Final = 512  # a path is copied for every value below it
 _PLAIN_KEY: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 
 
@@ -89,7 +90,7 @@ def _members(fields: Iterable[tuple[str, Value]], path: str, check: Violations) 
 
 
 def _member_path(path: str, key: str) -> str:
-    return f"{path}.{key}" if _PLAIN_KEY.fullmatch(key) else f"{path}[{key}]"
+    return (f"{path}.{key}" if _PLAIN_KEY.fullmatch(key) else f"{path}[{key}]")[:_MAX_PATH]
 
 
 def _plain(value: Value, path: str, check: Violations) -> Any:

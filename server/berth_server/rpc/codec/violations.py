@@ -3,11 +3,13 @@
 This module must not know any message: it sees paths and sentences only.
 """
 
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from berth_server.placement.failures import FieldViolation, PlacementError, Reason
 
 T = TypeVar("T")
+MAX_VIOLATIONS: Final = 10_000
+"""Decoding stops at this many: one request can hold a million."""
 
 
 class Violations:
@@ -20,9 +22,14 @@ class Violations:
         self._reason = Reason.UID_REQUIRED
 
     def add(self, field: str, description: str) -> None:
-        """Record that `field` (its path as in the proto) is wrong; `description` says what it must be."""
+        """Record that `field` (its path as in the proto) is wrong; `description` says what it must be.
+
+        Raises as `passed` does at MAX_VIOLATIONS.
+        """
         self._found.append(FieldViolation(field, description))
         self._reason = Reason.INVALID_FIELD
+        if len(self._found) >= MAX_VIOLATIONS:
+            self.passed(None)
 
     def add_missing_uid(self, field: str) -> None:
         """Record a missing uid: by itself a reason of its own, beside other faults one more of them."""

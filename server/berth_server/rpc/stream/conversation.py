@@ -105,16 +105,18 @@ class Conversation:
             if len(calls) > MAX_CALLS:
                 self._refuse(calls)
                 continue
-            await self._keep_pace(len(calls))
+            await self._keep_pace(message)
             self._start(calls)
 
-    async def _keep_pace(self, count: int) -> None:
+    async def _keep_pace(self, message: pb.DriveRequest) -> None:
         """Read on only as fast as the caller's quota lets: a stream is slowed down where a call would be refused."""
         if not self._has_quota:
             return
+        count = len(message.calls)
         # Other calls of the same caller may be faster, so it may take another wait.
         while (wait := self._rules.pace.wait(self._identity, count * PACE_SHARE)) > 0:  # noqa: ASYNC110
             await asyncio.sleep(wait)
+        self._rules.pace.charge(self._identity, message.ByteSize(), paid=count * PACE_SHARE)
 
     def _start(self, calls: Sequence[pb.DriveCall]) -> None:
         """Begin what a message asks for: a task a call, and one for plans that stand next to each other."""

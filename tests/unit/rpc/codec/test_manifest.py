@@ -9,6 +9,7 @@ from google.protobuf.struct_pb2 import Struct
 from hypothesis import given
 from hypothesis import strategies as st
 
+from berth_server.placement.failures import PlacementError
 from berth_server.rpc.codec.manifest import hypothetical
 from berth_server.rpc.codec.violations import Violations
 
@@ -87,3 +88,10 @@ def test_needs_no_metadata_at_all() -> None:
 def test_the_largest_exact_number_passes(sign: int) -> None:
     """2^53 - 1 is exact; its neighbour outwards is where doubles begin to skip."""
     assert _decoded({"kind": "Run", "spec": {"n": sign * (EXACT - 1)}})["spec"] == {"n": sign * (EXACT - 1)}
+
+
+def test_violations_take_bounded_memory() -> None:
+    """The path of each wrong value repeats the keys above it, which would square the size of the request."""
+    with pytest.raises(PlacementError, match="10000 fields are wrong") as caught:
+        _decoded({"kind": "Run", "k" * 10_000: [math.nan] * 20_000})
+    assert sum(len(each.field) for each in caught.value.violations) < 2**23
