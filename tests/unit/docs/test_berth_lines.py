@@ -27,6 +27,8 @@ LIMIT_SECONDS: Final = 120
 _OF_SHELLS: Final = frozenset("|&;<>$~")
 _SERVER: Final = "berth-server serve "
 _QUICKSTART: Final = "--cluster examples/quickstart.yaml"
+_CLUSTERS: Final = {"install.md": "--cluster examples/cluster"}
+"""Pages whose lines are about other manifests than the quickstart."""
 _BERTH: Final = re.compile(r"^berth-server serve --cluster examples|^(?:\w+=\$\()?berth |\| berth ")
 _MASKS: Final = (
     (r"generation \d+", "generation N"),
@@ -116,12 +118,12 @@ WITH_LINES: Final = [
 
 
 @pytest.fixture
-async def page(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Page]:
+async def page(document: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Page]:
     """A place to run lines in, with the quickstart served as `make run` does it, but for time, which stands still."""
     monkeypatch.chdir(ROOT)
     async with AsyncExitStack() as stack:
         opened = Page(stack, tmp_path)
-        await opened.run(Line(f"{_SERVER}{_QUICKSTART}", None))
+        await opened.run(Line(_SERVER + _CLUSTERS.get(document.name, _QUICKSTART), None))
         yield opened
 
 
