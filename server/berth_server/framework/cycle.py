@@ -1,6 +1,6 @@
 """One cycle for one item: PreFilter, Filter, Score, choose. Pure: the same item on the same view, the same answer."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, Final
@@ -75,9 +75,12 @@ class Cycle:
             left = feasible if isinstance(rows, slice) else rows[feasible]
         return codes
 
-    def judge(self, row: int) -> int:
-        """Return what `filter` says of one row."""
-        return next(self._rejections(row), 0)
+    def judge(self, row: int, waived: Container[int] = ()) -> int:
+        """Return what `filter` says of one row. Rejections with a `waived` code do not count."""
+        for code in self._rejections(row):
+            if code not in waived:
+                return code
+        return 0
 
     def filter_all(self, row: int) -> list[int]:
         """Ask every filter about one row: the codes, as in `filter`, of all that reject it."""

@@ -12,7 +12,7 @@ import numpy as np
 
 from berth_server.groups.assembly import seat_of
 from berth_server.groups.counting import judge_after
-from berth_server.groups.ground import Ground
+from berth_server.groups.ground import Ground, chunks
 from berth_server.groups.outcome import Outcome, Placed, Region
 from berth_server.groups.shapes import Shapes
 from berth_server.groups.tree import Leaf, leaves
@@ -78,3 +78,29 @@ def still_fit(ground: Ground, members: Sequence[tuple[Region, Placed]]) -> bool:
             return False
         ground.trial.place(each.item, each.candidate)
     return True
+
+
+async def caused_by_later(ground: Ground, placed: Sequence[Placed]) -> dict[str, tuple[int, ...]]:
+    """Return, by UID, the codes of the rejections that members get once all others are in place.
+
+    Affinity and spread must hold at a member's turn only: a later member may end its right to seed, or raise its skew.
+    Raises PluginError. The trial is of no use afterwards.
+    """
+    dependent = [each for each in placed if not ground.kinds.of(each.item).is_independent(each.item)]
+    for some in chunks(placed if dependent else ()):
+        await ground.pause()
+        for each in some:
+            ground.trial.place(each.item, each.candidate)
+    found = {}
+    for each in dependent:
+        await ground.pause()
+        ground.trial.unplace(each.item.uid)
+        cycle = ground.cycle(each.item)
+        row = cycle.view.columns.row_of_uid.get(each.candidate)
+        if row is not None:
+            # A lack of room is never waived: it can only come from a change since the evaluation.
+            local = {plugin.NAME for plugin in cycle.profile.filters if plugin.ROW_LOCAL}
+            codes = cycle.filter_all(row)
+            found[each.item.uid] = tuple(code for code in codes if cycle.profile.reasons[code - 1][0] not in local)
+        ground.trial.place(each.item, each.candidate)
+    return found

@@ -61,7 +61,7 @@ class Reservation:
     it, at which every filter took it. `held_until` in monotonic seconds, `created_at` in wall microseconds. `version`
     depends on the state: of the write that is out (BINDING, UNCONFIRMED), of the object that it made (BOUND). `newest`:
     what was seen of the item since the write went out. `group`: the UID of the root of the tree that it was decided
-    with; empty: it was decided alone.
+    with; empty: it was decided alone. `waived`: codes of the rejections that later members of that tree cause.
     """
 
     id: str
@@ -78,6 +78,7 @@ class Reservation:
     newest: Item | None = None
     group: str = ""
     decision_id: str = ""
+    waived: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -156,7 +156,7 @@ class Binder:
             uid = now.uid if now is not None and now.uid != candidate.uid else ""
             lost = stale_target(item, candidate.ref, uid, core.kind(item))
             raise self._lost(reservation, End.CANDIDATE_GONE, lost)
-        code = cycle.judge(row)
+        code = cycle.judge(row, reservation.waived)
         if code:
             rejection = rejection_at(cycle, row, code)
             core.metrics.reservation_conflicts["bind"].inc()

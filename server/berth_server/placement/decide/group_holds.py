@@ -93,7 +93,7 @@ class GroupHolds:
         row = cycle.view.columns.row_of_uid.get(held.candidate.uid)
         if row is None:
             raise _OutdatedError(f"{held.candidate.name} is gone")
-        if code := cycle.judge(row):
+        if code := cycle.judge(row, held.waived):
             reason = rejection_at(cycle, row, code).reason
             raise _OutdatedError(f"{item.title} no longer fits on {held.candidate.name} ({reason})")
 

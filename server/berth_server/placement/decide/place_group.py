@@ -10,11 +10,13 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 from weakref import WeakValueDictionary
 
+from berth_server.framework.contracts import PluginError
 from berth_server.framework.standing import IneligibleReason
 from berth_server.groups.assembly import Broken, Holding, Whole
 from berth_server.groups.evaluation import evaluate
 from berth_server.groups.ground import Ground, Pause, chunks
 from berth_server.groups.outcome import Outcome, Verdict
+from berth_server.groups.recheck import caused_by_later
 from berth_server.groups.tree import leaves
 from berth_server.objects.group import Group
 from berth_server.placement.core import Core
@@ -118,12 +120,24 @@ class GroupPlacer:
                 self._committer.record(decision)
             self._failed(attempt, whole, outcome, rejections)
             return ReserveGroupAnswer(plan)
-        await pause()
-        taken = await self._committer.commit(decision)
+        taken = await self._commit(decision, pause)
         if taken is None:
             return None
         self._decided(whole, outcome)
         return self._held_by(plan, taken, question)
+
+    async def _commit(self, decision: GroupDecision, pause: Pause) -> list[Reservation] | None:
+        """Reserve as `GroupCommitter.commit` does, and note what the checks before the binds must let pass."""
+        ground = self._ground(decision.question.read.profile, pause)
+        try:
+            waived = await caused_by_later(ground, decision.outcome.placed)
+        except PluginError:
+            return None  # the next evaluation reports it
+        await pause()
+        taken = await self._committer.commit(decision)
+        for each in taken or ():
+            each.waived = waived.get(each.item.uid, ())
+        return taken
 
     def _steps(self, attempt_id: str) -> Pause:
         """Return pauses that extend the lease of the attempt: a long decision is not its driver's fault."""

@@ -21,19 +21,24 @@ def likeness(core: Core, top: Group, waiting: Sequence[Item]) -> Likeness:
         return None
     if len(waiting) < _size(core, top):
         return None  # some are somewhere, or have ended
-    found = _of(core, top)
+    # Filters ignore labels that no placed item selects, but a member may select those of its siblings.
+    selects = any(item.terms or not core.kind(item).is_independent(item) for item in waiting)
+    found = _of(core, top, labelled=selects)
     return None if None in found else (top.priority, *found)
 
 
-def _of(core: Core, group: Group) -> tuple[Hashable, ...]:
-    """Do the same for a part of a tree; None is in it if members differ."""
+def _of(core: Core, group: Group, *, labelled: bool) -> tuple[Hashable, ...]:
+    """Do the same for a part of a tree; None is in it if members differ. `labelled`: their labels count."""
     rules = (group.minimum, group.key)
     if group.kind != POD_GROUP:
-        parts = [_of(core, child) for child in core.state.groups.children(group)]
+        parts = [_of(core, child, labelled=labelled) for child in core.state.groups.children(group)]
         return (None,) if any(None in part for part in parts) else (*rules, *parts)
     members = [core.state.items[uid] for uid in core.state.groups.members(group)]
     others = [item for item in members if (item.spec, item.labels) != (members[0].spec, members[0].labels)]
-    found = {(item.pool, core.reader.likeness(item)) for item in (*members[:1], *others)}
+    found = {
+        (item.pool, core.reader.likeness(item), labelled and frozenset(item.labels.items()))
+        for item in (*members[:1], *others)
+    }
     return (None,) if len(found) > 1 else (*rules, len(members), *found)
 
 
