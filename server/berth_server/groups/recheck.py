@@ -19,6 +19,7 @@ from berth_server.groups.tree import Leaf, leaves
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
+from berth_server.state.domains import topology_value
 
 
 def placed_leaves(outcome: Outcome) -> Iterator[Outcome]:
@@ -31,7 +32,7 @@ def placed_leaves(outcome: Outcome) -> Iterator[Outcome]:
 
 
 def tree_holds(state: ClusterState, objects: Mapping[str, Group], outcome: Outcome) -> bool:
-    """Whether the groups are unchanged, no other member got a place, and enough of those that had one still do.
+    """Whether the groups are unchanged, no other member got a place, and enough keep theirs, in the same domain.
 
     `objects`: the groups that were evaluated, by UID. The members that the outcome places are not looked at.
     """
@@ -43,12 +44,22 @@ def tree_holds(state: ClusterState, objects: Mapping[str, Group], outcome: Outco
             return False
     ours = {each.item.uid for each in outcome.placed}
     needed = {leaf.group.uid: leaf.group.minimum - len(leaf.placed) for leaf in placed_leaves(outcome)}
+    regions = {leaf.group.uid: leaf.region for leaf in placed_leaves(outcome)}
     for leaf in leaves(outcome.group):
         seats = Counter(seat_of(state, state.items[uid]) for uid in state.groups.linked(objects[leaf.uid]) - ours)
         del seats[None]
         if seats.total() < needed.get(leaf.uid, 0) or seats.keys() - set(leaf.seats):
             return False
+        if not all(_is_within(state, seat or "", regions.get(leaf.uid, ())) for seat in seats):
+            return False
     return True
+
+
+def _is_within(state: ClusterState, uid: str, region: Region) -> bool:
+    candidate = state.candidates.get(uid)
+    return all(
+        candidate is not None and topology_value(candidate, key, state.related) == value for key, value in region
+    )
 
 
 def is_same(now: Item, then: Item) -> bool:

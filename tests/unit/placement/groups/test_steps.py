@@ -70,6 +70,17 @@ async def test_an_event_at_every_pause(event: Event, want: int, last: int, monke
     assert held_before == {0, 2}
 
 
+async def test_a_running_member_leaves_the_domain_at_every_pause(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The new member must not be reserved in the rack that its group was in when the decision began."""
+    places = [*Runs().place("a", 1, rack="r1"), *Runs().place("b", 1, rack="r1")]
+    for at in count():
+        harness = await stage(pod_group(key=RACK), Runs().member("runs", on="b"), member_run("new"), *places)
+        if await _reserve_with(harness, EVENTS["a Node leaves the rack"][0], at, monkeypatch) is None:
+            break
+        assert not harness.reservations, f"at pause {at}"
+    assert at > 0
+
+
 async def _reserve_with(harness: Harness, event: Event, at: int, monkeypatch: pytest.MonkeyPatch) -> int | None:
     """Return how many members were reserved when the event came; None: there are not that many pauses."""
     pauses, held = count(), None
