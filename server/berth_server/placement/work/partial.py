@@ -74,13 +74,12 @@ class PartialGroups:
 
     async def _let_go(self, group: Group) -> None:
         try:
-            left = iter(sorted(self._unclaimed(group), key=lambda item: (-item.arrival, item.name)))
+            left = sorted(self._unclaimed(group), key=lambda item: (-item.arrival, item.name))
             message = f"{group.title} had fewer members than it needs for {self._timeout:.0f} s"
-
-            async def some() -> int:
-                return sum([await self._take_back(item, message) for item in left])
-
-            returned = sum(await asyncio.gather(*(some() for _ in range(MOST_AT_ONCE))))
+            returned = 0
+            while left and self._partly_bound(group.uid) is not None:
+                some, left = left[:MOST_AT_ONCE], left[MOST_AT_ONCE:]
+                returned += sum(await asyncio.gather(*(self._take_back(item, message) for item in some)))
             if returned:
                 ref = ObjectRef(group.kind, group.namespace, group.name, group.uid)
                 note = f"{returned} members that nobody had begun with were given back"

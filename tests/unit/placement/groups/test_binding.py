@@ -128,6 +128,27 @@ async def test_members_that_were_begun_are_not_given_back() -> None:
     assert set(harness.placements()) == {"ns/g-0"}
 
 
+async def test_a_group_that_becomes_whole_gives_nothing_more_back(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Room comes while the first member is being given back."""
+    monkeypatch.setattr("berth_server.placement.work.partial.MOST_AT_ONCE", 1)
+    harness = await stage(pod_group(minimum=4), room(2), *scheduled(2, "g", room(2)), *gang(5)[2:])
+    partial = harness.service.partial_groups
+    partial.look()
+    await harness.advance(300)
+    harness.store.held = True
+    partial.look()
+    await harness.rest()
+    harness.store.held = False
+    harness.put(room(3, "p2"))
+    harness.pump()
+    await harness.service.reserve_group(ReserveGroupQuestion(GROUP, "me"))
+    await harness.service.bind_group(BindGroupQuestion(GROUP, "me"))
+    for write in list(harness.store.writes):
+        await harness.store.answer(write)
+    await partial.drain()
+    assert len(harness.placements()) == 4
+
+
 def scheduled(count: int, group: str, on: Json) -> list[Json]:
     """Build members that are assigned, and that nobody has begun."""
     return [member_run(f"{group}-{number}", group, on=on, phase="Scheduled") for number in range(count)]
