@@ -94,13 +94,19 @@ class GroupRef:
 
 @dataclass(frozen=True, slots=True)
 class InlineObject:
-    """The manifest of a group or a member. `field`: its path in the request. `copies`: None for one, under its name."""
+    """The manifest of a group or a member. `field`: its path in the request. `copies`: None for one, under its name.
+
+    `job`: the name of the Job that would create it; empty if none.
+    """
 
     field: str
     what: HypotheticalItem
     copies: int | None = None
+    job: str = ""
 
 
+JOB_NAME_LABEL: Final = "batch.kubernetes.io/job-name"
+"""On the Pods of a Job."""
 MAX_MEMBERS: Final = 5000
 """Of an inline group."""
 

@@ -17,6 +17,7 @@ from berth_server.groups.tree import Leaf, Tree
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.placement.core import Core
+from berth_server.placement.decide.existing_jobs import names_of_copies, pods_of_jobs
 from berth_server.placement.decide.steps import ShortSteps
 from berth_server.placement.failures import invalid_field
 from berth_server.placement.questions import InlineGroup, InlineObject
@@ -54,16 +55,23 @@ async def draft_of(core: Core, inline: InlineGroup) -> Draft:
     members: dict[_Name, Item] = {}
     fields: dict[_Name, str] = {}  # each group that is given or named -> the first manifest that does so
     pause, now = ShortSteps(core.clock), core.clock.wall()
+    jobs = await pods_of_jobs(core.state, inline, pause)
+    generated: dict[str, str] = {}  # a Job that exists and brings its PodGroup -> the real name of that
     for each in inline.objects:
         await pause()
+        pods = jobs.get(each.job, [])
         if each.what.kind in (POD_GROUP, COMPOSITE_POD_GROUP):
             group = _group(core, each)
+            if pods:
+                generated[each.job] = pods[0].group or ""
+                group = replace(group, name=generated[each.job])
             _add(groups, group, group.name, now, each.field)
             fields.setdefault((group.kind, group.name), each.field)
             continue
         item = _member(core, each)
+        item = replace(item, group=generated.get(each.job, item.group))
         fields.setdefault((POD_GROUP, item.group or ""), each.field)
-        for name in [item.name] if each.copies is None else [f"{item.name}-{n}" for n in range(each.copies)]:
+        for name in [item.name] if each.copies is None else names_of_copies(item, each.copies, pods):
             await pause()
             _add(members, item, name, now, each.field)
     core.reader.let_time_pass()
@@ -149,6 +157,9 @@ def _items(real: ClusterState, groups: Groups, given: Mapping[_Name, Item]) -> d
                 found[there.kind, there.name] = there
             else:
                 found[there.kind, there.name] = replace(new, uid=uid, arrival=there.arrival)
+    if real.nominations:
+        # Nominations are compared with the real groups, or else with the member's own priority.
+        return {item.uid: replace(item, priority=groups.priority_of(item)) for item in found.values()}
     return {item.uid: item for item in found.values()}
 
 

@@ -38,9 +38,12 @@ def refusal_of(kind: Kind, cycle: Cycle, rows: Rows, codes: Codes, *, first: boo
     # Room on a candidate that is cordoned or tainted is of no use to the group.
     full = rows[np.isin(codes, [cycle.profile.reasons.index((each.plugin, each.reason)) + 1 for each in short])]
     view, left = cycle.view, {}
+    room = view.columns.capacity[:, full] - view.used[:, full]
+    if view.nominated is not None:
+        room -= view.nominated[:, full]
     for resource in {lack.resource for each in short for lack in each.lacks}:
         index = view.columns.resources.get(resource)
-        free = [] if index is None else (view.columns.capacity[index, full] - view.used[index, full]).tolist()
+        free = [] if index is None else room[index].tolist()
         left[resource] = sum(amount for amount in free if amount > 0)
     return Refusal(diagnosis, left)
 

@@ -4,6 +4,7 @@ Templates are expanded as their controllers would expand them. This module must 
 objects form one tree is decided where the groups that already exist are known.
 """
 
+from dataclasses import replace
 from typing import Any, Final
 
 import msgspec
@@ -82,7 +83,8 @@ def of_template(owner: JSON, count: int, field: str, check: Violations) -> list[
         pod["schedulingGroup"] = {"podGroupName": owner["metadata"]["name"]}
         scheduling = _with_policy(spec["scheduling"], parallelism)
         groups.append(_group({"kind": POD_GROUP, "metadata": owner["metadata"], "spec": scheduling}, field))
-    return [*groups, InlineObject(field, as_item(owner, field, check), copies)]
+    job = str(owner["metadata"]["name"]) if owner["kind"] == "Job" else ""
+    return [replace(each, job=job) for each in (*groups, InlineObject(field, as_item(owner, field, check), copies))]
 
 
 def _with_policy(scheduling: JSON, parallelism: int) -> JSON:

@@ -6,6 +6,7 @@ would come. This module must not judge a spec; what has a wrong type stays as it
 
 from typing import Any, Final
 
+from berth_server.placement.questions import JOB_NAME_LABEL
 from berth_server.rpc.codec.violations import Violations
 
 JSON = dict[str, Any]
@@ -53,6 +54,8 @@ def pod_of(owner: JSON, field: str, check: Violations) -> JSON:
         spec = _on_every_node(spec)
     if kind == "StatefulSet":
         spec = _with_claims(spec, owner)
+    if kind == "Job" and not owner["spec"].get("manualSelector"):
+        metadata = _with_job_name(metadata, owner["metadata"]["name"])
     named = {key: owner["metadata"][key] for key in ("name", "namespace")}
     return {"apiVersion": "v1", "kind": "Pod", "metadata": {**metadata, **named}, "spec": spec}
 
@@ -92,6 +95,13 @@ def _with_requests(container: Any) -> Any:
     if not isinstance(limits, dict) or not isinstance(requests, dict):
         return container
     return {**container, "resources": {**resources, "requests": {**limits, **requests}}}
+
+
+def _with_job_name(metadata: JSON, name: str) -> JSON:
+    labels = metadata.get("labels") or {}
+    if not isinstance(labels, dict):
+        return metadata
+    return {**metadata, "labels": {JOB_NAME_LABEL: name, "job-name": name, **labels}}
 
 
 def _on_every_node(spec: JSON) -> JSON:

@@ -145,3 +145,40 @@ async def test_mangled_manifests_get_an_answer_or_a_violation() -> None:
         except PlacementError as error:
             seen.add(error.reason)
     assert seen >= {Reason.INVALID_FIELD, "Unschedulable", "PodGroupError"}
+
+
+@pytest.mark.parametrize(("priority", "own", "want_miss"), [(10, 0, None), (5, 10, "lacks 1 member: cpu 1 of 2 free")])
+async def test_room_that_is_kept_for_a_nominated_pod(priority: int, own: int, want_miss: str | None) -> None:
+    """The priority of the group decides whether that room is free, in the verdict and in the nearest miss."""
+    harness = await stage(node_json(cpu="2"), pod_json("rival", priority=7, status={"nominatedNodeName": "n1"}))
+    root = (await asked(harness, pod_group(priority=priority), (member_pod("a", priority=own), 2))).root
+    assert root is not None
+    assert (root.nearest_miss and root.nearest_miss.message) == want_miss
+
+
+@pytest.mark.parametrize("linked", [True, False], ids=["names its PodGroup", "brings its PodGroup"])
+@pytest.mark.parametrize(("parallelism", "want_placed"), [(2, 1), (3, 2)])
+async def test_a_job_that_exists(parallelism: int, want_placed: int, *, linked: bool) -> None:
+    """Its Pods and its PodGroup have generated names. They count once, and a failed Pod is replaced."""
+    labels = {"batch.kubernetes.io/job-name": "w"}
+    harness = await stage(
+        node_json(cpu="9"),
+        pod_group(),
+        member_pod("w-runs", on="n1", labels=labels),
+        member_pod("w-0", labels=labels),
+        member_pod("w-failed", on="n1", phase="Failed", labels=labels),
+        member_pod("w-foreign", "h", namespace="other", labels=labels),
+    )
+    root = (await asked(harness, owner("Job", linked=linked, parallelism=parallelism, scheduling=GANG))).root
+    assert root is not None
+    assert (root.group.name, root.counts.scheduled, root.counts.placed) == ("g", 1, want_placed)
+
+
+@pytest.mark.parametrize("label", ["batch.kubernetes.io/job-name", "job-name"])
+async def test_pods_of_a_job_carry_its_name(label: str) -> None:
+    """The API server adds these labels, and Jobs select their own Pods by them."""
+    term = {"labelSelector": {"matchLabels": {label: "w"}}, "topologyKey": "kubernetes.io/hostname"}
+    job = owner("Job", linked=False, parallelism=2, scheduling=GANG)
+    apart = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+    job["spec"]["template"]["spec"]["affinity"] = apart
+    assert (await asked(await stage(node_json(cpu="9")), job)).outcome is GroupOutcome.UNSCHEDULABLE

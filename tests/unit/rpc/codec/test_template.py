@@ -47,9 +47,10 @@ def read(content: Json) -> Json:
     ],
 )
 def test_it_is_the_pod_of_the_template(content: Json) -> None:
-    """Labels are the template's, name and namespace the owner's."""
+    """Labels are the template's, name and namespace the owner's. A Job adds its name to the labels."""
     found = read(content | {"metadata": {"name": "api", "namespace": "shop", "labels": {"not": "these"}}})
-    assert found["metadata"] == {"labels": {"a": "b"}, "name": "api", "namespace": "shop"}
+    added = {"batch.kubernetes.io/job-name": "api", "job-name": "api"} if content["kind"] == "Job" else {}
+    assert found["metadata"] == {"labels": {"a": "b", **added}, "name": "api", "namespace": "shop"}
     assert found["spec"]["containers"] == [MAIN]
 
 
