@@ -11,7 +11,8 @@ from typing import Any
 import pytest
 
 from tests import needs
-from tests.e2e.process import DEADLINE, ROOT, serving
+from tests.e2e.process import ANY_PORT, DEADLINE, ROOT, process, serving
+from tests.pods import node_json, pod_json
 
 
 @pytest.fixture(scope="module")
@@ -114,3 +115,17 @@ def run_in_shell(block: str, grpcurl: str) -> str:
     )
     assert done.returncode == 0, f"{block}\n{done.stderr}"
     return done.stdout
+
+
+def test_a_deployment_on_a_dump_from_stdin(grpcurl: str) -> None:
+    """The output of `kubectl get nodes,pods -A -o json` is enough to ask where a Pod would go, and why not."""
+    items = [node_json("free"), node_json("full"), pod_json(cpu="2", on="full", scheduler="default-scheduler")]
+    deployment = {"kind": "Deployment", "spec": {"template": {"spec": pod_json()["spec"]}}}
+    with process("--cluster", "-", "--show", "--listen", ANY_PORT, "--metrics-listen", "off") as server:
+        assert server.popen.stdin is not None
+        json.dump({"apiVersion": "v1", "kind": "List", "items": items}, server.popen.stdin)
+        server.popen.stdin.close()
+        ask = json.dumps({"item": {"manifest": deployment}})
+        answer = json.loads(call(grpcurl, "-d", ask, server.until_serving(), "berth.v1.PlacementService/Filter"))
+    diagnosis = answer["diagnosis"]
+    assert (diagnosis["feasible"], [each["reason"] for each in diagnosis["reasons"]]) == (1, ["InsufficientCPU"])
