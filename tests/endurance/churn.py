@@ -126,7 +126,9 @@ class Churn:
 
     async def _add(self, thing: Json, ticks: int) -> Json:
         kept = {key: thing["metadata"].get(key) for key in ("namespace", "name", "labels", "annotations")}
-        kind, made = thing["kind"], await self._writes.create({**thing, "metadata": kept})
+        kind = thing["kind"]
+        version = "kruntimes.io/v1alpha1" if kind == "Run" else "v1"
+        made = await self._writes.create({"apiVersion": version, **thing, "metadata": kept})
         self.created[kind] += 1
         self.versions[kind] = max(self.versions.get(kind, 0), int(made["metadata"]["resourceVersion"]))
         self._ending[self._tick + ticks].append(made)
