@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
+from itertools import permutations
 from random import Random
 
 import pytest
@@ -25,6 +26,24 @@ def test_everybody_goes_where_the_oracle_says(seed: int) -> None:
         assert (where(got) if got.fits else None) == (None if want is None else dict(want)), f"world {seed}/{number}"
         placed += got.fits
     assert placed > 50
+
+
+def test_every_order_of_members(seed: int) -> None:
+    """Placement is greedy, so the order of mixed members matters; each order comes out as the oracle has it."""
+    order_mattered = 0
+    for number in range(200):
+        world = World(Random(f"{seed}/orders/{number}"))
+        leaf, group = world.server, world.oracle
+        if not isinstance(leaf, Leaf) or not isinstance(group, oracle.PodGroup) or len(leaf.pending) > 4:
+            continue
+        results = set()
+        for pending, members in zip(permutations(leaf.pending), permutations(group.members), strict=True):
+            want = oracle.decide(world.places, replace(group, members=members))
+            got = evaluated(world.state, replace(leaf, pending=pending))
+            assert (where(got) if got.fits else None) == want, f"world {seed}/orders/{number}"
+            results.add(frozenset(where(got).items()))
+        order_mattered += len(results) > 1
+    assert order_mattered
 
 
 def test_all_or_nothing(seed: int) -> None:
