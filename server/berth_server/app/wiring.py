@@ -104,7 +104,7 @@ def kinds_of(settings: Settings, config: Config) -> tuple[Kind, ...]:
     if mode == "off":
         return (RunKind(),)
     schedulers = frozenset(pods.scheduler_names if mode == "schedule" else ())
-    return RunKind(), PodKind(Claims(schedulers, runtime_pods=pods.runtime_pods))
+    return RunKind(), PodKind(Claims(schedulers, pods.runtime_pods, frozenset(pods.extended_schedulers)))
 
 
 def groups_of(settings: Settings, config: Config) -> tuple[Followed, ...]:

@@ -47,7 +47,7 @@ FILE_SETTINGS: Final = (
 )
 RENAMED: Final = {"certificates": "certificateUsers"}
 """Deprecated top-level keys, which still work, and their replacements."""
-_OF_PODS: Final = ("mode", "schedulerNames", "runtimePods")
+_OF_PODS: Final = ("mode", "schedulerNames", "runtimePods", "extendedSchedulers")
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,16 +171,20 @@ class _Reader:
             self._fault("kinds.pod.mode", f"must be {', '.join(MODES)}")
         elif "mode" in fields:
             found = replace(found, mode=mode)
-        if "schedulerNames" in fields and (names := names_of(fields["schedulerNames"])) is None:
-            self._fault(
-                "kinds.pod.schedulerNames", f"must be a list of 1 to {MAX_NAMES} names of 1 to {MAX_NAME} characters"
-            )
-        elif "schedulerNames" in fields:
-            found = replace(found, scheduler_names=names or ())
+        ours = self._scheduler_names(fields, "schedulerNames") or found.scheduler_names
+        extended = self._scheduler_names(fields, "extendedSchedulers")
+        if both := set(ours) & set(extended):
+            self._fault("kinds.pod.extendedSchedulers", f"must not name {min(both)}, which is in schedulerNames")
         runtime_pods = fields.get("runtimePods", False)
         if not isinstance(runtime_pods, bool):
             self._fault("kinds.pod.runtimePods", "must be true or false")
-        return replace(found, runtime_pods=runtime_pods is True)
+        return replace(found, scheduler_names=ours, runtime_pods=runtime_pods is True, extended_schedulers=extended)
+
+    def _scheduler_names(self, fields: Mapping[str, Any], key: str) -> tuple[str, ...]:
+        names = names_of(fields[key]) if key in fields else ()
+        if names is None:
+            self._fault(f"kinds.pod.{key}", f"must be a list of 1 to {MAX_NAMES} names of 1 to {MAX_NAME} characters")
+        return names or ()
 
     def _profiles(self, data: Any) -> tuple[ProfileConfig, ...]:
         if data is None:

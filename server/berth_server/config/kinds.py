@@ -16,11 +16,13 @@ class PodsConfig:
     """`kinds.pod`. `mode` None: schedule where the cluster comes from files, off on a real one.
 
     `scheduler_names`: whose Pods are scheduled, with mode schedule. `runtime_pods`: those with label `runtime` too.
+    `extended_schedulers`: those with extenders or plugins of their own, which the API does not reveal.
     """
 
     mode: Mode | None = None
     scheduler_names: tuple[str, ...] = (DEFAULT_SCHEDULER_NAME,)
     runtime_pods: bool = False
+    extended_schedulers: tuple[str, ...] = ()
 
 
 def mode_of(raw: object) -> Mode | None:

@@ -189,6 +189,11 @@ def _plugin(text: str) -> str:
             id="kind-no-names",
         ),
         pytest.param(
+            "kinds: {pod: {extendedSchedulers: [berth]}}",
+            "kinds.pod.extendedSchedulers: must not name berth, which is in schedulerNames",
+            id="kind-own-extenders",
+        ),
+        pytest.param(
             "kinds: {pod: {runtimePods: 1}}", "kinds.pod.runtimePods: must be true or false", id="kind-runtime-pods"
         ),
         pytest.param(
@@ -269,6 +274,7 @@ def test_an_anchor_that_contains_itself_ends() -> None:
         pytest.param("", PodsConfig(), id="absent"),
         pytest.param("kinds: {pod: {mode: off}}", PodsConfig(mode="off"), id="off"),
         pytest.param("kinds: {pod: {mode: read}}", PodsConfig(mode="read"), id="read"),
+        pytest.param("kinds: {pod: {extendedSchedulers: [a]}}", PodsConfig(extended_schedulers=("a",)), id="extended"),
         pytest.param(
             "kinds: {pod: {mode: schedule, schedulerNames: [a, b, a], runtimePods: true}}",
             PodsConfig("schedule", ("a", "b"), runtime_pods=True),

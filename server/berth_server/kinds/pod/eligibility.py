@@ -27,10 +27,12 @@ class Claims:
     """Which Pods this server schedules: those that name one of `schedulers`; none: Pods are only read.
 
     `runtime_pods`: also those with label `runtime`, which kruntimes brings up.
+    `extended`: other schedulers that have rules of their own, so that answers about their Pods get a caveat.
     """
 
     schedulers: frozenset[str] = frozenset()
     runtime_pods: bool = False
+    extended: frozenset[str] = frozenset()
 
 
 def standing(item: Item, claims: Claims) -> Standing | None:

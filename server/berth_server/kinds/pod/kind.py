@@ -101,7 +101,9 @@ class PodKind:
 
     def caveats(self, item: Item, view: View) -> Sequence[str]:
         """See Kind."""
-        return caveats(needs_of(item), view)
+        needs = needs_of(item)
+        found, scheduler = caveats(needs, view), needs.scheduler_name
+        return (*found, f"Extenders (of {scheduler})") if scheduler in self._claims.extended else found
 
     def uncompiled(self, item: Item) -> int:  # noqa: ARG002 -- see Kind
         """See Kind. A Pod with a term that can't be understood has a fault, and an API server takes no such Pod."""

@@ -113,6 +113,21 @@ async def test_tells_what_is_not_judged() -> None:
     assert answer.diagnosis.caveats == ("VolumeBinding (1 unbound claim)",)
 
 
+@pytest.mark.parametrize(
+    ("scheduler", "want_caveats"),
+    [
+        pytest.param("default-scheduler", ("Extenders (of default-scheduler)",), id="named"),
+        pytest.param("", ("Extenders (of default-scheduler)",), id="by default"),
+        pytest.param("other", (), id="another scheduler"),
+    ],
+)
+async def test_tells_of_extenders(scheduler: str, want_caveats: tuple[str, ...]) -> None:
+    """Only answers about the Pods of a scheduler that has extenders get the caveat."""
+    claims = Claims(extended=frozenset({"default-scheduler"}))
+    harness = await stage(node_json(), pod_json(scheduler=scheduler), claims=claims)
+    assert (await _plan(harness, "a", dry_run=True)).diagnosis.caveats == want_caveats
+
+
 async def test_counts_pods_of_others_as_they_come() -> None:
     """Room that another scheduler took is gone, also where that overcommits a Node."""
     harness = await stage(node_json(cpu="2"), pod_json("theirs", on="n1", cpu="3", scheduler="other"), pod_json("a"))
