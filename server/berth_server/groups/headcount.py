@@ -35,15 +35,16 @@ class Headcount:
         return self.there + self.coming >= self.minimum
 
 
-def headcount(state: ClusterState, group: Group) -> Headcount:
-    """Count a group of a valid tree as of now."""
+def headcount(state: ClusterState, group: Group, *, with_succeeded: bool = True) -> Headcount:
+    """Count a group of a valid tree as of now. A decision counts without the members that have succeeded."""
     if group.kind != POD_GROUP:
-        return _of_children(group, [headcount(state, child) for child in state.groups.children(group)])
+        children = state.groups.children(group)
+        return _of_children(group, [headcount(state, each, with_succeeded=with_succeeded) for each in children])
     there = coming = active = waiting = 0
     for uid in state.groups.linked(group):
         item = state.items[uid]
         if item.stage is Stage.TERMINAL:
-            there += item.succeeded
+            there += with_succeeded and item.succeeded
         elif item.holds_capacity:
             there += 1
             active += 1

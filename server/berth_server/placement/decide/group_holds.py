@@ -117,7 +117,7 @@ class GroupHolds:
         if not found:
             return 0
         group = whole.objects[tree.uid]
-        if not headcount(self._core.state, group).enough_soon:
+        if not headcount(self._core.state, group, with_succeeded=False).enough_soon:
             raise _OutdatedError(f"{group.title} would stay below its minimum of {group.minimum}")
         try:
             ground.placements(tree, ())

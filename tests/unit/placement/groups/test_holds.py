@@ -122,6 +122,8 @@ async def test_what_ends_one_reservation_ends_all(event: Step) -> None:
         pytest.param(lambda h: h.label("Node", "n3", "", **{RACK: "other"}), id="another rack"),
         pytest.param(lambda h: h.label("Node", "n3", "", **{RACK: ""}), id="no rack"),
         pytest.param(lambda h: h.set_status("Pod", "runs", phase="Failed"), id="a running member fails"),
+        pytest.param(lambda h: h.set_status("Pod", "runs", phase="Succeeded"), id="a running member succeeds"),
+        pytest.param(lambda h: h.delete("Pod", "runs"), id="a running member is deleted"),
         pytest.param(lambda h: h.change("PodGroup", "g", {"spec": pod_group("g", 3)["spec"]}), id="minCount rises"),
         pytest.param(lambda h: h.delete("PodGroup", "h"), id="a child is deleted"),
     ],
