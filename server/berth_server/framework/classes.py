@@ -19,7 +19,7 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.scored import Scored, scored
 from berth_server.framework.speakers import Speakers, SpeakingFilter, guarded
 from berth_server.objects.item import Item
-from berth_server.state.pool import Columns
+from berth_server.state.pool import Columns, Pool
 from berth_server.state.view import Rows, View
 
 MAX_CLASSES = 256
@@ -39,6 +39,7 @@ class _Class:
     by_row: tuple[RowChain, RowLeading, Prepared] | None
     """The filters and the one that leads, if all can be asked about one row."""
     scored: Scored | None
+    pool: Pool
     columns: Columns
     capacity_generation: int
     facet_generation: int
@@ -121,6 +122,11 @@ class ClassCache:
         )
 
     def _keep(self, slot: Hashable, known: _Class) -> None:
+        newest = next(reversed(self._classes.values()), known)
+        if newest.columns is not known.columns:
+            # A class of an old layout is never found again, and keeps all columns of that layout alive.
+            for old in [at for at, each in self._classes.items() if not each.pool.has_layout(each.columns)]:
+                del self._classes[old]
         self._classes[slot] = known
         if len(self._classes) > MAX_CLASSES:
             self._classes.popitem(last=False)
@@ -156,6 +162,7 @@ def _compute(cycle: Cycle) -> _Class | None:
         leader,
         by_row,
         totals,
+        view.pool,
         view.columns,
         view.pool.capacity_generation,
         view.pool.facet_generation,

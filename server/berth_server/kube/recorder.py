@@ -111,7 +111,7 @@ class EventRecorder:
             elif known.created and now - known.told >= REPEAT_SECONDS and self._enqueue(known):
                 known.told = now
         self._series.move_to_end(key)
-        if len(self._series) > MAX_SERIES:
+        while len(self._series) > MAX_SERIES or now - next(iter(self._series.values())).last > SERIES_SECONDS:
             self._series.popitem(last=False)
 
     async def run(self) -> None:

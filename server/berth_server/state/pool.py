@@ -119,6 +119,10 @@ class Pool:
             self._columns = self._lay_out()
         return self._columns
 
+    def has_layout(self, columns: Columns) -> bool:
+        """Whether these are still its columns. Lays nothing out."""
+        return columns is self._columns
+
     def candidates(self) -> Sequence[Candidate]:
         """Return the candidates by row, as of now."""
         self.columns()

@@ -109,3 +109,13 @@ def test_the_number_of_classes_is_bounded() -> None:
     assert len(desk.engine.classes) == classes.MAX_CLASSES
     kept: list[Any] = list(desk.engine.classes._classes)
     assert (("runs", 1),) in [requests for _, requests, _ in kept]
+
+
+def test_classes_of_an_old_layout_are_dropped() -> None:
+    """Each would keep a whole copy of its pool's columns alive."""
+    desk = Desk()
+    for number in range(5):
+        see(desk.state, candidate(f"new-{number}"))
+        desk.row(item("a", requests={"runs": 2 * number + 1}))
+        desk.row(item("b", requests={"runs": 2 * number + 2}))
+    assert len(desk.engine.classes) == 2

@@ -9,7 +9,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from berth_server.kube.connection import Answer, Connection
-from berth_server.kube.recorder import MAX_QUEUED, MAX_SERIES, EventRecorder
+from berth_server.kube.recorder import MAX_QUEUED, MAX_SERIES, SERIES_SECONDS, EventRecorder
 from berth_server.kube.verdicts import UnavailableError
 from berth_server.observability.metrics import Metrics
 from berth_server.placement.ports import ObjectRef
@@ -179,6 +179,14 @@ async def test_what_is_remembered_is_bounded(bench: Bench) -> None:
         bench.waits(f"r{number}")
         await bench.send() if bench.recorder._queue.full() else None
     assert len(bench.recorder._series) <= MAX_SERIES
+
+
+async def test_a_series_that_is_over_is_forgotten(bench: Bench) -> None:
+    """Memory follows the recent Events, not the age of the process."""
+    for name in "abc":
+        bench.now += 0.6 * SERIES_SECONDS
+        bench.waits(name)
+    assert [uid for uid, _ in bench.recorder._series] == ["ns/b", "ns/c"]
 
 
 async def test_a_long_note_is_cut(bench: Bench) -> None:
