@@ -87,6 +87,9 @@ class GroupKeys:
         before, after = self._seen.pop(uid, None), groups.get(uid)
         if after is not None:
             self._seen[uid] = after
+        else:
+            # Its key may have outlived its leaves, through an attempt that was in flight when they went.
+            self._bring_up(uid, self._core.clock.monotonic())
         if before is not None and after is not None and _rules(before) == _rules(after):
             return []
         moved: list[Item] = []

@@ -1,5 +1,7 @@
 """Trees of groups that change while they are being bound, and clocks that step while they wait."""
 
+from itertools import permutations
+
 import pytest
 
 from berth_server.placement.ports import RefusedError
@@ -48,3 +50,19 @@ async def test_a_retry_delay_ends_whatever_the_wall_clock_does(failed_ago: int, 
     await harness.advance(1)
     await harness.drive()
     assert len(harness.placements()) == 2
+
+
+@pytest.mark.parametrize("steps", list(permutations(("leaf", "root", "member", "driver"))), ids=", ".join)
+async def test_a_deleted_tree_leaves_no_key(steps: tuple[str, ...]) -> None:
+    """During an attempt the tree's parts are deleted and its driver is lost, in any order."""
+    harness = await stage(composite("c", 1), pod_group("g", 1, parent="c"), member_run("a"))
+    (popped,) = harness.service.work.take(1)
+    objects = {"leaf": ("PodGroup", "g"), "root": ("CompositePodGroup", "c"), "member": ("Run", "a")}
+    for step in steps:
+        if step == "driver":
+            harness.service.abandon([popped.attempt_id])
+        else:
+            await harness.delete(*objects[step])
+        harness.pump()
+        harness.core.reader.let_time_pass()
+    assert not len(harness.core.queue)
