@@ -65,6 +65,8 @@ class ClassCache:
         what the plugins prepared for the class.
         """
         view = cycle.view
+        if not len(view.columns):
+            return None  # an empty pool is made anew for each view, so its class would never be found again
         slot, known = self._find(cycle)
         if known is None:
             known = _compute(cycle)

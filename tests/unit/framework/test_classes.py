@@ -119,3 +119,9 @@ def test_classes_of_an_old_layout_are_dropped() -> None:
         desk.row(item("a", requests={"runs": 2 * number + 1}))
         desk.row(item("b", requests={"runs": 2 * number + 2}))
     assert len(desk.engine.classes) == 2
+
+
+def test_no_class_is_kept_for_an_empty_pool() -> None:
+    """Runs of a runtime without Pods must not push useful classes out."""
+    desk = Desk()
+    assert (desk.row(item("lost", runtime="none")), len(desk.engine.classes)) == (-1, 0)
