@@ -6,6 +6,7 @@ collector belongs to the process, so a server embedded in another program must n
 """
 
 import asyncio
+import ctypes
 import gc
 import sys
 import time
@@ -20,6 +21,9 @@ PAUSE_SECONDS: Final = 0.003
 """CPU time of a collection above which its survivors are frozen."""
 THAW_SECONDS: Final = 3600.0
 THAW_GROWTH: Final = 1.25
+TRIM_SECONDS: Final = 60.0
+_MALLOC_TRIM: Final = getattr(ctypes.CDLL(None), "malloc_trim", None)
+"""Of glibc, which keeps the free pages inside its heap. Under steady TLS traffic they grow by megabytes an hour."""
 
 
 @contextmanager
@@ -43,6 +47,7 @@ class Collector:
         self._log = log
         self._cpu = cpu
         self._thaw_at = monotonic() + THAW_SECONDS
+        self._trim_at = monotonic() + TRIM_SECONDS
         self._blocks = sys.getallocatedblocks()
 
     async def run(self) -> None:
@@ -61,6 +66,9 @@ class Collector:
             self._thaw_at = self._monotonic() + THAW_SECONDS
             if sys.getallocatedblocks() > THAW_GROWTH * self._blocks:
                 self._thaw()
+        if _MALLOC_TRIM is not None and self._monotonic() >= self._trim_at:
+            self._trim_at = self._monotonic() + TRIM_SECONDS
+            _MALLOC_TRIM(ctypes.c_size_t(0))
 
     def _thaw(self) -> None:
         """Free the reference cycles that became garbage after they were frozen; nothing else can."""
