@@ -182,7 +182,7 @@ async def test_upgrade(release: Release, handovers: Handovers) -> None:
 async def test_a_gang_is_simulated_and_then_placed() -> None:
     """Simulating changes no resourceVersion and reserves nothing; once applied, the gang goes where it said."""
     await follow_the_notes()
-    state = f"kubectl get runs,podgroups -o jsonpath={{..resourceVersion}}; {BERTH} get reservations"
+    state = f"kubectl get runs,podgroups -o custom-columns=:metadata.resourceVersion; {BERTH} get reservations"
     before = await sh(state)
     assert "python-0 (2)" in await sh(f"{BERTH} simulate -f examples/gang.yaml")
     assert await sh(state) == before
