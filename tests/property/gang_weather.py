@@ -94,7 +94,11 @@ class GangWeather:
             case "gone" if items:
                 await harness.delete(kind, rng.choice(items).name)
             case "claim" if found := [item for item in items if item.holds_capacity]:
-                await harness.set_status(kind, rng.choice(found).name, phase="Running")
+                # The view lags: the item may have ended, and no worker starts such an item again.
+                item = rng.choice(found)
+                stored = harness.api.get(harness.ref(kind, item.name, item.namespace))
+                if stored["status"].get("phase") not in ("Succeeded", "Failed"):
+                    await harness.set_status(kind, item.name, phase="Running")
             case "end" if found := [item for item in items if item.stage is Stage.ACTIVE]:
                 await harness.set_status(kind, rng.choice(found).name, phase=rng.choice(("Succeeded", "Failed")))
             case "place":
