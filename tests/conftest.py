@@ -1,6 +1,5 @@
 """Fixtures of all tests."""
 
-import hashlib
 import os
 import secrets
 
@@ -15,19 +14,26 @@ settings.load_profile("berth")
 
 def base_seed() -> int:
     """Return the seed of this run's random worlds: BERTH_SEED, else new with every run and alike in its workers."""
-    given = os.environ.get(SEED_VARIABLE)
-    if given:
-        return int(given)
-    run = os.environ.get("PYTEST_XDIST_TESTRUNUID")
-    if run is None:
-        run = os.environ.setdefault("BERTH_RUN", secrets.token_hex(8))
-    return int.from_bytes(hashlib.sha256(run.encode()).digest()[:4])
+    if not os.environ.get(SEED_VARIABLE):
+        os.environ[SEED_VARIABLE] = str(secrets.randbits(32))
+    return int(os.environ[SEED_VARIABLE])
 
 
 @pytest.fixture(scope="session")
 def seed() -> int:
     """Seed of this run's random worlds."""
     return base_seed()
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """Print the seed after a failure, because `-q` hides the header."""
+    if terminalreporter.stats.get("failed"):
+        terminalreporter.write_line(pytest_report_header())
+
+
+def pytest_configure() -> None:
+    """Choose the seed before workers start, so that they inherit it."""
+    base_seed()
 
 
 def pytest_report_header() -> str:
