@@ -14,6 +14,7 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
+import aiohttp
 import msgspec
 
 from tests.cluster.processes import Cluster, unverified
@@ -241,6 +242,31 @@ async def passing(exchange: Exchange) -> None:
         exchange.reset()
         return
     await exchange.relay()
+
+
+@asynccontextmanager
+async def pooling() -> AsyncIterator[Fault]:
+    """Yield what passes requests on over kept connections. A TLS handshake costs more than the write that follows it.
+
+    Only for requests whose answer is one JSON object.
+    """
+
+    async def pooled(exchange: Exchange) -> None:
+        request = exchange.request
+        headers = dict(line.split(": ", 1) for line in request.head.decode().split("\r\n")[1:-2])
+        del headers["Connection"]
+        url = exchange.cluster.url + request.target
+        try:
+            async with session.request(request.method, url, headers=headers, data=request.body) as answer:
+                body = msgspec.Raw(await answer.read())
+        except aiohttp.ClientError:
+            exchange.reset()
+            return
+        exchange.code = answer.status
+        await exchange.reply(answer.status, body, retry_after=answer.headers.get("Retry-After", ""))
+
+    async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0, ssl=unverified())) as session:
+        yield pooled
 
 
 async def _read(reader: asyncio.StreamReader) -> Request:

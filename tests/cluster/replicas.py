@@ -18,8 +18,9 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from berth_server.kube.connection import UNACKNOWLEDGED_SECONDS, WRITE_CONNECT_SECONDS
 from berth_server.kube.election import Timing
+from tests.cluster.berth import until
 from tests.cluster.processes import Cluster, free_port
-from tests.cluster.proxy import Exchange, Fault, Proxy, Request, passing, proxying
+from tests.cluster.proxy import Exchange, Fault, Proxy, Request, passing, pooling, proxying
 from tests.e2e.process import Process
 
 _TIMING = Timing()
@@ -42,16 +43,18 @@ class Replica:
     """One process. `writes`: when each of its writes came to its proxy, and what it was.
 
     `lease_fault`: what happens to its requests about the Lease. `renewed`: when its last renewal was passed on.
-    `late`: how many writes came after its fence time.
+    `renewals`: how many were accepted. `late`: how many writes came after its fence time.
     """
 
     process: Process
     proxy: Proxy
     stack: AsyncExitStack
     metrics_url: str
+    forward: Fault
     writes: list[tuple[float, str]] = field(default_factory=list)
     lease_fault: Fault = passing
     renewed: float = -inf
+    renewals: int = 0
     late: int = 0
 
     async def until_serving(self) -> None:
@@ -66,6 +69,18 @@ class Replica:
     async def exit_code(self) -> int:
         """Wait until it has ended."""
         return await asyncio.to_thread(self.process.exit_code)
+
+    async def leads_on(self) -> bool:
+        """Wait until a leader has either ended or kept its lease, and return whether it kept it."""
+        # One that gives up may still have a renewal on its way, and release the Lease after it.
+        enough, popen = self.renewals + 3, self.process.popen
+        await until(lambda: popen.poll() is not None or self.renewals >= enough, "the leader renews or ends")
+        return popen.poll() is None
+
+    def take_late(self) -> int:
+        """Return the number of late writes since this was last asked."""
+        late, self.late = self.late, 0
+        return late
 
     def last_words(self) -> str:
         """Return the end of what it said."""
@@ -82,7 +97,7 @@ class Replica:
         """Take note of a write, and pass it on."""
         self.writes.append((time.monotonic(), f"{exchange.request.method} {exchange.request.target}"))
         self.late += time.monotonic() > self.renewed + FENCE_SECONDS
-        await passing(exchange)
+        await self.forward(exchange)
 
     async def carry_lease(self, exchange: Exchange) -> None:
         """Do to a request about the Lease what the test says."""
@@ -90,6 +105,7 @@ class Replica:
         if exchange.request.method != "GET" and self.lease_fault is passing:
             self.renewed = time.monotonic()
         await self.lease_fault(exchange)
+        self.renewals += exchange.request.method != "GET" and exchange.code == 200
         if exchange.code == 409:
             self.renewed = before
 
@@ -109,6 +125,7 @@ class Replica:
 async def start(cluster: Cluster, *flags: str, user: str = "admin") -> Replica:
     """Start a replica; it is not waited for. See `skewed` for its wall clock."""
     stack = AsyncExitStack()
+    forward = await stack.enter_async_context(pooling())
     proxy = await stack.enter_async_context(proxying(cluster))
     # An address that no other test uses: nobody takes the port while the process starts.
     metrics = f"127.0.0.2:{free_port()}"
@@ -117,7 +134,7 @@ async def start(cluster: Cluster, *flags: str, user: str = "admin") -> Replica:
         *("--log-format", "json", "--listen", "127.0.0.1:0", "--metrics-listen", metrics, "--events", "off", *flags),
         wrapper=(sys.executable, "-m", "tests.cluster.skewed"),
     )
-    replica = Replica(process, proxy, stack, f"http://{metrics}/metrics")
+    replica = Replica(process, proxy, stack, f"http://{metrics}/metrics", forward)
     proxy.always(is_write, replica.carry_write)
     proxy.always(is_of_lease, replica.carry_lease)
     return replica

@@ -69,7 +69,7 @@ class Scene:
         await asyncio.gather(*map(self.tenant.next_bind, RATES))
         outcome.overcommits = len(self.tenant.ledger.overcommits) - sum(each.overcommits for each in self.outcomes)
         self.outcomes.append(outcome)
-        assert outcome.overcommits <= outcome.late <= (CONNECTIONS if outcome.fault == "SIGSTOP" else 0), outcome
+        assert outcome.overcommits <= outcome.late <= (CONNECTIONS if fault.startswith("freeze") else 0), outcome
         if outcome.overcommits:
             want = counted + outcome.overcommits
             await until(lambda: follower.metric("berth_overcommits_total") >= want, "each overcommit is counted")
@@ -124,9 +124,12 @@ async def restart(scene: Scene) -> Outcome:
     await asyncio.sleep(AWAY_SECONDS)
     scene.cluster.apiserver.start()
     await asyncio.to_thread(scene.cluster.wait_ready)
-    outcome = Outcome("API server restarted", await scene.tenant.next_bind() - began)
-    await _put_right(scene)
-    return outcome
+    seconds = await scene.tenant.next_bind() - began
+    if await scene.pair.leader.leads_on():
+        assert not scene.pair.follower.writes
+        return Outcome("API server restarted, leads on", seconds, scene.pair.leader.take_late())
+    await scene.pair.follower_leads()
+    return await _outcome(scene, "API server restarted", seconds)
 
 
 async def step_clocks(scene: Scene, hours: int) -> Outcome:
@@ -174,13 +177,13 @@ async def _frozen(scene: Scene, seconds: float) -> Outcome:
     taken = asyncio.create_task(_taken_over(scene))
     await asyncio.sleep(seconds)
     old.process.signal(signal.SIGCONT)
-    ended = asyncio.create_task(old.exit_code())
-    # It lost the lease, which shows soon; or it was not away for long enough, and leads on.
-    await asyncio.wait((ended, taken), timeout=12, return_when=asyncio.FIRST_COMPLETED)
-    if not ended.done() and not taken.done():
-        old.process.signal(signal.SIGTERM)
+    bound = await scene.tenant.next_bind()
+    if await old.leads_on():
+        taken.cancel()
+        assert not scene.pair.follower.writes
+        return Outcome("SIGSTOP, leads on", bound - began, old.take_late())
     bound = await taken
-    assert await ended in {0, 1}
+    assert await old.exit_code() == 1, old.last_words()
     return await _outcome(scene, "SIGSTOP", bound - began)
 
 
@@ -192,7 +195,7 @@ async def _lost(scene: Scene, fault: str, began: float) -> Outcome:
 
 async def _taken_over(scene: Scene) -> float:
     """Wait for the next leader; return when the first bind after that was seen."""
-    await scene.pair.follower_leads()
+    await until(lambda: bool(scene.pair.follower.writes), "the follower writes")
     return await scene.tenant.next_bind()
 
 
@@ -202,16 +205,7 @@ async def _outcome(scene: Scene, fault: str, seconds: float) -> Outcome:
     # A lease that is released ends before its fence time.
     overlapping = sum(at > new.writes[0][0] for at, _ in old.writes) if new.writes else 0
     await scene.pair.replace()
-    return Outcome(fault, seconds, max(old.late, overlapping))
-
-
-async def _put_right(scene: Scene) -> None:
-    """Make two again of what is left after a fault that may have ended either."""
-    pair = scene.pair
-    await asyncio.sleep(12)
-    if pair.leader.process.popen.poll() is not None:
-        await pair.follower_leads()
-        await pair.replace()
+    return Outcome(fault, seconds, max(old.take_late(), overlapping))
 
 
 @asynccontextmanager
