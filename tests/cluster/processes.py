@@ -248,6 +248,8 @@ class Cluster:
             f"--initial-advertise-peer-urls={peers}",
             f"--initial-cluster=default={peers}",
             "--unsafe-no-fsync",
+            # An API server compacts five minutes after its start: one that is restarted often never does.
+            "--auto-compaction-retention=10m",
             "--log-level=error",
         ]
 
