@@ -5,7 +5,7 @@ The clock moves on as soon as the server has dealt with a tick, so a day takes a
 
 import asyncio
 import json
-import resource
+import os
 import sys
 import time
 import urllib.request
@@ -30,6 +30,7 @@ from tests.cluster.api import admin
 from tests.cluster.berth import PATIENCE
 from tests.cluster.processes import Cluster
 from tests.cluster.tenant import BOTH_KINDS
+from tests.e2e.process import resident_bytes
 from tests.endurance.churn import TICK_SECONDS, ApiWrites, Churn, EmbeddedWrites
 from tests.fakes.clock import FakeClock, rest
 
@@ -101,9 +102,8 @@ class Day:
         """Scrape the metrics, and measure the process."""
         series = await asyncio.to_thread(self._series)
         await self._caught_up()
-        pages = int(Path("/proc/self/statm").read_text().split()[1])
         descriptors = len(list(Path("/proc/self/fd").iterdir()))
-        mib = pages * resource.getpagesize() / 2**20
+        mib = resident_bytes(os.getpid()) / 2**20
         return Sample(mib, sys.getallocatedblocks(), len(asyncio.all_tasks()), descriptors, series)
 
     def _series(self) -> int:

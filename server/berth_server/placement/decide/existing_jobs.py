@@ -6,22 +6,20 @@ A Job's Pods and PodGroup have generated names, so a manifest can't replace them
 from collections.abc import Sequence
 from itertools import chain, count, islice
 
-from berth_server.groups.ground import Pause, chunks
 from berth_server.objects.item import Item, Stage
+from berth_server.placement.decide.steps import ShortSteps
 from berth_server.placement.questions import JOB_NAME_LABEL, InlineGroup
 from berth_server.state.cluster import ClusterState
 
 
-async def pods_of_jobs(state: ClusterState, inline: InlineGroup, pause: Pause) -> dict[str, list[Item]]:
+async def pods_of_jobs(state: ClusterState, inline: InlineGroup, steps: ShortSteps) -> dict[str, list[Item]]:
     """Return, by name of each given Job, its Pods that are in a group and are not ending or ended."""
     found: dict[str, list[Item]] = {each.job: [] for each in inline.objects if each.job}
-    for some in chunks(list(state.items.values()) if found else []):
-        await pause()
-        for item in some:
-            if item.group and item.namespace == inline.namespace:
-                pods = found.get(item.labels.get(JOB_NAME_LABEL, ""))
-                if pods is not None and item.stage is not Stage.TERMINAL and not item.terminating:
-                    pods.append(item)
+    async for item in steps.each(list(state.items.values()) if found else []):
+        if item.group and item.namespace == inline.namespace:
+            pods = found.get(item.labels.get(JOB_NAME_LABEL, ""))
+            if pods is not None and item.stage is not Stage.TERMINAL and not item.terminating:
+                pods.append(item)
     return found
 
 
