@@ -1,5 +1,6 @@
 """What a plugin says of one row in plain integers is what it says of it in arrays, however odd the Node is."""
 
+from dataclasses import replace
 from random import Random
 from typing import Any
 
@@ -12,6 +13,7 @@ from berth_server.framework.profile import build
 from berth_server.framework.speakers import prepare
 from berth_server.kinds.pod.candidate import NODES, candidate_of
 from berth_server.kinds.pod.plugins import PLUGINS
+from berth_server.objects.item import Stage
 from berth_server.state.cluster import ClusterState
 from tests.conftest import base_seed
 from tests.unit.kinds.pod.nodes_builders import node, pod, state_of
@@ -29,17 +31,18 @@ ASKED: tuple[dict[str, str], ...] = (
 
 @pytest.mark.parametrize("strategy", ["LeastAllocated", "MostAllocated", "RequestedToCapacityRatio"])
 def test_one_row_is_judged_and_scored_as_all_are(strategy: str) -> None:
-    """Codes and keys of every row of random Nodes: full, overcommitted, without a resource, beyond float64."""
+    """Codes and keys of random Nodes: full, overcommitted, nominated, without a resource, beyond float64."""
     rng = Random(base_seed())
     choice = PluginConfig("NodeResourcesFit", arguments={"scoringStrategy": strategy}, path="plugins[0]")
     profile = build("default", (choice,), PLUGINS)
     codes_seen: set[int] = set()
-    asked_of_one = 0
+    asked_of_one = nominated = 0
     for number in range(WORLDS):
         state = _world(rng, f"w{number}", odd=rng.random() < 0.7)
         item = pod("asked", containers=[{"name": "main", "resources": {"requests": rng.choice(ASKED)}}])
         view = state.view(item)
         speakers = prepare(profile, item, view)
+        nominated += view.nominated is not None
         rows = range(len(view.columns))
         for plugin, _, prepared in speakers.filters:
             if isinstance(plugin, RowFilter):
@@ -53,6 +56,7 @@ def test_one_row_is_judged_and_scored_as_all_are(strategy: str) -> None:
                 asked_of_one += 1
 
     assert codes_seen >= {0, 1, 2, 3, 5}
+    assert nominated
     assert asked_of_one >= WORLDS
 
 
@@ -72,6 +76,8 @@ def _world(rng: Random, name: str, *, odd: bool) -> ClusterState:
             on=f"{name}-{rng.randrange(12)}",
             containers=[{"name": "main", "resources": {"requests": wants}}],
         )
+        if rng.random() < 0.2:
+            there = replace(there, stage=Stage.PENDING, assigned_name="", nominated=there.assigned_name)
         state.put_item(there)
     state.take_facts()
     assert len(state.pools[NODES]) == 12

@@ -5,8 +5,9 @@ found once, when it is computed; nothing here keeps a verdict.
 """
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from berth_server.framework.contracts import Leading, Patched, Prepared, RowFilter, RowLeading, RowScore
 from berth_server.framework.profile import Profile
@@ -17,8 +18,7 @@ FEW: Final = 12
 """Up to so many changed rows are cheaper one by one."""
 
 
-@dataclass(frozen=True, slots=True)
-class RowChain:
+class RowChain(Struct, frozen=True):
     """The filters that speak, in the order of the profile."""
 
     filters: list[tuple[RowFilter, int, Prepared]]

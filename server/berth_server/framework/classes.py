@@ -31,7 +31,7 @@ MAX_CODES = 256
 class _Class:
     """Verdicts of one class on one layout of one pool, as of a position in the pool's log."""
 
-    key: tuple[Hashable, ...]
+    key: list[Hashable]
     speakers: Speakers
     """What they prepared holds for every item of the class on this layout."""
     leading: tuple[Leading, Prepared] | None
@@ -116,12 +116,13 @@ class ClassCache:
     def _holds(self, known: _Class, cycle: Cycle) -> bool:
         """Whether what is known speaks of this layout, and of an item about which the same plugins speak."""
         view, item = cycle.view, cycle.item
-        return (
-            known.capacity_generation == view.pool.capacity_generation
-            and known.facet_generation == view.pool.facet_generation
-            and known.key == _key(known.speakers.speaking, item)
-            and all(guarded(plugin.NAME, plugin.prepare, item, view) is None for plugin in known.speakers.silent)
-        )
+        if (
+            known.capacity_generation != view.pool.capacity_generation
+            or known.facet_generation != view.pool.facet_generation
+            or known.key != _key(known.speakers.speaking, item)
+        ):
+            return False
+        return not [each for each in known.speakers.silent if guarded(each.NAME, each.prepare, item, view) is not None]
 
     def _keep(self, slot: Hashable, known: _Class) -> None:
         newest = next(reversed(self._classes.values()), known)
@@ -137,9 +138,9 @@ class ClassCache:
         return len(self._classes)
 
 
-def _key(speaking: Sequence[Plugin], item: Item) -> tuple[Hashable, ...]:
+def _key(speaking: Sequence[Plugin], item: Item) -> list[Hashable]:
     """Everything of the item that the verdict of those who speak depends on."""
-    return tuple(plugin.class_key(item) for plugin in speaking)
+    return [plugin.class_key(item) for plugin in speaking]
 
 
 def _compute(cycle: Cycle) -> _Class | None:
@@ -219,7 +220,7 @@ def _patch_row(known: _Class, chain: RowChain, leader: RowLeading, prepared: Pre
     known.codes[row] = code
     known.counts[before] -= 1
     known.counts[code] += 1
-    values = guarded(leader.NAME, leader.measure_row, prepared, view, row, feasible=not code)
+    values = guarded(leader.NAME, leader.measure_row, prepared, view, row, code)
     for whole, value in zip(known.measures, values, strict=True):
         whole[row] = value
 

@@ -194,8 +194,8 @@ class Comparable(Leading, Protocol):
 class RowLeading(Leading, Protocol):
     """A Leading score that can be asked about one row in plain numbers."""
 
-    def measure_row(self, prepared: Prepared, view: View, row: int, *, feasible: bool) -> Sequence[float]:
-        """Return the values that `measure` gives that row."""
+    def measure_row(self, prepared: Prepared, view: View, row: int, code: int) -> Sequence[float]:
+        """Return the values that `measure` gives that row. It is feasible if its `code` is 0."""
         ...
 
 

@@ -1,6 +1,6 @@
 """One cycle for one item: PreFilter, Filter, Score, choose. Pure: the same item on the same view, the same answer."""
 
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, Final
@@ -77,14 +77,19 @@ class Cycle:
 
     def judge(self, row: int, waived: Container[int] = ()) -> int:
         """Return what `filter` says of one row. Rejections with a `waived` code do not count."""
-        for code in self._rejections(row):
-            if code not in waived:
-                return code
+        for plugin, offset, prepared in self.speakers.filters:
+            verdict = self._verdict(plugin, prepared, row)
+            if verdict and verdict + offset not in waived:
+                return verdict + offset
         return 0
 
     def filter_all(self, row: int) -> list[int]:
         """Ask every filter about one row: the codes, as in `filter`, of all that reject it."""
-        return list(self._rejections(row))
+        return [
+            verdict + offset
+            for plugin, offset, prepared in self.speakers.filters
+            if (verdict := self._verdict(plugin, prepared, row))
+        ]
 
     def verdicts(self) -> NDArray[np.uint8]:
         """Ask every filter about every row: for each that has something to say a line of codes, as in `filter`."""
@@ -161,13 +166,11 @@ class Cycle:
         keys = guarded(plugin.NAME, plugin.score, prepared, self.view, rows)
         return _checked(plugin.NAME, guarded(plugin.NAME, plugin.normalize, keys), len(rows))
 
-    def _rejections(self, row: int) -> Iterator[int]:
-        """Ask one filter after another about one row."""
-        only = slice(row, row + 1)
-        for plugin, offset, prepared in self.speakers.filters:
-            verdict = int(guarded(plugin.NAME, plugin.filter, prepared, self.view, only)[0])
-            if verdict:
-                yield verdict + offset
+    def _verdict(self, plugin: Filter, prepared: Prepared, row: int) -> int:
+        by_row = self.profile.row_filters.get(plugin.NAME)
+        if by_row is not None:
+            return int(guarded(plugin.NAME, by_row.filter_row, prepared, self.view, row))
+        return int(guarded(plugin.NAME, plugin.filter, prepared, self.view, slice(row, row + 1))[0])
 
     def _of_code(self, code: int) -> tuple[Filter, int, Prepared]:
         for plugin, offset, prepared in self.speakers.filters:

@@ -5,9 +5,9 @@ ranking the rest, where one plugin alone decides. They agree, and a property tes
 """
 
 from collections.abc import Hashable, Mapping, Sequence
-from dataclasses import dataclass
 
 import numpy as np
+from msgspec import Struct
 
 from berth_server.framework.classes import ClassCache
 from berth_server.framework.contracts import Alike
@@ -18,8 +18,7 @@ from berth_server.objects.item import Item
 from berth_server.state.view import View
 
 
-@dataclass(frozen=True, slots=True)
-class Decision:
+class Decision(Struct, frozen=True):
     """The row that an item goes to (-1: none), and how many rows have each code; live until the next decision."""
 
     row: int

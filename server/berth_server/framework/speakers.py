@@ -4,8 +4,9 @@ A plugin that has nothing to say is asked nothing more. Whatever a plugin raises
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Any
+
+from msgspec import Struct
 
 from berth_server.framework.contracts import Filter, Leading, Plugin, PluginError, Prepared, Score
 from berth_server.framework.profile import Profile
@@ -16,8 +17,7 @@ SpeakingFilter = tuple[Filter, int, Prepared]
 """A filter, the offset of its codes in the profile's reasons, and what it prepared."""
 
 
-@dataclass(frozen=True, slots=True)
-class Speakers:
+class Speakers(Struct, frozen=True):
     """`scores`: all scoring plugins, with None where one has nothing to say. `silent`: all that have nothing to say."""
 
     filters: list[SpeakingFilter]
@@ -48,47 +48,33 @@ def prepare(profile: Profile, item: Item, view: View) -> Speakers:
     filters: list[SpeakingFilter] = []
     speaking: list[Plugin] = []
     silent: list[Plugin] = []
+    # What filters and scores prepares once.
+    known: dict[str, Prepared | None] = {}
     offset = 0
     for plugin in profile.filters:
-        prepared = guarded(plugin.NAME, plugin.prepare, item, view)
+        prepared = known[plugin.NAME] = guarded(plugin.NAME, plugin.prepare, item, view)
         if prepared is not None:
             filters.append((plugin, offset, prepared))
         (silent if prepared is None else speaking).append(plugin)
         offset += len(plugin.REASONS)
-    # What filters and scores prepares once.
-    known = {id(plugin): prepared for plugin, _, prepared in filters} | {id(plugin): None for plugin in silent}
-    scores = [
-        (
-            plugin,
-            weight,
-            known[id(plugin)] if id(plugin) in known else guarded(plugin.NAME, plugin.prepare, item, view),
-        )
-        for plugin, weight in profile.scores
-    ]
-    for score, _, prepared in scores:
-        if id(score) not in known:
+    scores = []
+    for score, weight in profile.scores:
+        if score.NAME not in known:
+            prepared = known[score.NAME] = guarded(score.NAME, score.prepare, item, view)
             (silent if prepared is None else speaking).append(score)
-    leaders = [
-        (index, leader, prepared)
-        for index, (leader, (_, _, prepared)) in enumerate(zip(profile.leaders, scores, strict=True))
-        if prepared is not None
-    ]
-    leading: tuple[Leading, Prepared] | None = None
-    beside: tuple[int, Leading] | None = None
-    able = [(index, leader, prepared) for index, leader, prepared in leaders if leader is not None]
-    if len(able) == 1:
-        index, leader, prepared = able[0]
-        if len(leaders) == 1:
-            leading = (leader, prepared)
-        else:
-            beside = (index, leader)
+        scores.append((score, weight, known[score.NAME]))
+    scoring = [index for index, (_, _, prepared) in enumerate(scores) if prepared is not None]
+    able = [(index, leader) for index in scoring if (leader := profile.leaders[index]) is not None]
+    leading, beside = None, able[0] if len(able) == 1 else None
+    if beside is not None and len(scoring) == 1:
+        leading, beside = (beside[1], known[beside[1].NAME]), None
     return Speakers(filters, scores, leading, beside, tuple(speaking), tuple(silent))
 
 
-def guarded(plugin: str, call: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
+def guarded(plugin: str, call: Callable[..., Any], *arguments: Any) -> Any:
     """Call a plugin; what it raises becomes a PluginError."""
     try:
-        return call(*arguments, **named)
+        return call(*arguments)
     except PluginError:
         raise
     except Exception as error:

@@ -106,7 +106,10 @@ class NodeResourcesFit(Flat):
         """See RowFilter."""
         capacity, taken = view.columns.capacity, view.used
         for (_, needs), index, code in prepared.asked:
-            if index < 0 or capacity.item(index, row) - taken.item(index, row) < needs:
+            if index < 0:
+                return code
+            kept = 0 if view.nominated is None else view.nominated.item(index, row)
+            if capacity.item(index, row) - taken.item(index, row) - kept < needs:
                 return code
         return 0
 

@@ -62,10 +62,10 @@ class LeastLoaded:
         del view
         return prepared.masked(rows, feasible)
 
-    def measure_row(self, prepared: LoadOrder, view: View, row: int, *, feasible: bool) -> Sequence[float]:
+    def measure_row(self, prepared: LoadOrder, view: View, row: int, code: int) -> Sequence[float]:
         """See RowLeading."""
         del view
-        return prepared.masked_row(row, feasible=feasible)
+        return prepared.masked_row(row, feasible=not code)
 
     def leader_beside(
         self, prepared: LoadOrder, view: View, measures: Sequence[NDArray[Any]], others: Int64s, weight: int

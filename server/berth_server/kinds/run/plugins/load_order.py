@@ -21,9 +21,9 @@ from berth_server.state.pool import Columns, Int64s, of_rows
 from berth_server.state.view import Rows, View
 
 _DENOMINATOR_BOUND: Final = 2**50
-_TOO_FULL: Final = np.int64(2**62)
+_TOO_FULL: Final = 2**62
 """Stands for a load that int64 can't hold: a Pod overcommitted beyond measure. Such loads are settled in Fractions."""
-_NONE: Final = np.int64(2**63 - 1)
+_NONE: Final = 2**63 - 1
 _NEAR: Final = 1e-12
 """Relative. Far above the error of a few float64 operations, which is below 1e-15 for each resource."""
 
@@ -50,7 +50,7 @@ class LoadOrder:
     def __init__(self, view: View, requests: tuple[tuple[str, int], ...]) -> None:
         self._columns = view.columns
         self._used = view.used
-        self._asked = np.zeros((len(view.columns.resources), 1), np.int64)
+        self._asked = [0] * len(view.columns.resources)
         for resource, amount in requests:
             index = view.columns.resources.get(resource)
             if index is not None:
@@ -62,14 +62,14 @@ class LoadOrder:
 
     def measure(self, rows: Rows | slice) -> list[NDArray[Any]]:
         """Return (largest, total) per row: int64 and exact, or float64 where the pool has no common denominator."""
-        units = of_rows(self._used, rows) + self._asked
+        used = of_rows(self._used, rows)
+        if self._scale is not None and used.size and (found := self._within_limits(used, self._scale, rows)):
+            return found
+        units = used + np.array(self._asked, np.int64)[:, np.newaxis]
         if self._scale is None:
             capacity = self._columns.capacity[:, rows]
             ratios = np.divide(units, capacity, out=np.zeros(units.shape), where=capacity > 0)
             return [ratios.max(axis=0, initial=0.0), ratios.sum(axis=0)]
-        if (units.max(axis=1, initial=0) <= self._scale.limit_of_all).all():
-            ratios = np.multiply(units, of_rows(self._scale.factor, rows), out=units)
-            return [ratios.max(axis=0, initial=0), ratios.sum(axis=0)]
         beyond = units > self._scale.limit[:, rows]
         ratios = np.where(beyond, 0, units) * self._scale.factor[:, rows]
         counts = (beyond & (self._scale.factor[:, rows] > 0)).any(axis=0)
@@ -78,17 +78,33 @@ class LoadOrder:
             np.where(counts, _TOO_FULL, ratios.sum(axis=0)),
         ]
 
+    def _within_limits(self, used: Int64s, scale: _Scale, rows: Rows | slice) -> list[Int64s] | None:
+        """Measure one resource at a time, which fits the CPU's cache; None if a product may not fit int64."""
+        factor = of_rows(scale.factor, rows)
+        found: list[Int64s] = []
+        for index, asked in enumerate(self._asked):
+            ratios = used[index] + asked
+            if ratios.item(ratios.argmax()) > scale.limit_of_all.item(index):
+                return None
+            ratios *= factor[index]
+            if found:
+                np.maximum(found[0], ratios, out=found[0])
+                found[1] += ratios
+            else:
+                found = [ratios, ratios.copy()]
+        return found
+
     def integers(self, measures: Sequence[NDArray[Any]]) -> tuple[Int64s, Int64s] | None:
         """Return what `measure` gave, as exact integers; None where loads can't be compared as such."""
         if self._scale is None:
             return None
         largest, total = measures
-        return None if len(largest) and largest[largest.argmax()] == _TOO_FULL else (largest, total)
+        return None if len(largest) and largest.item(largest.argmax()) == _TOO_FULL else (largest, total)
 
     def masked(self, rows: Rows | slice, feasible: NDArray[np.bool_]) -> list[NDArray[Any]]:
         """Return what `measure` does, with a largest load beyond all others where a row is not feasible."""
         largest, total = self.measure(rows)
-        if not feasible.all():
+        if np.count_nonzero(feasible) < len(feasible):
             largest = np.where(feasible, largest, np.inf if self._scale is None else _NONE)
         return [largest, total]
 
@@ -98,7 +114,7 @@ class LoadOrder:
             largest, total = self.measure(slice(row, row + 1))
             return (float(largest[0]) if feasible else math.inf), float(total[0])
         scale, most, whole, beyond = self._scale, 0, 0, False
-        for index, asked in enumerate(self._asked[:, 0].tolist()):
+        for index, asked in enumerate(self._asked):
             units, factor = self._used.item(index, row) + asked, scale.factor.item(index, row)
             if units <= scale.limit.item(index, row):
                 most = max(most, units * factor)
@@ -106,8 +122,8 @@ class LoadOrder:
             elif factor:
                 beyond = True
         if beyond:
-            most = whole = int(_TOO_FULL)
-        return (most if feasible else int(_NONE)), whole
+            most = whole = _TOO_FULL
+        return (most if feasible else _NONE), whole
 
     def first(self, masked: Sequence[NDArray[Any]]) -> int:
         """Return the feasible row with the smallest load, of several the first; -1 if no row is feasible."""
@@ -115,15 +131,15 @@ class LoadOrder:
         if not len(largest):
             return -1
         leader = int(largest.argmin())
-        least = largest[leader]
+        least = largest.item(leader)
         if self._scale is None:
             return -1 if least == np.inf else self._settle_first(np.flatnonzero(largest <= least * (1 + _NEAR)))
         if least == _NONE:
             return -1
-        ties = np.flatnonzero(largest == least)
+        (ties,) = (largest == least).nonzero()
         if least == _TOO_FULL:
             return self._settle_first(ties)
-        return int(ties[total[ties].argmin()]) if len(ties) > 1 else leader
+        return int(ties.item(total[ties].argmin())) if len(ties) > 1 else leader
 
     def ranks(self, rows: Rows) -> Int64s:
         """Return dense ranks, 0 for the smallest load; rows share a rank exactly when their loads are equal."""
@@ -149,7 +165,7 @@ class LoadOrder:
         ratios = [
             Fraction(int(used) + int(asked), int(capacity))
             for used, asked, capacity in zip(
-                self._used[:, row], self._asked[:, 0], self._columns.capacity[:, row], strict=True
+                self._used[:, row], self._asked, self._columns.capacity[:, row], strict=True
             )
             if capacity > 0
         ]

@@ -1,7 +1,6 @@
 """Preferred affinity and anti-affinity: the weights of the terms that hold on a Pod, as a share of the best sum."""
 
 from collections.abc import Hashable, Mapping, Sequence
-from functools import partial
 from typing import ClassVar
 
 import numpy as np
@@ -25,10 +24,14 @@ class PreferredRunAffinity:
         spec = parsed(item)
         if not spec.preferred_affinity and not spec.preferred_anti:
             return None
-        counts = partial(view.counts, namespace=item.namespace)
-        terms: list[Int64s] = [np.sign(counts(selector)) * weight for weight, selector in spec.preferred_affinity]
-        terms += [(counts(selector) == 0) * weight for weight, selector in spec.preferred_anti]
-        return sum(terms[1:], terms[0])
+        sums = None
+        for terms, attracts in ((spec.preferred_affinity, True), (spec.preferred_anti, False)):
+            for weight, selector in terms:
+                present = np.sign(view.counts(selector, item.namespace))
+                points = present if attracts else 1 - present
+                points *= weight
+                sums = points if sums is None else sums + points
+        return sums
 
     def class_key(self, item: Item) -> Hashable:
         """The preferred terms."""
@@ -46,7 +49,9 @@ class PreferredRunAffinity:
         largest = keys.item(keys.argmax())  # half the cost of max()
         if not largest:
             return keys
-        return keys * MAX_NODE_SCORE // largest
+        scores = keys * MAX_NODE_SCORE
+        scores //= largest
+        return scores
 
     def raw(self, prepared: Int64s, view: View, row: int) -> int:
         """Return the sum of weights."""

@@ -51,10 +51,12 @@ def _score(rank: int, count: int) -> int:
 def _rank_of_least(loads: Loads, group: Rows) -> int:
     """Return how many rows are less loaded than the least loaded of the group."""
     largest, total = loads
-    own = largest[group]
-    least = own.item(own.argmin())
-    sums = total[group[own == least]]
-    second = sums.item(sums.argmin())
+    row = group.item(0)
+    if len(group) > 1:
+        own = largest[group]
+        ties = group[own == own.item(own.argmin())]
+        row = ties.item(total[ties].argmin())
+    least, second = largest.item(row), total.item(row)
     return int(np.count_nonzero(largest < least) + np.count_nonzero((largest == least) & (total < second)))
 
 

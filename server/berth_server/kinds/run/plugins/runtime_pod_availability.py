@@ -4,10 +4,10 @@ Only requested resources are looked at: a Pod that is overcommitted in another o
 """
 
 from collections.abc import Hashable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from typing import ClassVar
 
 import numpy as np
+from msgspec import Struct
 
 from berth_server.framework.contracts import Codes, Lack, Nearest
 from berth_server.kinds.run.words import UNAVAILABLE, Availability
@@ -15,7 +15,7 @@ from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import amount
 from berth_server.queue.events import ADDED, Cure, Cures, Scope
-from berth_server.state.pool import Int64s, of_rows
+from berth_server.state.pool import of_rows
 from berth_server.state.view import Rows, View
 
 _NOT_ADVERTISED = len(Availability)
@@ -23,13 +23,11 @@ _INSUFFICIENT = _NOT_ADVERTISED + 1
 _CAPACITY = Cure(ChangeKind.CANDIDATE_CAPACITY, Scope.POOL)
 
 
-@dataclass(frozen=True, slots=True)
-class _Wanted:
+class _Wanted(Struct, frozen=True):
     """`indexes`: rows of the capacity matrix; None if some requested resource is advertised by nobody in the pool."""
 
     requests: tuple[tuple[str, int], ...]
     indexes: list[int] | None
-    amounts: Int64s
 
 
 class RuntimePodAvailability:
@@ -53,9 +51,8 @@ class RuntimePodAvailability:
     def prepare(self, item: Item, view: View) -> _Wanted:
         """Look up the columns of the requested resources."""
         requests, known = item.requests, view.columns.resources
-        amounts = np.array([[amount] for _, amount in requests], np.int64)
-        everywhere = all(resource in known for resource, _ in requests)
-        return _Wanted(requests, [known[resource] for resource, _ in requests] if everywhere else None, amounts)
+        indexes = [known[resource] for resource, _ in requests if resource in known]
+        return _Wanted(requests, indexes if len(indexes) == len(requests) else None)
 
     def class_key(self, item: Item) -> Hashable:
         """The request vector."""
@@ -67,13 +64,15 @@ class RuntimePodAvailability:
         if prepared.indexes is None:
             return np.where(state, state, np.uint8(_NOT_ADVERTISED))
         capacity, used = of_rows(view.columns.capacity, rows), of_rows(view.used, rows)
-        if len(prepared.indexes) != len(capacity):
-            capacity, used = capacity[prepared.indexes], used[prepared.indexes]
-        # A resource that is not advertised has capacity -1, and so is short as well.
-        short = (prepared.amounts > capacity - used).any(axis=0)
-        if not short.any():
+        shorts = []
+        for index, (_, needs) in zip(prepared.indexes, prepared.requests, strict=True):
+            # A resource that is not advertised has capacity -1, and so is short as well.
+            free = capacity[index] - used[index]
+            if len(free) and free.item(free.argmin()) < needs:
+                shorts.append((free < needs, capacity[index] < 0))
+        if not shorts:
             return state.copy()
-        missing = (capacity < 0).any(axis=0)
+        short, missing = np.logical_or.reduce(shorts)
         lack = np.where(missing, np.uint8(_NOT_ADVERTISED), np.where(short, np.uint8(_INSUFFICIENT), np.uint8(0)))
         return np.where(state, state, lack)
 
@@ -107,7 +106,7 @@ class RuntimePodAvailability:
             return None
         # For people: float64 is near enough to tell which lacks least.
         columns = view.columns
-        asked, indexes = prepared.amounts.astype(np.float64), prepared.indexes or []
+        asked, indexes = np.array([[needs] for _, needs in prepared.requests], np.float64), prepared.indexes or []
         free = columns.capacity[:, rows].astype(np.float64) - view.used[:, rows]
         lack = np.maximum(asked - free[indexes], 0.0)
         order = np.lexsort((lack.sum(axis=0), (lack > 0).sum(axis=0)))
