@@ -101,7 +101,7 @@ async def test_a_second_signal_ends_it_at_once() -> None:
             assert await asyncio.to_thread(server.exit_code) == SECOND_SIGNAL_EXIT
             with pytest.raises(grpc.aio.AioRpcError):
                 await call
-    assert '"msg": "stopped"' not in "".join(server.said)
+    assert '"stopped"' not in "".join(server.said)
 
 
 @pytest.mark.parametrize("number", SIGNALS)

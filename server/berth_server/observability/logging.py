@@ -3,12 +3,15 @@
 Lines of libraries (grpc, asyncio) go the same way. No line may carry a token or a dump of labels.
 """
 
+import json
 import logging
 import os
 import sys
-from collections.abc import Callable, Mapping
-from typing import Any, Literal, TextIO
+from collections.abc import Callable
+from datetime import UTC, datetime
+from typing import Literal, TextIO
 
+import msgspec
 import structlog
 from structlog.typing import EventDict, Processor, WrappedLogger
 
@@ -30,15 +33,8 @@ def configure_logging(
     stream = stream or sys.stdout
     threshold = logging.getLevelNamesMapping()[level.upper()]
     text = stream.isatty() if log_format is None else log_format == "text"
-    shared: list[Processor] = [
-        structlog.contextvars.merge_contextvars,
-        structlog.processors.add_log_level,
-        structlog.processors.TimeStamper(fmt="iso", utc=True, key="ts"),
-        structlog.processors.StackInfoRenderer(),
-    ]
-    if trace_id is not None:
-        shared.append(_with_trace(trace_id))
-    tail = _text_tail(stream) if text else _json_tail()
+    shared: list[Processor] = [] if trace_id is None else [_with_trace(trace_id)]
+    tail = _text_tail(stream) if text else [_as_json]
     structlog.configure(
         processors=[*shared, *tail],
         wrapper_class=structlog.make_filtering_bound_logger(threshold),
@@ -58,13 +54,18 @@ def configure_logging(
     root.setLevel(max(threshold, logging.WARNING))
 
 
-def _json_tail() -> list[Processor]:
-    return [
-        structlog.processors.format_exc_info,
-        structlog.processors.EventRenamer("msg"),
-        _in_order,
-        structlog.processors.JSONRenderer(),
-    ]
+def _as_json(logger: WrappedLogger, method: str, event: EventDict) -> str:
+    """One processor in place of structlog's five: every Plan of an outside caller writes a line."""
+    if "exc_info" in event:
+        event = structlog.processors.format_exc_info(logger, method, event)
+    now = msgspec.to_builtins(datetime.now(UTC))
+    line = {"ts": now, "level": "error" if method == "exception" else method, "msg": event.pop("event"), **event}
+    try:
+        is_plain = "".join(line.values()).isascii()
+    except TypeError:
+        is_plain = False
+    # msgspec is faster, but it escapes less, and would spell out the fields that an object's repr hides.
+    return msgspec.json.encode(line).decode() if is_plain else json.dumps(line, default=repr, separators=(",", ":"))
 
 
 def _text_tail(stream: TextIO) -> list[Processor]:
@@ -76,7 +77,8 @@ def _text_tail(stream: TextIO) -> list[Processor]:
         pad_event_to=0,
         exception_formatter=structlog.dev.plain_traceback,
     )
-    return [structlog.processors.EventRenamer("msg"), renderer]
+    stamper = structlog.processors.TimeStamper(fmt="iso", utc=True, key="ts")
+    return [structlog.processors.add_log_level, stamper, structlog.processors.EventRenamer("msg"), renderer]
 
 
 def _with_trace(trace_id: Callable[[], str]) -> Processor:
@@ -87,8 +89,3 @@ def _with_trace(trace_id: Callable[[], str]) -> Processor:
         return event
 
     return add
-
-
-def _in_order(_logger: WrappedLogger, _method: str, event: EventDict) -> Mapping[str, Any]:
-    first = {key: event.pop(key) for key in ("ts", "level", "msg") if key in event}
-    return {**first, **event}

@@ -4,6 +4,7 @@ import io
 import json
 import logging
 from collections.abc import Iterator
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any
 
@@ -42,6 +43,31 @@ def test_a_line_is_json_with_the_keys_in_order() -> None:
     assert list(line)[:3] == ["ts", "level", "msg"]
     assert datetime.fromisoformat(line.pop("ts")).tzinfo == UTC
     assert line == {"level": "warning", "msg": "watch restarted", "reason": "gone", "generation": 7}
+
+
+@dataclass
+class _Login:
+    user: str
+    token: str = field(repr=False)
+
+
+@pytest.mark.parametrize(
+    ("value", "want"),
+    [
+        pytest.param('a"\n\x1b', 'a"\n\x1b', id="quotes and controls"),
+        pytest.param("\xe9\u2028", "\xe9\u2028", id="beyond ASCII"),
+        pytest.param("\udcff", "\udcff", id="undecodable file name"),
+        pytest.param([1, None], [1, None], id="list"),
+        pytest.param(_Login("me", "swordfish"), "_Login(user='me')", id="object"),
+    ],
+)
+def test_any_value_gives_one_line_of_ascii(value: object, want: object) -> None:
+    """An object shows no more than its repr."""
+    stream = io.StringIO()
+    configure_logging("json", stream=stream)
+    structlog.get_logger().info("call", value=value)
+    assert stream.getvalue().isascii()
+    assert [line["value"] for line in _lines(stream)] == [want]
 
 
 def test_an_exception_is_one_line() -> None:
