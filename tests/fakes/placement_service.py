@@ -6,6 +6,8 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Any
 
+from msgspec import structs
+
 from berth_server.objects.candidate import CandidateRef, PoolKey
 from berth_server.objects.selectors import EVERYTHING, Selector
 from berth_server.placement import advice, answers, group_answers, questions, simulation
@@ -20,7 +22,7 @@ def make_snapshot(**changes: Any) -> answers.SnapshotInfo:
     snapshot = answers.SnapshotInfo(
         instance="berth-0", generation=7, pool_epoch="e1", evaluated_at=EVALUATED_AT, view_age=0.25
     )
-    return replace(snapshot, **changes)
+    return structs.replace(snapshot, **changes)
 
 
 def make_diagnosis(feasible: int = 1) -> answers.Diagnosis:
@@ -61,7 +63,7 @@ def make_reservation(**changes: Any) -> answers.ReservationInfo:
         owner="unix",
         created_at=EVALUATED_AT,
     )
-    return replace(reservation, **changes)
+    return structs.replace(reservation, **changes)
 
 
 def make_group_plan() -> group_answers.PlanGroupAnswer:

@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, NamedTuple
 
+from msgspec import Struct
+
 
 class PoolKey(NamedTuple):
     """The candidates that one item may be compared on. `kind` is that of the items.
@@ -26,8 +28,7 @@ def shared_pool(kind: str, namespace: str, name: str) -> PoolKey:
     return PoolKey(kind, namespace, name)
 
 
-@dataclass(frozen=True, slots=True)
-class CandidateRef:
+class CandidateRef(Struct, frozen=True):
     """Names a candidate. An empty uid: whichever has that name."""
 
     name: str

@@ -6,6 +6,8 @@ from datetime import datetime
 from enum import Enum
 from typing import Generic, TypeVar
 
+from msgspec import Struct
+
 from berth_server.framework.contracts import Lack
 from berth_server.framework.standing import AlreadyAssigned, Ineligible, Invalid
 from berth_server.objects.candidate import CandidateRef, PoolKey
@@ -15,8 +17,7 @@ from berth_server.placement.questions import ExistingItem
 T = TypeVar("T")
 
 
-@dataclass(frozen=True, slots=True)
-class SnapshotInfo:
+class SnapshotInfo(Struct, frozen=True):
     """What an answer was computed on. `view_age` in seconds."""
 
     instance: str
@@ -131,8 +132,7 @@ class ReservationState(Enum):
     BOUND = "BOUND"
 
 
-@dataclass(frozen=True, slots=True)
-class ReservationInfo:
+class ReservationInfo(Struct, frozen=True):
     """Room taken for one item."""
 
     id: str
@@ -149,8 +149,7 @@ class ReservationInfo:
     decision_id: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class Reserved:
+class Reserved(Struct, frozen=True):
     """Room was taken by this call."""
 
     reservation: ReservationInfo

@@ -1,8 +1,10 @@
 """What can be asked, as plain values: the requests of the gRPC API without protobuf. Checked where they are decoded."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from enum import Enum
 from typing import Final
+
+from msgspec import Struct
 
 from berth_server.objects.candidate import CandidateRef
 from berth_server.placement.failures import PlacementError, Reason
@@ -15,8 +17,7 @@ class Consistency(Enum):
     ANY = "ANY"
 
 
-@dataclass(frozen=True, slots=True)
-class ExistingItem:
+class ExistingItem(Struct, frozen=True):
     """An item of the cluster. `min_version` 0: whatever the view has."""
 
     kind: str
@@ -38,8 +39,7 @@ class HypotheticalItem:
 ItemRef = ExistingItem | HypotheticalItem
 
 
-@dataclass(frozen=True, slots=True)
-class ReadOptions:
+class ReadOptions(Struct, frozen=True):
     """How a read is answered. Times in seconds; `deadline` on the monotonic clock, until which waiting is allowed."""
 
     profile: str = ""
@@ -48,12 +48,15 @@ class ReadOptions:
     deadline: float | None = None
 
 
+_DEFAULT_READ: Final = ReadOptions()
+
+
 @dataclass(frozen=True, slots=True)
 class FilterQuestion:
     """Which candidates could take the item. `page_token` as the last answer gave it."""
 
     item: ItemRef
-    read: ReadOptions = field(default_factory=ReadOptions)
+    read: ReadOptions = _DEFAULT_READ
     all_plugins: bool = False
     page_size: int = 10
     page_token: str = ""
@@ -64,18 +67,17 @@ class ScoreQuestion:
     """Which candidate is best. `candidates`: look at these names only."""
 
     item: ItemRef
-    read: ReadOptions = field(default_factory=ReadOptions)
+    read: ReadOptions = _DEFAULT_READ
     limit: int = 10
     candidates: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class PlanQuestion:
+class PlanQuestion(Struct, frozen=True):
     """Decide. `hold` in seconds; `owner` is authenticated identity plus the caller's token."""
 
     item: ItemRef
     owner: str
-    read: ReadOptions = field(default_factory=ReadOptions)
+    read: ReadOptions = _DEFAULT_READ
     hold: float = 30.0
     dry_run: bool = False
     attempt_id: str = ""
@@ -124,7 +126,7 @@ class PlanGroupQuestion:
     """Where would a whole tree of groups go: the one that a group, or a member, belongs to."""
 
     what: GroupRef | ExistingItem | InlineGroup
-    read: ReadOptions = field(default_factory=ReadOptions)
+    read: ReadOptions = _DEFAULT_READ
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,7 +138,7 @@ class ReserveGroupQuestion:
 
     what: GroupRef | ExistingItem
     owner: str
-    read: ReadOptions = field(default_factory=ReadOptions)
+    read: ReadOptions = _DEFAULT_READ
     hold: float = 30.0
     attempt_id: str = ""
     explained: bool = False
@@ -149,7 +151,7 @@ class BindGroupQuestion:
     what: GroupRef | ExistingItem
     owner: str
     attempt_id: str = ""
-    read: ReadOptions = field(default_factory=ReadOptions)
+    read: ReadOptions = _DEFAULT_READ
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,7 +161,7 @@ class ReleaseGroupQuestion:
     what: GroupRef | ExistingItem
     owner: str
     of_others: bool = False
-    read: ReadOptions = field(default_factory=ReadOptions)
+    read: ReadOptions = _DEFAULT_READ
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
+from msgspec import Struct
+
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
 
@@ -29,8 +31,7 @@ class Cure:
     scope: Scope
 
 
-@dataclass(frozen=True, slots=True)
-class ClusterEvent:
+class ClusterEvent(Struct, frozen=True):
     """One change. A `pool` without a name: all pools of that kind in the namespace are concerned."""
 
     kind: ChangeKind

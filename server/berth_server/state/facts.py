@@ -3,14 +3,13 @@
 A fact says only what may help or concern somebody; an observation that changes nothing of use makes none.
 """
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
 
 
-@dataclass(frozen=True, slots=True)
-class Fact:
+class Fact(Struct, frozen=True):
     """One change. A `pool` without a name: all of that kind in the namespace. `subject`: the UID of what changed."""
 
     change: ChangeKind

@@ -5,9 +5,10 @@ it counts there once, at every instant. Written by `ClusterState` alone.
 """
 
 from collections.abc import Callable, Hashable, Mapping
-from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Any
+
+from msgspec import Struct
 
 from berth_server.objects.item import Item, Requests
 from berth_server.state.ledger import Ledger
@@ -23,8 +24,7 @@ Touched = Callable[[str, str, "Presence | None", "Presence | None"], None]
 _NOWHERE: Mapping[str, "Presence"] = MappingProxyType({})
 
 
-@dataclass(frozen=True, slots=True)
-class Presence:
+class Presence(Struct, frozen=True):
     """How one item counts on one candidate. `place`: its kind and namespace. `requests`: with its tally."""
 
     place: Place
@@ -129,7 +129,9 @@ class Occupancy:
             self.term_generation += gone
         if after is not None:
             self.ledger.charge(candidate, uid, after.requests)
-            new = self.targets.setdefault(after.place, Targets()).add(after.target, candidate)
+            if after.place not in self.targets:
+                self.targets[after.place] = Targets()
+            new = self.targets[after.place].add(after.target, candidate)
             self.term_generation += new
         for presence in (before, after):
             if presence is not None and presence.target.terms:

@@ -11,6 +11,7 @@ from itertools import chain, repeat
 from typing import Final
 
 import numpy as np
+from msgspec import Struct
 
 from berth_server.objects.selectors import Selector
 from berth_server.state.pool import Columns, Int64s, Pool
@@ -20,8 +21,7 @@ MAX_CACHED: Final = 256
 """Per pool: 10 MB at 5,000 rows."""
 
 
-@dataclass(frozen=True, slots=True)
-class Selected:
+class Selected(Struct, frozen=True):
     """The items that a selector matches. `leaving`: including those that are being deleted."""
 
     selector: Selector
@@ -37,8 +37,7 @@ class Selected:
         return counts if self.leaving else counts - _by_row(targets.leaving(self.selector), columns)
 
 
-@dataclass(frozen=True, slots=True)
-class Having:
+class Having(Struct, frozen=True):
     """The items that have an affinity term."""
 
     term: Hashable

@@ -7,9 +7,10 @@ caller's to say. Written by `ClusterState` alone.
 
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
-from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Final
+
+from msgspec import Struct
 
 from berth_server.objects.selectors import Operator, Selector
 
@@ -17,8 +18,7 @@ LabelSet = frozenset[tuple[str, str]]
 LOG_LENGTH: Final = 64
 
 
-@dataclass(frozen=True, slots=True)
-class Target:
+class Target(Struct, frozen=True):
     """An item as others see it: its labels, and the terms by which it bears on them where it is (`Item.terms`).
 
     `leaving`: it is being deleted, and some rules count it no more.

@@ -97,12 +97,13 @@ class View:
         occupancy = around.occupancy
         self._place = place = (item.kind, item.namespace)
         presences = occupancy.where(item.uid)
-        self._besides: Mapping[str, Target] = {
-            uid: presence.target for uid, presence in presences.items() if presence.place == place
-        }
         self._targets = occupancy.targets.get(place, _NO_TARGETS)
-        rows = [uid for uid in presences if uid in columns.row_of_uid]
-        self.used: Int64s = _without(occupancy, columns, item.uid, rows) if rows else columns.used
+        self._besides = _NOWHERE
+        self.used: Int64s = columns.used
+        if presences:
+            self._besides = {uid: presence.target for uid, presence in presences.items() if presence.place == place}
+            if rows := [uid for uid in presences if uid in columns.row_of_uid]:
+                self.used = _without(occupancy, columns, item.uid, rows)
         kept = around.nominations
         self.nominated: Int64s | None = kept.room(pool.key, columns, item, besides) if kept else None
 

@@ -1,5 +1,7 @@
 """Reservations and refusals in the words of an answer."""
 
+from typing import Final
+
 from berth_server.framework.standing import AlreadyAssigned, Ineligible, Invalid, Member, Standing
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item
@@ -8,6 +10,8 @@ from berth_server.placement import answers
 from berth_server.placement.core import Core
 from berth_server.placement.failures import PlacementError, Reason
 from berth_server.state.reservations import Reservation, State
+
+_STATES: Final = {state: answers.ReservationState(state.value) for state in State}
 
 
 def reservation_info(core: Core, reservation: Reservation) -> answers.ReservationInfo:
@@ -25,7 +29,7 @@ def reservation_info(core: Core, reservation: Reservation) -> answers.Reservatio
         uid=item.uid,
         candidate=candidate.ref,
         requests=dict(item.requests),
-        state=answers.ReservationState(reservation.state.value),
+        state=_STATES[reservation.state],
         held_until=held_until,
         owner=reservation.owner,
         created_at=instant(reservation.created_at),

@@ -83,7 +83,7 @@ class Planner:
             return self._cycle(item, question, attempt)
 
     def _cycle(self, item: Item, question: PlanQuestion, attempt: Attempt | None) -> answers.PlanAnswer:
-        core = self._core
+        core, kind = self._core, self._core.kind(item)
         with core.tracer.span("snapshot"):
             cycle = core.reader.look(item, question.read.profile)
         if attempt is not None:
@@ -94,7 +94,7 @@ class Planner:
         held = core.reservations.of_item(item.uid)
         if held is not None:
             return self._reserved_before(cycle, held, question.owner, attempt)
-        why = not_judged(core.kind(item), cycle)
+        why = not_judged(kind, cycle)
         if why is not None:
             return self._not_planned(cycle, why, attempt)
         began = core.clock.monotonic()
@@ -104,11 +104,10 @@ class Planner:
             _note(attempt, Verdict.SELECTION_ERROR)
             raise
         core.metrics.cycle_duration["decide"].observe(core.clock.monotonic() - began)
-        words = core.kind(item).WORDS
-        diagnosis = summarize(cycle, decision.counts, words)
+        diagnosis = summarize(cycle, decision.counts, kind.WORDS)
         self._count(diagnosis)
         if decision.row < 0:
-            reasons = tuple(reason.reason for reason in diagnosis.reasons) or (words.none,)
+            reasons = tuple(reason.reason for reason in diagnosis.reasons) or (kind.WORDS.none,)
             _note(attempt, Verdict.UNSCHEDULABLE, reasons, diagnosis.message)
             result = results.of_cycle(cycle, decision.row, diagnosis)
             decision_id = core.decisions.record(item, result, question.owner, cycle.profile.name)
@@ -116,7 +115,7 @@ class Planner:
                 attempt.decision_id = decision_id
             return answered(core, cycle, diagnosis, answers.Unschedulable())
         with core.tracer.span("reserve"):
-            row = chosen(core.kind(item), cycle, decision.row)
+            row = chosen(kind, cycle, decision.row)
             reservation = self.reserve(cycle, row, question.owner, question.hold, question.attempt_id, diagnosis)
         core.tracer.annotate("decision_id", reservation.decision_id)
         return answered(core, cycle, diagnosis, answers.Reserved(reservation_info(core, reservation)))

@@ -102,6 +102,8 @@ class Reader:
     def find(self, ref: ExistingItem) -> Item:
         """Return the item as the view has it now. Raises PlacementError: UNKNOWN_ITEM, STALE_ITEM."""
         uid = self._state.item_uids.get((ref.kind, ref.namespace, ref.name))
+        if uid is not None and ref.uid in (uid, ""):
+            return self._state.items[uid]
         metadata = {"kind": ref.kind, "namespace": ref.namespace, "name": ref.name}
         if uid is None:
             raise PlacementError(
@@ -109,15 +111,13 @@ class Reader:
                 f"there is no {ref.kind} {ref.name} in namespace {ref.namespace}.",
                 metadata=metadata,
             )
-        if ref.uid and ref.uid != uid:
-            raise PlacementError(
-                Reason.STALE_ITEM,
-                f"{ref.kind} {ref.namespace}/{ref.name} was recreated: it has uid {uid} now, not {ref.uid}."
-                " Look it up again.",
-                metadata={**metadata, "uid": uid, "asked_uid": ref.uid},
-                retry_after=0.0,
-            )
-        return self._state.items[uid]
+        raise PlacementError(
+            Reason.STALE_ITEM,
+            f"{ref.kind} {ref.namespace}/{ref.name} was recreated: it has uid {uid} now, not {ref.uid}."
+            " Look it up again.",
+            metadata={**metadata, "uid": uid, "asked_uid": ref.uid},
+            retry_after=0.0,
+        )
 
     def hypothetical(self, ref: HypotheticalItem, field: str) -> Item:
         """Return the item of a manifest. Raises PlacementError INVALID_FIELD at `field`."""
@@ -228,14 +228,17 @@ class Reader:
 
     def snapshot(self, cycle: Cycle) -> answers.SnapshotInfo:
         """Say what a cycle was computed on."""
-        return replace(self.snapshot_of_all(), pool_epoch=str(cycle.view.columns.epoch))
+        return self._snapshot(str(cycle.view.columns.epoch))
 
     def snapshot_of_all(self) -> answers.SnapshotInfo:
         """Say what is known now, of whatever pool."""
+        return self._snapshot("")
+
+    def _snapshot(self, pool_epoch: str) -> answers.SnapshotInfo:
         return answers.SnapshotInfo(
             instance=self.identity.instance,
             generation=self._state.generation,
-            pool_epoch="",
+            pool_epoch=pool_epoch,
             evaluated_at=instant(self._clock.wall()),
             view_age=self.view_age(),
             leader=self.identity.leader,
@@ -244,7 +247,7 @@ class Reader:
 
     def view_age(self) -> float:
         """Return how many seconds ago the oldest of the views was last known to be complete."""
-        return max(self._ingest.age(kind) for kind in self._ingest.views)
+        return max(map(self._ingest.age, self._ingest.views))
 
     # --- inner ----------------------------------------------------------------------------------------------------
 
@@ -254,8 +257,7 @@ class Reader:
             self.lead()
         if not self._ingest.synced:
             raise PlacementError(Reason.NOT_SYNCED, "the server has not read the whole cluster yet: try again shortly.")
-        age = self.view_age()
-        if read.max_view_age is not None and age > read.max_view_age:
+        if read.max_view_age is not None and (age := self.view_age()) > read.max_view_age:
             raise PlacementError(
                 Reason.VIEW_TOO_OLD,
                 f"the view is {age:.1f} s old and read.max_view_age is {read.max_view_age:.1f} s: try again later.",

@@ -12,6 +12,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Final, Protocol
 
+from msgspec import Struct
+
 from berth_server.framework.kind import Kind
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.objects import GroupResource, group_of
@@ -77,8 +79,7 @@ class KindView:
         return len(self.odd) + self.nameless
 
 
-@dataclass(frozen=True, slots=True)
-class Change:
+class Change(Struct, frozen=True):
     """What one observation changed: an item before and after (None: it was not, or is not, there), and facts.
 
     `group`: the UID of a group that was observed, or is gone.

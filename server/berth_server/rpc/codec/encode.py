@@ -105,7 +105,8 @@ def bind_response(answer: answers.BindAnswer) -> placement_pb.BindResponse:
 def put_plan(response: placement_pb.PlanResponse, answer: answers.PlanAnswer) -> None:
     """Fill a decision."""
     _put_head(response, answer)
-    _add_scored(response.best.add, answer.best)
+    if answer.best:
+        _add_scored(response.best.add, answer.best)
     _put_result(response, answer.result)
 
 
@@ -132,7 +133,9 @@ def put_reservation(into: pb.Reservation, reservation: answers.ReservationInfo) 
     item.name = reservation.name
     item.uid = reservation.uid
     put_candidate(into.candidate, reservation.candidate)
-    into.requests.update(reservation.requests)
+    requests = into.requests
+    for resource, amount in reservation.requests.items():
+        requests[resource] = amount
     into.state = _STATE[reservation.state]
     if reservation.held_until is not None:
         put_instant(into.held_until, reservation.held_until)
@@ -172,7 +175,8 @@ def put_diagnosis(into: pb.Diagnosis, diagnosis: answers.Diagnosis) -> None:
     into.considered = diagnosis.considered
     into.feasible = diagnosis.feasible
     into.message = diagnosis.message
-    into.caveats.extend(f"not_judged: {each}" for each in diagnosis.caveats)
+    for caveat in diagnosis.caveats:
+        into.caveats.append(f"not_judged: {caveat}")
     for each in diagnosis.reasons:
         reason = into.reasons.add(
             plugin=each.plugin, reason=each.reason, count=each.count, nearest_miss=each.nearest_miss

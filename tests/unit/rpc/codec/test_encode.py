@@ -99,7 +99,7 @@ async def test_encodes_a_ranking() -> None:
 
 def test_nothing_chosen_is_unset() -> None:
     """No candidate is not a candidate without a name; what is always there is there, also when it is zero."""
-    snapshot = replace(make_snapshot(), view_age=0.0)
+    snapshot = make_snapshot(view_age=0.0)
     nothing = answers.Diagnosis(0, 0, (), "")
     response = encode.score_response(answers.ScoreAnswer(snapshot, PoolKey("Run", "", ""), nothing, None, ()))
     assert not response.HasField("chosen")
