@@ -107,13 +107,15 @@ def _tell(state: ClusterState, seen: Seen, harness: Harness) -> None:
         case Item():
             state.put_item(seen)
         case Candidate():
-            state.put_candidate(seen, monotonic=harness.clock.monotonic(), wall=harness.clock.wall())
+            # While the clock runs, a pulse depends on when its heartbeat was first seen, which no object says.
+            pulse = harness.core.state.heartbeats._pulses.get(seen.uid) if harness.standing_at is None else None
+            state.put_candidate(seen, monotonic=harness.clock.monotonic(), wall=harness.clock.wall(), pulse=pulse)
         case Related():
             state.put_related(seen)
 
 
 def canonical(state: ClusterState) -> dict[str, Any]:
-    """Return all that a state says, free of how it came about. Freshness is left out unless the clock stands still."""
+    """Return all that a state says, free of how it came about."""
     ledger = state.occupancy.ledger
     pools = {}
     for key, pool in state.pools.items():
@@ -122,7 +124,7 @@ def canonical(state: ClusterState) -> dict[str, Any]:
         pools[key] = (
             columns.names,
             columns.uids,
-            None if state.heartbeats._standing is None else columns.availability.tolist(),
+            columns.availability.tolist(),
             {name: columns.capacity[row].tolist() for name, row in sorted(named.items())},
             {name: columns.used[row].tolist() for name, row in sorted(named.items())},
         )
