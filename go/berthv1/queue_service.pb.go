@@ -436,7 +436,7 @@ func (x *WatchQueueStatsResponse) GetBrake() string {
 // Some calls. Put together what is there to be asked: a message costs more than a call in it.
 type DriveRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most 256.
+	// At most 256. If there are more, each is refused; more than 1024 end the stream with INVALID_ARGUMENT.
 	Calls         []*DriveCall `protobuf:"bytes,1,rep,name=calls,proto3" json:"calls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -259,7 +259,7 @@ class DriveRequest(_message.Message):
     CALLS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def calls(self) -> _containers.RepeatedCompositeFieldContainer[Global___DriveCall]:
-        """At most 256."""
+        """At most 256. If there are more, each is refused; more than 1024 end the stream with INVALID_ARGUMENT."""
 
     def __init__(
         self,

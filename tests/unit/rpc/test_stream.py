@@ -20,7 +20,7 @@ from berth_server.placement.questions import ExistingItem
 from berth_server.rpc.access.doorman import Doorman
 from berth_server.rpc.access.pace import BURST, CALLS_PER_SECOND
 from berth_server.rpc.deadlines import Deadlines
-from berth_server.rpc.stream.conversation import MAX_CALLS, PACE_SHARE
+from berth_server.rpc.stream.conversation import MAX_CALLS, MAX_REFUSED, PACE_SHARE
 from tests.fakes.clock import FakeClock
 from tests.fakes.log import NullLog
 from tests.fakes.placement_service import make_reservation
@@ -193,6 +193,18 @@ async def test_a_message_with_too_many_calls_asks_nothing(rig: Rig, stream: Any)
     assert rig.service.asked == []
     await stream.write(pb.DriveRequest(calls=[plan(1)]))
     assert (await read(stream, 1))[0].HasField("plan")
+
+
+@pytest.mark.parametrize("count", [MAX_REFUSED + 1, 2_000_000])
+async def test_a_message_with_far_too_many_calls_ends_the_stream(rig: Rig, count: int) -> None:
+    """Earlier calls are answered first. An empty call has two bytes, and its refusal hundreds."""
+    drive: Any = rig.channel.stream_stream("/berth.v1.QueueService/Drive")
+    first, empty = (pb.DriveRequest(calls=[each]).SerializeToString() for each in (plan(1), pb.DriveCall()))
+    call = drive(iter([first, empty * count]))
+    assert pb.DriveResponse.FromString(await call.read()).answers[0].HasField("plan")
+    with pytest.raises(grpc.aio.AioRpcError, match=f"calls must have at most 256 entries, not {count}") as caught:
+        await call.read()
+    assert caught.value.code() is grpc.StatusCode.INVALID_ARGUMENT
 
 
 async def test_what_is_in_progress_is_answered_after_the_last_call(rig: Rig, stream: Any) -> None:

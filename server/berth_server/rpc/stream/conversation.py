@@ -6,33 +6,31 @@ What is ready is written together: a message costs more than an answer in it.
 """
 
 import asyncio
+from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from itertools import groupby
 from typing import Final
-
-import grpc
 
 from berth.v1 import queue_service_pb2 as pb
 from berth_server.observability.metrics import Metrics, ObserveCall
+from berth_server.placement.decide.steps import ShortSteps
 from berth_server.placement.failures import PlacementError, Reason
 from berth_server.placement.ports import Service
-from berth_server.rpc import errors
 from berth_server.rpc.access.pace import Pace
 from berth_server.rpc.admission import Admission
-from berth_server.rpc.codec import fields
-from berth_server.rpc.codec.violations import Violations
 from berth_server.rpc.deadlines import Deadlines
+from berth_server.rpc.stream.call import Call
 from berth_server.rpc.stream.lanes import QUEUE_ORDER, Lanes
-from berth_server.rpc.stream.verbs import METHODS, PLAN, VERBS, Asking
+from berth_server.rpc.stream.verbs import PLAN, method_of, verbs_of
 from berth_server.rpc.turns import Turns
 
 MAX_CALLS: Final = 256
 """Calls of one stream in progress, and in one message."""
-MAX_TIMEOUT: Final = 300
+MAX_REFUSED: Final = 1024
+"""Calls of one message that are refused one by one. A message can hold two million, so a larger one ends the stream."""
 PACE_SHARE: Final = 1 / 3
 """What a call on a stream costs of a caller's quota: as much less as it costs the server."""
 _READS: Final = frozenset({"filter", "score"})
-_OK: Final = "OK"
-_OUT_OF_TIME: Final = grpc.StatusCode.DEADLINE_EXCEEDED
 
 
 class Rules:
@@ -46,13 +44,13 @@ class Rules:
         self._metrics = metrics
         self._observers: dict[str, ObserveCall] = {}
 
-    def count(self, verb: str | None, code: str, seconds: float) -> None:
+    def count(self, verb: str, code: str, seconds: float) -> None:
         """Count a call as one of the RPC of the same name."""
-        if verb is None:
+        if not verb:
             return
         observe = self._observers.get(verb)
         if observe is None:
-            observe = self._observers[verb] = self._metrics.call_observer(*METHODS[verb])
+            observe = self._observers[verb] = self._metrics.call_observer(*method_of(verb))
         observe(code, seconds)
 
 
@@ -67,7 +65,8 @@ class Conversation:
         self._has_quota = has_quota
         self._clock = rules.deadlines.clock
         self._lanes = Lanes(service)
-        self._ready: list[pb.DriveAnswer] = []
+        self._verbs = verbs_of(service, self._clock, identity)
+        self._ready: list[Call] = []
         self._tasks: set[asyncio.Task[None]] = set()
         self._in_progress = 0
         self._news = asyncio.Event()
@@ -82,9 +81,9 @@ class Conversation:
                 await self._news.wait()
                 self._news.clear()
                 if self._ready:
-                    answers, self._ready = self._ready, []
-                    yield pb.DriveResponse(answers=answers)
-                    self._in_progress -= len(answers)
+                    calls, self._ready = self._ready, []
+                    yield await self._encode(calls)
+                    self._in_progress -= len(calls)
                     self._room.set()
             await reading
         finally:
@@ -98,6 +97,8 @@ class Conversation:
     async def _read(self, requests: AsyncIterator[pb.DriveRequest]) -> None:
         async for message in requests:
             calls = message.calls
+            if len(calls) > MAX_REFUSED:
+                raise _too_many(len(calls))
             while self._in_progress and self._in_progress + len(calls) > MAX_CALLS:
                 self._room.clear()
                 await self._room.wait()
@@ -106,7 +107,7 @@ class Conversation:
                 self._refuse(calls)
                 continue
             await self._keep_pace(message)
-            self._start(calls)
+            self._start(await self._decode(calls))
 
     async def _keep_pace(self, message: pb.DriveRequest) -> None:
         """Read on only as fast as the caller's quota lets: a stream is slowed down where a call would be refused."""
@@ -118,27 +119,35 @@ class Conversation:
             await asyncio.sleep(wait)
         self._rules.pace.charge(self._identity, message.ByteSize(), paid=count * PACE_SHARE)
 
-    def _start(self, calls: Sequence[pb.DriveCall]) -> None:
-        """Begin what a message asks for: a task a call, and one for plans that stand next to each other."""
-        plans: list[pb.DriveCall] = []
+    async def _decode(self, messages: Sequence[pb.DriveCall]) -> list[Call]:
+        calls, pause = self._arrived(messages), ShortSteps(self._clock)
         for call in calls:
-            verb = call.WhichOneof("call")
-            if verb == PLAN:
-                plans.append(call)
-                continue
-            self._begin(PLAN, plans)
-            plans = []
-            self._begin(verb, [call])
-        self._begin(PLAN, plans)
+            await pause()
+            call.decode(self._verbs)
+        return calls
 
-    def _begin(self, verb: str | None, calls: Sequence[pb.DriveCall]) -> None:
-        if not calls:
-            return
-        subjects = [self._lanes.subject(verb, call) for call in calls]
-        if verb == PLAN and any(call.plan.attempt_id for call in calls):
+    def _arrived(self, messages: Sequence[pb.DriveCall]) -> list[Call]:
+        now, timeout = self._clock.monotonic(), self._rules.deadlines.default
+        return [Call(message, now, timeout) for message in messages]
+
+    def _refuse(self, messages: Sequence[pb.DriveCall]) -> None:
+        error = _too_many(len(messages))
+        for call in self._arrived(messages):
+            call.fail(error)
+            self._say(call)
+
+    def _start(self, calls: Sequence[Call]) -> None:
+        """Begin what a message asks for: a task a call, and one for plans that stand next to each other."""
+        for verb, run in groupby(calls, key=lambda call: call.verb):
+            for together in [list(run)] if verb == PLAN else ([call] for call in run):
+                self._begin(together)
+
+    def _begin(self, calls: Sequence[Call]) -> None:
+        subjects = [self._lanes.subject(call.verb, call.message) for call in calls]
+        if calls[0].verb == PLAN and any(call.message.plan.attempt_id for call in calls):
             subjects.append(QUEUE_ORDER)
-        waits_for = {id(task): task for each in subjects if (task := self._lanes.before(each)) is not None}
-        task = asyncio.create_task(self._answer_all(verb, calls, list(waits_for.values())))
+        waits_for = {task for each in subjects if (task := self._lanes.before(each)) is not None}
+        task = asyncio.create_task(self._ask_all(deque(calls), waits_for))
         self._tasks.add(task)
         self._lanes.enter(subjects, task)
 
@@ -148,76 +157,56 @@ class Conversation:
 
         task.add_done_callback(over)
 
-    # --- out ------------------------------------------------------------------------------------------------------
+    # --- asking ---------------------------------------------------------------------------------------------------
 
-    async def _answer_all(
-        self, verb: str | None, calls: Sequence[pb.DriveCall], waits_for: Sequence[asyncio.Task[None]]
-    ) -> None:
-        arrived = self._clock.monotonic()
+    async def _ask_all(self, left: deque[Call], waits_for: set[asyncio.Task[None]]) -> None:
+        """Ask calls of one message one after another. Neighbours with the same timeout share a timer."""
         if waits_for:
             await asyncio.wait(waits_for)
-        for call in calls:
-            answer = pb.DriveAnswer(id=call.id)
-            code = await self._answer(verb, call, answer, arrived)
-            self._rules.count(verb, code, self._clock.monotonic() - arrived)
-            self._say(answer)
-
-    async def _answer(self, verb: str | None, call: pb.DriveCall, answer: pb.DriveAnswer, arrived: float) -> str:
-        """Fill in the answer, whatever happens, and return the name of its code."""
-        try:
-            seconds = _timeout(call) or self._rules.deadlines.default
-            asking = Asking(self._service, self._clock, self._identity, arrived + seconds)
-            scope = asyncio.timeout(max(asking.deadline - self._clock.monotonic(), 0.0))
+        pause = ShortSteps(self._clock)
+        while left:
+            first = left[0]
             try:
-                with self._rules.admission:
-                    async with scope:
-                        if verb in _READS:
-                            await self._rules.turns.take()
-                        await VERBS[verb](asking, verb and getattr(call, verb), answer)
+                async with asyncio.timeout(max(first.arrived + first.timeout - self._clock.monotonic(), 0.0)):
+                    while left and left[0].timeout == first.timeout:
+                        await pause()
+                        await self._ask(left[0])
+                        self._say(left.popleft())
             except TimeoutError:
-                if not scope.expired():
-                    raise
-                return _out_of_time(answer, seconds)
-        except PlacementError as error:
-            return _fail(answer, error)
-        except Exception as error:  # noqa: BLE001 - this is where bugs end
-            return _fail(answer, errors.of_bug(error, method="Drive", verb=verb))
-        if verb == "pop":
-            self._lanes.popped(answer.pop, self._clock.monotonic())
-        elif verb == "done":
-            self._lanes.done(call.done.attempt_id)
-        return _OK
+                left[0].timed_out = True
+                self._say(left.popleft())
 
-    def _refuse(self, calls: Sequence[pb.DriveCall]) -> None:
-        sentence = f"calls must have at most {MAX_CALLS} entries, not {len(calls)}: send several messages."
-        for call in calls:
-            answer = pb.DriveAnswer(id=call.id)
-            _fail(answer, PlacementError(Reason.INVALID_FIELD, sentence, metadata={"field": "calls"}))
-            self._say(answer)
+    async def _ask(self, call: Call) -> None:
+        if call.error is not None:
+            return
+        try:
+            with self._rules.admission:
+                if call.verb in _READS:
+                    await self._rules.turns.take()
+                call.result = await self._verbs[call.verb].ask(call.question)
+        except Exception as error:  # noqa: BLE001 - see Call.fail
+            call.fail(error)
+            return
+        if call.verb == "pop":
+            self._lanes.popped(call.result, self._clock.monotonic())
+        elif call.verb == "done":
+            self._lanes.done(call.question)
 
-    def _say(self, answer: pb.DriveAnswer) -> None:
-        self._ready.append(answer)
+    # --- out ------------------------------------------------------------------------------------------------------
+
+    def _say(self, call: Call) -> None:
+        self._ready.append(call)
         self._news.set()
 
-
-def _timeout(call: pb.DriveCall) -> float:
-    if not call.HasField("timeout"):
-        return 0.0
-    check = Violations()
-    return check.passed(fields.seconds(call.timeout, "timeout", check, most=MAX_TIMEOUT))
-
-
-def _fail(answer: pb.DriveAnswer, error: PlacementError) -> str:
-    status = errors.message_of(error)
-    answer.failure.code = status.code
-    answer.failure.reason = error.reason.value
-    answer.failure.message = status.message
-    answer.failure.metadata.update(error.metadata)
-    answer.status_details = status.SerializeToString()
-    return errors.TABLE[error.reason].code.name
+    async def _encode(self, calls: Sequence[Call]) -> pb.DriveResponse:
+        response, pause = pb.DriveResponse(), ShortSteps(self._clock)
+        for call in calls:
+            await pause()
+            code = call.encode(self._verbs, response.answers.add())
+            self._rules.count(call.verb, code, self._clock.monotonic() - call.arrived)
+        return response
 
 
-def _out_of_time(answer: pb.DriveAnswer, seconds: float) -> str:
-    answer.failure.code = _OUT_OF_TIME.value[0]
-    answer.failure.message = f"No answer within {seconds:g} s, the timeout of the call."
-    return _OUT_OF_TIME.name
+def _too_many(count: int) -> PlacementError:
+    sentence = f"calls must have at most {MAX_CALLS} entries, not {count}: send several messages."
+    return PlacementError(Reason.INVALID_FIELD, sentence, metadata={"field": "calls"})

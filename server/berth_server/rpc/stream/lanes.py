@@ -5,16 +5,15 @@ the one, or the service knows the other.
 """
 
 import asyncio
+from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from berth.v1 import queue_service_pb2 as pb
 from berth.v1 import resources_pb2
+from berth_server.placement.answers import PoppedItem
 from berth_server.placement.ports import Service
 from berth_server.rpc.codec.queue import MAX_LEASE
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 QUEUE_ORDER: Final = "queue order"
 """A lane for all plans under attempts: a driver sends them in queue order, and none may overtake another."""
@@ -37,10 +36,10 @@ class Lanes:
         self._last: dict[str, asyncio.Task[None]] = {}
         self._attempts: dict[str, _Attempt] = {}
 
-    def subject(self, verb: str | None, call: pb.DriveCall) -> str:
+    def subject(self, verb: str, call: pb.DriveCall) -> str:
         """Return what the call is about; empty: nothing that others of the stream could be about."""
         if verb in _BY_ITEM:
-            uid = _uid(getattr(call, verb or "").item)
+            uid = _uid(getattr(call, verb).item)
             attempt_id = call.plan.attempt_id if verb == "plan" else ""
             return uid or self._of_attempt(attempt_id)
         if verb == "bind" and call.bind.HasField("target"):
@@ -49,7 +48,7 @@ class Lanes:
             attempt_id = call.done.attempt_id if verb == "done" else call.bind.attempt_id
             return self._of_attempt(attempt_id)
         if verb in {"bind", "release"}:
-            reservation_id = getattr(call, verb or "").reservation_id
+            reservation_id = getattr(call, verb).reservation_id
             held = self._service.reservation(reservation_id)
             return reservation_id if held is None else held.uid
         return ""
@@ -58,22 +57,22 @@ class Lanes:
         """Return what a call about `subject` must wait for, if anything."""
         return self._last.get(subject)
 
-    def enter(self, subjects: "Iterable[str]", task: asyncio.Task[None]) -> None:
+    def enter(self, subjects: Iterable[str], task: asyncio.Task[None]) -> None:
         """Let what comes next on those subjects wait for `task`."""
         for subject in subjects:
             if subject:
                 self._last[subject] = task
 
-    def leave(self, subjects: "Iterable[str]", task: asyncio.Task[None]) -> None:
+    def leave(self, subjects: Iterable[str], task: asyncio.Task[None]) -> None:
         """The task is done."""
         for subject in subjects:
             if self._last.get(subject) is task:
                 del self._last[subject]
 
-    def popped(self, response: pb.PopResponse, now: float) -> None:
+    def popped(self, items: Iterable[PoppedItem], now: float) -> None:
         """Remember which attempt is on which item; `now`: monotonic seconds."""
-        for each in response.items:
-            self._attempts[each.attempt_id] = _Attempt(_uid(each.item), now)
+        for each in items:
+            self._attempts[each.attempt_id] = _Attempt("" if each.is_group else each.item.uid, now)
         while self._attempts:
             oldest = next(iter(self._attempts))
             if now - self._attempts[oldest].popped <= MAX_LEASE:

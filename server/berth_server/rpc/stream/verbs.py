@@ -1,19 +1,21 @@
-"""One call of a stream: decode it, ask the service, fill in the answer. Nothing is decided here, nothing remembered.
+"""What a call on a stream means: how it is decoded, what is asked of the service, and how the result is encoded.
 
-Each verb is the RPC of the same name: same checks, same questions, same answers. What it raises is for `conversation`.
+Each verb is the RPC of the same name: same checks, same questions, same answers. Nothing is decided or remembered here.
 """
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from types import MappingProxyType
-from typing import Any, Final
+from typing import Any, Final, Generic, TypeVar
 
-from berth.v1 import placement_service_pb2 as placement_pb
 from berth.v1 import queue_service_pb2 as pb
+from berth.v1.placement_service_pb2 import ReleaseResponse
 from berth_server.objects.clock import Clock
-from berth_server.placement.failures import PlacementError, Reason
+from berth_server.placement.answers import PoppedItem
 from berth_server.placement.ports import Service
 from berth_server.rpc.codec import decode, encode, queue
+
+Question = TypeVar("Question")
+Result = TypeVar("Result")
 
 PLAN: Final = "plan"
 ANSWER_SECONDS: Final = 0.2
@@ -21,96 +23,74 @@ ANSWER_SECONDS: Final = 0.2
 
 
 @dataclass(frozen=True, slots=True)
-class Asking:
-    """Who asks what, and until when (monotonic seconds) an answer is of use."""
+class Verb(Generic[Question, Result]):
+    """The three steps of a call. `decode` gets the deadline in monotonic seconds. Any step may raise PlacementError."""
 
-    service: Service
-    clock: Clock
-    identity: str
-    deadline: float
-
-
-async def pop(asking: Asking, request: pb.PopRequest, into: pb.DriveAnswer) -> None:
-    """Take what is next."""
-    asked, clock = queue.pop_arguments(request), asking.clock
-    wait = max(min(asked.wait, asking.deadline - clock.monotonic() - ANSWER_SECONDS), 0.0)
-    popped = await asking.service.pop(max_items=asked.max_items, wait=wait, lease=asked.lease)
-    into.pop.CopyFrom(queue.pop_response(popped, clock))
+    decode: Callable[[pb.DriveCall, float], Question]
+    ask: Callable[[Question], Awaitable[Result]]
+    encode: Callable[[pb.DriveAnswer, Result], None]
 
 
-async def done(asking: Asking, request: pb.DoneRequest, into: pb.DriveAnswer) -> None:
-    """End an attempt."""
-    await asking.service.done(queue.attempt_of(request))
-    into.done.SetInParent()
+def verbs_of(service: Service, clock: Clock, identity: str) -> Mapping[str, Verb[Any, Any]]:
+    """Return the verbs of one caller, by their field in DriveCall."""
+    return {**_queue_verbs(service, clock), **_placement_verbs(service, identity)}
 
 
-async def filter_(asking: Asking, request: placement_pb.FilterRequest, into: pb.DriveAnswer) -> None:
-    """Judge every candidate."""
-    question = decode.filter_question(request, deadline=asking.deadline)
-    into.filter.CopyFrom(encode.filter_response(await asking.service.filter(question)))
+def method_of(verb: str) -> tuple[str, str]:
+    """Return the service and the RPC under which a call is counted."""
+    return "berth.v1.QueueService" if verb in {"pop", "done"} else "berth.v1.PlacementService", verb.title()
 
 
-async def score(asking: Asking, request: placement_pb.ScoreRequest, into: pb.DriveAnswer) -> None:
-    """Rank the feasible candidates."""
-    question = decode.score_question(request, deadline=asking.deadline)
-    into.score.CopyFrom(encode.score_response(await asking.service.score(question)))
+def _queue_verbs(service: Service, clock: Clock) -> Mapping[str, Verb[Any, Any]]:
+    async def pop(question: tuple[queue.PopArguments, float]) -> Sequence[PoppedItem]:
+        asked, deadline = question
+        wait = max(min(asked.wait, deadline - clock.monotonic() - ANSWER_SECONDS), 0.0)
+        return await service.pop(max_items=asked.max_items, wait=wait, lease=asked.lease)
 
-
-async def plan(asking: Asking, request: placement_pb.PlanRequest, into: pb.DriveAnswer) -> None:
-    """Decide, and reserve unless it is a dry run."""
-    question = decode.plan_question(request, identity=asking.identity, deadline=asking.deadline)
-    encode.put_plan(into.plan, await asking.service.plan(question))
-
-
-async def reserve(asking: Asking, request: placement_pb.ReserveRequest, into: pb.DriveAnswer) -> None:
-    """Take room on one named candidate."""
-    question = decode.reserve_question(request, identity=asking.identity, deadline=asking.deadline)
-    into.reserve.CopyFrom(encode.reserve_response(await asking.service.reserve(question)))
-
-
-async def release(asking: Asking, request: placement_pb.ReleaseRequest, into: pb.DriveAnswer) -> None:
-    """Give room back."""
-    question = decode.release_question(request, identity=asking.identity)
-    into.release.SetInParent()
-    into.release.released = await asking.service.release(question)
-
-
-async def bind(asking: Asking, request: placement_pb.BindRequest, into: pb.DriveAnswer) -> None:
-    """Assign, and answer when the outcome is known."""
-    question = decode.bind_question(request, identity=asking.identity, deadline=asking.deadline)
-    into.bind.CopyFrom(encode.bind_response(await asking.service.bind(question)))
-
-
-async def nothing(asking: Asking, request: object, into: pb.DriveAnswer) -> None:  # noqa: ARG001 - a verb as the others
-    """Refuse a call that asks nothing, or what only a newer server knows."""
-    raise PlacementError(
-        Reason.INVALID_FIELD,
-        "call must be one that this server knows: pop, done, filter, score, plan, reserve, release or bind.",
-        metadata={"field": "call"},
-    )
-
-
-VERBS: Final = MappingProxyType[str | None, Callable[[Asking, Any, pb.DriveAnswer], Awaitable[None]]](
-    {
-        "pop": pop,
-        "done": done,
-        "filter": filter_,
-        "score": score,
-        PLAN: plan,
-        "reserve": reserve,
-        "release": release,
-        "bind": bind,
-        None: nothing,
+    return {
+        "pop": Verb(
+            lambda call, deadline: (queue.pop_arguments(call.pop), deadline),
+            pop,
+            lambda into, popped: into.pop.CopyFrom(queue.pop_response(popped, clock)),
+        ),
+        "done": Verb(
+            lambda call, _: queue.attempt_of(call.done),
+            service.done,
+            lambda into, _: into.done.SetInParent(),
+        ),
     }
-)
-METHODS: Final = MappingProxyType(
-    {
-        "pop": ("berth.v1.QueueService", "Pop"),
-        "done": ("berth.v1.QueueService", "Done"),
-        **{
-            verb: ("berth.v1.PlacementService", verb.title())
-            for verb in ("filter", "score", PLAN, "reserve", "release", "bind")
-        },
+
+
+def _placement_verbs(service: Service, identity: str) -> Mapping[str, Verb[Any, Any]]:
+    return {
+        "filter": Verb(
+            lambda call, deadline: decode.filter_question(call.filter, deadline=deadline),
+            service.filter,
+            lambda into, answer: into.filter.CopyFrom(encode.filter_response(answer)),
+        ),
+        "score": Verb(
+            lambda call, deadline: decode.score_question(call.score, deadline=deadline),
+            service.score,
+            lambda into, answer: into.score.CopyFrom(encode.score_response(answer)),
+        ),
+        PLAN: Verb(
+            lambda call, deadline: decode.plan_question(call.plan, identity=identity, deadline=deadline),
+            service.plan,
+            lambda into, answer: encode.put_plan(into.plan, answer),
+        ),
+        "reserve": Verb(
+            lambda call, deadline: decode.reserve_question(call.reserve, identity=identity, deadline=deadline),
+            service.reserve,
+            lambda into, answer: into.reserve.CopyFrom(encode.reserve_response(answer)),
+        ),
+        "release": Verb(
+            lambda call, _: decode.release_question(call.release, identity=identity),
+            service.release,
+            lambda into, released: into.release.CopyFrom(ReleaseResponse(released=released)),
+        ),
+        "bind": Verb(
+            lambda call, deadline: decode.bind_question(call.bind, identity=identity, deadline=deadline),
+            service.bind,
+            lambda into, answer: into.bind.CopyFrom(encode.bind_response(answer)),
+        ),
     }
-)
-"""The RPC whose rights and counts are those of a call."""

@@ -1,0 +1,87 @@
+"""One call on its way through a stream: decoded, asked, encoded. Whatever a step raises becomes the call's answer.
+
+The steps are separate so that a stream can take one for many calls in a row, which keeps its code in the CPU's caches.
+When a step is taken is for `conversation`.
+"""
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+import grpc
+
+from berth.v1 import queue_service_pb2 as pb
+from berth_server.placement.failures import PlacementError, Reason
+from berth_server.rpc import errors
+from berth_server.rpc.codec import fields
+from berth_server.rpc.codec.violations import Violations
+from berth_server.rpc.stream.verbs import Verb
+
+MAX_TIMEOUT: Final = 300
+_OUT_OF_TIME: Final = grpc.StatusCode.DEADLINE_EXCEEDED
+
+
+class Call:
+    """`verb`: its field in DriveCall, empty if it has none. It has `timeout` seconds from `arrived` (monotonic)."""
+
+    __slots__ = ("arrived", "error", "message", "question", "result", "timed_out", "timeout", "verb")
+
+    def __init__(self, message: pb.DriveCall, arrived: float, default_timeout: float) -> None:
+        self.message = message
+        self.verb: str = message.WhichOneof("call") or ""
+        self.arrived = arrived
+        self.timeout = default_timeout
+        self.question: Any = None
+        self.result: Any = None
+        self.error: PlacementError | None = None
+        self.timed_out = False
+
+    def decode(self, verbs: Mapping[str, Verb[Any, Any]]) -> None:
+        """Set `timeout` and `question`, or `error`."""
+        if not self.verb:
+            *others, last = verbs
+            sentence = f"call must be one that this server knows: {', '.join(others)} or {last}."
+            self.error = PlacementError(Reason.INVALID_FIELD, sentence, metadata={"field": "call"})
+            return
+        try:
+            self.timeout = _timeout(self.message) or self.timeout
+            self.question = verbs[self.verb].decode(self.message, self.arrived + self.timeout)
+        except Exception as error:  # noqa: BLE001 - see fail
+            self.fail(error)
+
+    def fail(self, error: Exception) -> None:
+        """Let the call end with an error. Anything but a PlacementError is a bug: it is logged, and not shown."""
+        if isinstance(error, PlacementError):
+            self.error = error
+        else:
+            self.error = errors.of_bug(error, method="Drive", verb=self.verb)
+
+    def encode(self, verbs: Mapping[str, Verb[Any, Any]], into: pb.DriveAnswer) -> str:
+        """Fill in the answer, and return the name of its code."""
+        into.id = self.message.id
+        if self.timed_out:
+            into.failure.code = _OUT_OF_TIME.value[0]
+            into.failure.message = f"No answer within {self.timeout:g} s, the timeout of the call."
+            return _OUT_OF_TIME.name
+        if self.error is None:
+            try:
+                verbs[self.verb].encode(into, self.result)
+            except Exception as error:  # noqa: BLE001 - see fail
+                self.fail(error)
+        return "OK" if self.error is None else _put_error(into, self.error)
+
+
+def _timeout(message: pb.DriveCall) -> float:
+    if not message.HasField("timeout"):
+        return 0.0
+    check = Violations()
+    return check.passed(fields.seconds(message.timeout, "timeout", check, most=MAX_TIMEOUT))
+
+
+def _put_error(into: pb.DriveAnswer, error: PlacementError) -> str:
+    status = errors.message_of(error)
+    into.failure.code = status.code
+    into.failure.reason = error.reason.value
+    into.failure.message = status.message
+    into.failure.metadata.update(error.metadata)
+    into.status_details = status.SerializeToString()
+    return errors.TABLE[error.reason].code.name
