@@ -217,6 +217,15 @@ async def test_what_is_in_progress_is_answered_after_the_last_call(rig: Rig, str
     assert rig.service.asked[-1] == ("abandoned", "attempt")
 
 
+async def test_a_bug_in_reading_ends_the_stream(rig: Rig, stream: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nobody waits for the answers to calls that were never begun."""
+    monkeypatch.setattr(rig.service, "reservations", None)
+    await stream.write(pb.DriveRequest(calls=[pb.DriveCall(release=placement_pb.ReleaseRequest(reservation_id="r"))]))
+    with pytest.raises(grpc.aio.AioRpcError) as caught:
+        await read(stream, 1)
+    assert caught.value.code() is grpc.StatusCode.INTERNAL
+
+
 async def test_what_is_no_message_ends_the_stream(rig: Rig) -> None:
     """There is no id to answer it by."""
     drive: Any = rig.channel.stream_stream("/berth.v1.QueueService/Drive")

@@ -8,13 +8,15 @@ import grpc
 import pytest
 
 from berth.v1 import queue_service_pb2 as pb
+from berth.v1.placement_service_pb2 import BindRequest, ScoreRequest
+from berth.v1.resources_pb2 import Item, ObjectKey
 from berth_server.placement.answers import PlanAnswer
 from berth_server.placement.decide.steps import STEP_SECONDS
 from berth_server.rpc.deadlines import Deadlines
-from tests.fakes.clock import FakeClock
+from tests.fakes.clock import FakeClock, rest
 from tests.fakes.placement_service import make_snapshot
 from tests.unit.rpc.rig import Rig, serving
-from tests.unit.rpc.test_stream import plan, read
+from tests.unit.rpc.test_stream import done, plan, read
 
 CODES = {code.value[0]: code.name for code in grpc.StatusCode}
 LATE = "DEADLINE_EXCEEDED"
@@ -27,6 +29,7 @@ LATE = "DEADLINE_EXCEEDED"
         pytest.param([("fits", 0), ("hangs", 1), ("fits", 0)], ["OK", LATE, "OK"], id="short timeout between"),
         pytest.param([("hangs", 1), ("hangs", 1), ("hangs", 2)], [LATE] * 3, id="all late"),
         pytest.param([("fits", 0), ("hangs", 0)], ["OK"], id="answered while the next one waits"),
+        pytest.param([("hangs", 30), ("", 30)], [LATE, "INVALID_ARGUMENT"], id="wrong and late"),
         pytest.param([("times out", 0), ("fits", 0)], ["INTERNAL", "OK"], id="a timeout inside is a bug"),
         pytest.param([("fits", 0), ("garbled", 0), ("fits", 0)], ["OK", "INTERNAL", "OK"], id="bug in encoding"),
         pytest.param([("fits", 0), ("", 0), ("fits", 0)], ["OK", "INVALID_ARGUMENT", "OK"], id="wrong request"),
@@ -58,6 +61,30 @@ async def test_each_plan_ends_by_itself(
     assert [(each.id, CODES[each.failure.code]) for each in answers] == list(enumerate(want_codes))
     assert [each.HasField("plan") for each in answers] == [code == "OK" for code in want_codes]
     assert all(rig.handled("Plan", code) == want_codes.count(code) for code in want_codes)
+
+
+BY_NAME = Item(run=ObjectKey(name="train"))
+
+
+@pytest.mark.parametrize(
+    "later",
+    [
+        pytest.param(done(0, "popped elsewhere"), id="done"),
+        pytest.param(pb.DriveCall(bind=BindRequest(attempt_id="popped elsewhere", reservation_id="r")), id="bind"),
+        pytest.param(pb.DriveCall(score=ScoreRequest(item=BY_NAME)), id="read without uid and namespace"),
+    ],
+)
+async def test_nothing_overtakes_the_plan_of_its_item(rig: Rig, later: pb.DriveCall) -> None:
+    """Also if it names the item in another way, and the plan waits behind that of another item."""
+    rig.service.gate = asyncio.Event()
+    calls = [plan(1, "other"), plan(2, "train", attempt_id="popped elsewhere"), later]
+    stream: Any = rig.queue.Drive(iter([pb.DriveRequest(calls=calls)]))
+    while not rig.service.asked:
+        await rest()
+    await rest()
+    assert len(rig.service.asked) == 1
+    rig.service.gate.set()
+    assert [(each.id, each.failure.code) for each in await read(stream, 3)] == [(1, 0), (2, 0), (0, 0)]
 
 
 async def test_slow_plans_let_the_loop_run(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -20,7 +20,7 @@ from berth_server.rpc.access.pace import Pace
 from berth_server.rpc.admission import Admission
 from berth_server.rpc.deadlines import Deadlines
 from berth_server.rpc.stream.call import Call
-from berth_server.rpc.stream.lanes import QUEUE_ORDER, Lanes
+from berth_server.rpc.stream.lanes import Lanes
 from berth_server.rpc.stream.verbs import PLAN, method_of, verbs_of
 from berth_server.rpc.turns import Turns
 
@@ -102,7 +102,6 @@ class Conversation:
             while self._in_progress and self._in_progress + len(calls) > MAX_CALLS:
                 self._room.clear()
                 await self._room.wait()
-            self._in_progress += len(calls)
             if len(calls) > MAX_CALLS:
                 self._refuse(calls)
                 continue
@@ -132,6 +131,7 @@ class Conversation:
 
     def _refuse(self, messages: Sequence[pb.DriveCall]) -> None:
         error = _too_many(len(messages))
+        self._in_progress += len(messages)
         for call in self._arrived(messages):
             call.fail(error)
             self._say(call)
@@ -143,11 +143,10 @@ class Conversation:
                 self._begin(together)
 
     def _begin(self, calls: Sequence[Call]) -> None:
-        subjects = [self._lanes.subject(call.verb, call.message) for call in calls]
-        if calls[0].verb == PLAN and any(call.message.plan.attempt_id for call in calls):
-            subjects.append(QUEUE_ORDER)
+        subjects = [each for call in calls for each in self._lanes.subjects(call.verb, call.message) if each]
         waits_for = {task for each in subjects if (task := self._lanes.before(each)) is not None}
         task = asyncio.create_task(self._ask_all(deque(calls), waits_for))
+        self._in_progress += len(calls)
         self._tasks.add(task)
         self._lanes.enter(subjects, task)
 
@@ -173,7 +172,7 @@ class Conversation:
                         await self._ask(left[0])
                         self._say(left.popleft())
             except TimeoutError:
-                left[0].timed_out = True
+                left[0].timed_out = left[0].error is None
                 self._say(left.popleft())
 
     async def _ask(self, call: Call) -> None:

@@ -1,6 +1,6 @@
 """Which calls of one stream have to wait for which: those of one item go one after another, in the order of the stream.
 
-An item is known by its UID. Calls that name only an attempt or a reservation are traced to it where this stream popped
+An item is known by its UID and by its name. An attempt or a reservation is traced to its item if this stream popped
 the one, or the service knows the other.
 """
 
@@ -13,11 +13,11 @@ from berth.v1 import queue_service_pb2 as pb
 from berth.v1 import resources_pb2
 from berth_server.placement.answers import PoppedItem
 from berth_server.placement.ports import Service
+from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN
 from berth_server.rpc.codec.queue import MAX_LEASE
 
 QUEUE_ORDER: Final = "queue order"
 """A lane for all plans under attempts: a driver sends them in queue order, and none may overtake another."""
-_BY_ITEM: Final = frozenset({"plan", "reserve", "filter", "score"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,22 +36,19 @@ class Lanes:
         self._last: dict[str, asyncio.Task[None]] = {}
         self._attempts: dict[str, _Attempt] = {}
 
-    def subject(self, verb: str, call: pb.DriveCall) -> str:
-        """Return what the call is about; empty: nothing that others of the stream could be about."""
-        if verb in _BY_ITEM:
-            uid = _uid(getattr(call, verb).item)
-            attempt_id = call.plan.attempt_id if verb == "plan" else ""
-            return uid or self._of_attempt(attempt_id)
-        if verb == "bind" and call.bind.HasField("target"):
-            return _uid(call.bind.target.item)
-        if verb == "done" or (verb == "bind" and call.bind.attempt_id):
-            attempt_id = call.done.attempt_id if verb == "done" else call.bind.attempt_id
-            return self._of_attempt(attempt_id)
-        if verb in {"bind", "release"}:
-            reservation_id = getattr(call, verb).reservation_id
-            held = self._service.reservation(reservation_id)
-            return reservation_id if held is None else held.uid
-        return ""
+    def subjects(self, verb: str, call: pb.DriveCall) -> tuple[str, ...]:
+        """Return every name by which another call could mean the same item. Some may be empty."""
+        if verb == "plan" and call.plan.attempt_id:
+            return *_of_item(call.plan.item), *self._of_attempt(call.plan.attempt_id), QUEUE_ORDER
+        if verb in {"plan", "reserve", "filter", "score"}:
+            return _of_item(getattr(call, verb).item)
+        if verb == "bind":
+            bind = call.bind
+            named = _of_item(bind.target.item) if bind.HasField("target") else self._of_hold(bind.reservation_id)
+            return *named, *self._of_attempt(bind.attempt_id)
+        if verb == "release":
+            return self._of_hold(call.release.reservation_id)
+        return self._of_attempt(call.done.attempt_id) if verb == "done" else ()
 
     def before(self, subject: str) -> asyncio.Task[None] | None:
         """Return what a call about `subject` must wait for, if anything."""
@@ -60,8 +57,7 @@ class Lanes:
     def enter(self, subjects: Iterable[str], task: asyncio.Task[None]) -> None:
         """Let what comes next on those subjects wait for `task`."""
         for subject in subjects:
-            if subject:
-                self._last[subject] = task
+            self._last[subject] = task
 
     def leave(self, subjects: Iterable[str], task: asyncio.Task[None]) -> None:
         """The task is done."""
@@ -87,10 +83,15 @@ class Lanes:
         """Return the attempts that were popped on this stream and are not done; their leases may have ended."""
         return list(self._attempts)
 
-    def _of_attempt(self, attempt_id: str) -> str:
+    def _of_attempt(self, attempt_id: str) -> tuple[str, str]:
         known = self._attempts.get(attempt_id)
-        return attempt_id if known is None else known.uid
+        return attempt_id, "" if known is None else known.uid
+
+    def _of_hold(self, reservation_id: str) -> tuple[str, ...]:
+        held = self._service.reservation(reservation_id)
+        return (reservation_id,) if held is None else (held.uid, f"{held.kind}/{held.namespace}/{held.name}")
 
 
-def _uid(item: resources_pb2.Item) -> str:
-    return item.pod.uid if item.HasField("pod") else item.run.uid
+def _of_item(item: resources_pb2.Item) -> tuple[str, str]:
+    kind, key = (POD, item.pod) if item.HasField("pod") else (RUN, item.run)
+    return key.uid, key.name and f"{kind}/{key.namespace or DEFAULT_NAMESPACE}/{key.name}"
