@@ -60,12 +60,13 @@ def _as_json(logger: WrappedLogger, method: str, event: EventDict) -> str:
         event = structlog.processors.format_exc_info(logger, method, event)
     now = msgspec.to_builtins(datetime.now(UTC))
     line = {"ts": now, "level": "error" if method == "exception" else method, "msg": event.pop("event"), **event}
-    try:
-        is_plain = "".join(line.values()).isascii()
-    except TypeError:
-        is_plain = False
     # msgspec is faster, but it escapes less, and would spell out the fields that an object's repr hides.
-    return msgspec.json.encode(line).decode() if is_plain else json.dumps(line, default=repr, separators=(",", ":"))
+    try:
+        if "".join(line.values()).isascii():
+            return msgspec.json.encode(line).decode()
+    except TypeError:
+        pass  # some value is not a plain string
+    return json.dumps(line, default=repr, separators=(",", ":"))
 
 
 def _text_tail(stream: TextIO) -> list[Processor]:

@@ -57,6 +57,7 @@ class _Login:
         pytest.param('a"\n\x1b', 'a"\n\x1b', id="quotes and controls"),
         pytest.param("\xe9\u2028", "\xe9\u2028", id="beyond ASCII"),
         pytest.param("\udcff", "\udcff", id="undecodable file name"),
+        pytest.param(type("Name", (str,), {})("a"), "a", id="subclass of str"),
         pytest.param([1, None], [1, None], id="list"),
         pytest.param(_Login("me", "swordfish"), "_Login(user='me')", id="object"),
     ],
