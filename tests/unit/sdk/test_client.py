@@ -12,6 +12,7 @@ from typing import Any, cast
 
 import grpc
 import pytest
+from msgspec import Struct, structs
 
 import berth
 from berth.v1 import resources_pb2
@@ -308,7 +309,8 @@ def _asked(rig: Rig) -> Any:
     """The last question without its deadline, which depends on when it was asked."""
     question = rig.service.asked[-1]
     assert question.read.deadline is not None
-    return replace(question, read=replace(question.read, deadline=None))
+    read = structs.replace(question.read, deadline=None)
+    return structs.replace(question, read=read) if isinstance(question, Struct) else replace(question, read=read)
 
 
 def _json(data: bytes) -> Any:
