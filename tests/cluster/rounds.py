@@ -180,6 +180,7 @@ async def _frozen(scene: Scene, seconds: float) -> Outcome:
     bound = await scene.tenant.next_bind()
     if await old.leads_on():
         taken.cancel()
+        assert seconds < Timing().renew + Timing().retry, "a leader that missed its renewals must give up"
         assert not scene.pair.follower.writes
         return Outcome("SIGSTOP, leads on", bound - began, old.take_late())
     bound = await taken

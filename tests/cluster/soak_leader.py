@@ -28,10 +28,10 @@ async def soak(binaries: Binaries, folder: Path, faults: list[str], load: float,
         began, arrivals = time.monotonic(), load * sum(RATES.values())
         try:
             for place, fault in enumerate(faults, 1):
-                await asyncio.sleep(scene.random.uniform(0, 2))
-                await until(lambda: len(scene.tenant.waiting) <= 2 * arrivals, "the backlog is placed", patience=300)
                 outcome = await scene.play(fault)
                 print(f"{place}/{len(faults)} after {time.monotonic() - began:.0f} s: {outcome}", flush=True)
+                await asyncio.sleep(scene.random.uniform(0, 2))
+                await until(lambda: len(scene.tenant.waiting) <= 2 * arrivals, "the backlog is placed", patience=300)
         finally:
             print(report(scene, time.monotonic() - began))
         assert len(scene.tenant.ledger.overcommits) == sum(each.overcommits for each in scene.outcomes)
