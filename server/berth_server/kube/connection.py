@@ -17,6 +17,7 @@ import aiohttp
 from yarl import URL
 
 from berth_server.kube.credentials import Credentials, CredentialsError, Source
+from berth_server.kube.fence import FencedBody, check_fence
 from berth_server.kube.outages import outage
 from berth_server.kube.tls import TlsError
 from berth_server.placement.ports import FencedError, RefusedError
@@ -118,7 +119,7 @@ class Connection:
     """Sends requests. Open it with `async with`; it belongs to one event loop.
 
     `trace_headers` is asked for each request, where it is sent, for what names the trace that it belongs to.
-    `may_write` is asked there, too, before each write, with nothing awaited between the two.
+    `may_write` is asked before a write waits for a connection, and again as it goes to the socket.
     """
 
     def __init__(
@@ -212,6 +213,8 @@ class Connection:
                 if not last:
                     await self._renew()
         except (aiohttp.ClientError, OSError) as error:
+            if isinstance(error.__cause__, FencedError):
+                raise error.__cause__ from None
             used = self._current.credentials
             raise outage(error, used.server, str(self._source), used.proxy) from None
         raise RefusedError(self._not_renewed, code=_UNAUTHORIZED, reason="Unauthorized")
@@ -224,15 +227,17 @@ class Connection:
         sent = {**self._trace_headers(), "User-Agent": self._user_agent, **request.headers}
         if credentials.authorization:
             sent["Authorization"] = credentials.authorization
-        if request.fenced and not self._may_write():
-            raise FencedError("this process does not lead, or can't be sure that it still does: nothing was written")
+        body: bytes | FencedBody | None = request.body
+        if request.fenced:
+            check_fence(self._may_write)
+            body = request.body and FencedBody(request.body, self._may_write)
         session.running += 1
         try:
             async with session.http.request(
                 request.method,
                 # Names of Kubernetes need no quoting, which would be tried on every part of each new URL.
                 URL(f"{url}?{urlencode(request.params)}" if request.params else url, encoded=True),
-                data=request.body,
+                data=body,
                 headers=sent,
                 timeout=request.limits,
                 allow_redirects=False,

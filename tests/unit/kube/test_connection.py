@@ -100,6 +100,24 @@ async def test_what_is_not_acknowledged_is_given_up_by_the_system(tmp_path: Path
     await gone.wait()
 
 
+@pytest.mark.parametrize("method", ["PATCH", "POST"])
+@pytest.mark.parametrize("reads_before", [pytest.param(0, id="new connection"), pytest.param(1, id="kept connection")])
+async def test_a_write_is_fenced_while_it_gets_its_connection(tmp_path: Path, method: str, reads_before: int) -> None:
+    """As when the process is stopped just then: the server sees nothing of it, and the next request works."""
+    seen: list[Mapping[str, str]] = []
+    verdicts = iter([True, False])
+    async with (
+        answering(seen, tmp_path) as source,
+        Connection(source, "berth-tests", may_write=lambda: next(verdicts)) as connection,
+    ):
+        for _ in range(reads_before):
+            await connection.request("GET", "/")
+        with pytest.raises(FencedError):
+            await connection.request(method, "/", body=b"{}")
+        assert (await connection.request("GET", "/")).code == 200
+    assert len(seen) == reads_before + 1
+
+
 async def test_writes_are_asked_for_where_they_are_sent(tmp_path: Path) -> None:
     """Who may not write sends none; reads, and what is no leader's alone, go on."""
     seen: list[Mapping[str, str]] = []
