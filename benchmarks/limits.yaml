@@ -85,6 +85,7 @@
   limit: {at_least: 2.0, of: "Plan with reserve, unary, 32 callers"}
 - name: plans on a stream, 64 a message
   goal: ">= 10,000/s"
+  limit: {at_least: 0.08, of: yardstick}
 - name: plans on a stream, StreamClient, 256 callers
 - name: status writes alone, embedded store
 - name: driver in process, placements
