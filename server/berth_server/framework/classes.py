@@ -116,13 +116,12 @@ class ClassCache:
     def _holds(self, known: _Class, cycle: Cycle) -> bool:
         """Whether what is known speaks of this layout, and of an item about which the same plugins speak."""
         view, item = cycle.view, cycle.item
-        if (
-            known.capacity_generation != view.pool.capacity_generation
-            or known.facet_generation != view.pool.facet_generation
-            or known.key != _key(known.speakers.speaking, item)
-        ):
-            return False
-        return not [each for each in known.speakers.silent if guarded(each.NAME, each.prepare, item, view) is not None]
+        return (
+            known.capacity_generation == view.pool.capacity_generation
+            and known.facet_generation == view.pool.facet_generation
+            and known.key == _key(known.speakers.speaking, item)
+            and all(guarded(plugin.NAME, plugin.prepare, item, view) is None for plugin in known.speakers.silent)
+        )
 
     def _keep(self, slot: Hashable, known: _Class) -> None:
         newest = next(reversed(self._classes.values()), known)

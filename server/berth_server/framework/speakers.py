@@ -65,9 +65,13 @@ def prepare(profile: Profile, item: Item, view: View) -> Speakers:
         scores.append((score, weight, known[score.NAME]))
     scoring = [index for index, (_, _, prepared) in enumerate(scores) if prepared is not None]
     able = [(index, leader) for index in scoring if (leader := profile.leaders[index]) is not None]
-    leading, beside = None, able[0] if len(able) == 1 else None
-    if beside is not None and len(scoring) == 1:
-        leading, beside = (beside[1], known[beside[1].NAME]), None
+    leading = beside = None
+    if len(able) == 1:
+        index, leader = able[0]
+        if len(scoring) == 1:
+            leading = (leader, known[leader.NAME])
+        else:
+            beside = (index, leader)
     return Speakers(filters, scores, leading, beside, tuple(speaking), tuple(silent))
 
 

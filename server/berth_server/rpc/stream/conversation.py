@@ -139,8 +139,11 @@ class Conversation:
     def _start(self, calls: Sequence[Call]) -> None:
         """Begin what a message asks for: a task a call, and one for plans that stand next to each other."""
         for verb, run in groupby(calls, key=lambda call: call.verb):
-            for together in [list(run)] if verb == PLAN else ([call] for call in run):
-                self._begin(together)
+            if verb == PLAN:
+                self._begin(list(run))
+            else:
+                for call in run:
+                    self._begin([call])
 
     def _begin(self, calls: Sequence[Call]) -> None:
         subjects = [each for call in calls for each in self._lanes.subjects(call.verb, call.message) if each]
