@@ -16,7 +16,9 @@ CLUSTER ?= examples/quickstart.yaml
 GOLDEN ?= check
 ROUNDS ?= 50
 WORLDS ?= 1500
-HISTORIES ?= 0-19999
+# Soaks draw new seeds, and print them. HISTORIES and BERTH_SEED repeat a run.
+HISTORIES ?= $(shell first=$$((RANDOM * 20000)); echo $$first-$$((first + 19999)))
+NEW_SEED := BERTH_SEED=$${BERTH_SEED:-random}
 INPUTS ?= 100000
 GRPCURL_VERSION := v1.9.3
 
@@ -24,7 +26,7 @@ GRPCURL_VERSION := v1.9.3
 help: ## List the targets
 	@awk -F ':.*## ' \
 	  '/^# --- / { gsub(/^# --- | -+$$/, ""); printf "\n%s\n", $$0 } \
-	   /^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
+	   /^[a-z0-9.-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
 	@echo
 	@echo "Variables: PYTHON=$(PYTHON) LISTEN=$(LISTEN) CLUSTER=$(CLUSTER) GOLDEN=check|update ROUNDS=$(ROUNDS) WORLDS=$(WORLDS) INPUTS=$(INPUTS)"
 
@@ -126,7 +128,7 @@ chart-docs: venv ## Regenerate the table of values in charts/berth/README.md
 	@$(BIN)/python -m tests.chart.reference
 
 .PHONY: node-tools
-node-tools: helm grpcurl ## Build kubelet, kube-controller-manager and kube-proxy for the test node
+node-tools: apiserver helm grpcurl ## Build kubelet, kube-controller-manager and kube-proxy for the test node
 	@$(BIN)/python -m tests.node.binaries
 
 .PHONY: node
@@ -158,19 +160,43 @@ format: venv ## Format the code
 	@$(BIN)/ruff check --quiet --fix . || true
 	@$(BIN)/ruff format --quiet .
 
+# The tests that make test leaves out.
+HEAVY := (slow or cluster or programs)
+
 .PHONY: test
-test: venv ## Every test that this machine can run; with Go, the tools that they need are built first
-	@! command -v go > /dev/null || $(MAKE) --no-print-directory grpcurl
-	@$(BIN)/python -m tests.cluster.binaries > /dev/null || true
-	@$(BIN)/python -m tests.chart.binaries > /dev/null || true
-	@$(BIN)/pytest -q -n auto
+test: venv ## The tests that need nothing but Python; under 5 minutes on two cores
+	@$(BIN)/pytest -q -n auto -m "not $(HEAVY)"
+
+.PHONY: test-all
+test-all: test-programs ## Also the long random runs and the cluster, chart, image and node tests; prints first what it will build
+	@$(BIN)/pytest -q -n auto -m "not kubernetes_1_37"
+
+.PHONY: test-heavy
+test-heavy: test-programs ## Only the tests that test-all adds to test
+	@$(BIN)/pytest -q -n auto -m "$(HEAVY) and not kubernetes_1_37"
+
+.PHONY: test-1.37
+test-1.37: apiserver apiserver-1.37 ## The tests that need Kubernetes 1.37: its recorded verdicts, and upgrades to 1.38
+	@$(BIN)/pytest -q -m kubernetes_1_37 tests/cluster
+
+.PHONY: test-programs
+test-programs: venv ## Print which programs of test-all are missing, then build or install them
+	@$(BIN)/python -m tests.prepare
 
 .PHONY: apiserver
-apiserver: venv ## Build the API servers and the scheduler that tests run against (20 minutes once), or find them in KUBEBUILDER_ASSETS
+apiserver: venv ## Build etcd, kube-apiserver and kube-scheduler 1.38 with Go (10 minutes, once), or find them in KUBEBUILDER_ASSETS
 	@$(BIN)/python -m tests.cluster.binaries
 
+.PHONY: apiserver-1.37
+apiserver-1.37: venv ## The same for 1.37, or find them in KUBEBUILDER_ASSETS_1_37
+	@$(BIN)/python -m tests.cluster.binaries 1.37
+
+.PHONY: apiserver-1.34
+apiserver-1.34: venv ## Install Kubernetes 1.34 from conda-forge with micromamba, or find it in KUBEBUILDER_ASSETS_1_34
+	@$(BIN)/python -m tests.cluster.binaries 1.34
+
 .PHONY: helm
-helm: venv ## Fetch helm and kubectl for the tests of the chart, or find them on the PATH
+helm: venv ## Install helm and kubectl from conda-forge with micromamba, or find them on the PATH
 	@$(BIN)/python -m tests.chart.binaries
 
 # The package of Prometheus has the program, and a server that nobody wants started here.
@@ -184,12 +210,16 @@ promtool: $(BIN)/promtool ## Take promtool, which tests the alerts, out of Debia
 	@:
 
 .PHONY: test-fast
-test-fast: venv ## The tests for a change in progress: fewer random worlds, nothing slow, no processes, no API server
-	@$(BIN)/pytest -q -n auto -m "not slow and not e2e and not cluster"
+test-fast: venv ## The tests of make test that start no server process
+	@$(BIN)/pytest -q -n auto -m "not ($(HEAVY) or e2e)"
 
 .PHONY: soak
-soak: venv ## Run HISTORIES of the state machine (a million steps), and print the report
-	@$(BIN)/python -m tests.machine $(HISTORIES)
+soak: venv ## Run 20,000 new histories of the state machine (a million steps), or HISTORIES, and print the report
+	$(BIN)/python -m tests.machine $(HISTORIES)
+
+.PHONY: soak-random
+soak-random: venv ## The unit and property tests at full size, with a new seed
+	@$(NEW_SEED) $(BIN)/pytest -q -n auto -m "not (cluster or programs)" tests/unit tests/property
 
 .PHONY: mutants
 mutants: venv ## Run the state machine against every defect in tests/mutants, or those in ONLY; it must find each
@@ -205,7 +235,7 @@ soak-day: apiserver ## A day of churn in virtual time on a real API server; fail
 
 .PHONY: agree-groups
 agree-groups: apiserver ## Compare WORLDS random worlds of groups with kube-scheduler 1.38
-	@BERTH_GROUP_WORLDS=$(WORLDS) $(BIN)/pytest -q -n 0 tests/cluster/test_group_agreement.py
+	@$(NEW_SEED) BERTH_GROUP_WORLDS=$(WORLDS) $(BIN)/pytest -q -n 0 tests/cluster/test_group_agreement.py
 
 .PHONY: fuzz
 fuzz: venv ## Send INPUTS that nobody would send on purpose to both ports of a server, and print what came back
@@ -213,7 +243,7 @@ fuzz: venv ## Send INPUTS that nobody would send on purpose to both ports of a s
 
 .PHONY: soak-drivers
 soak-drivers: venv ## Kill a hundred drivers at random moments while others drive; each Run must be placed once
-	@BERTH_KILLS=100 $(BIN)/pytest -q -n 0 tests/e2e/test_driving.py
+	@$(NEW_SEED) BERTH_KILLS=100 $(BIN)/pytest -q -n 0 tests/e2e/test_driving.py
 
 .PHONY: test-pythons
 test-pythons: venv ## The fast tests on every other Python of this machine, from 3.11 on

@@ -1,4 +1,4 @@
-"""Fixtures of all tests."""
+"""The seed of random tests, and the markers that follow from a test's fixtures."""
 
 import os
 import secrets
@@ -7,16 +7,26 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 SEED_VARIABLE = "BERTH_SEED"
-# Neither looks at the wall clock: a machine that is busy must not fail a property.
-settings.register_profile("berth", deadline=None, suppress_health_check=[HealthCheck.too_slow])
-settings.load_profile("berth")
+DEFAULT_SEED = 1
+MARKER_OF_FIXTURE = {"binaries": "cluster", "bare_cluster_of": "cluster", "tools": "programs", "grpcurl": "programs"}
 
 
 def base_seed() -> int:
-    """Return the seed of this run's random worlds: BERTH_SEED, else new with every run and alike in its workers."""
-    if not os.environ.get(SEED_VARIABLE):
+    """Return the seed of this run: BERTH_SEED, else a fixed one. `random` draws one, which child processes inherit."""
+    if os.environ.get(SEED_VARIABLE) == "random":
         os.environ[SEED_VARIABLE] = str(secrets.randbits(32))
-    return int(os.environ[SEED_VARIABLE])
+    return int(os.environ.get(SEED_VARIABLE) or DEFAULT_SEED)
+
+
+# No limit on the wall clock: a busy machine must not fail a property.
+settings.register_profile(
+    "berth",
+    deadline=None,
+    suppress_health_check=[HealthCheck.too_slow],
+    derandomize=not os.environ.get(SEED_VARIABLE),
+    database=None,
+)
+settings.load_profile("berth")
 
 
 @pytest.fixture(scope="session")
@@ -25,17 +35,32 @@ def seed() -> int:
     return base_seed()
 
 
-def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Print the seed after a failure, because `-q` hides the header."""
-    if terminalreporter.stats.get("failed"):
-        terminalreporter.write_line(pytest_report_header())
+@pytest.hookimpl(tryfirst=True)
+def pytest_configure(config: pytest.Config) -> None:
+    """Choose the seed before workers start, and pass it to Hypothesis."""
+    try:
+        chosen = base_seed()
+    except ValueError:
+        raise pytest.UsageError(f"{SEED_VARIABLE}={os.environ[SEED_VARIABLE]!r}: use a number, or 'random'") from None
+    if os.environ.get(SEED_VARIABLE) and config.getoption("hypothesis_seed", None) is None:
+        config.option.hypothesis_seed = str(chosen)
 
 
-def pytest_configure() -> None:
-    """Choose the seed before workers start, so that they inherit it."""
-    base_seed()
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Mark the tests whose fixtures need other programs, so that `make test` leaves them out."""
+    for item in items:
+        for fixture in MARKER_OF_FIXTURE.keys() & getattr(item, "fixturenames", ()):
+            item.add_marker(MARKER_OF_FIXTURE[fixture])
 
 
 def pytest_report_header() -> str:
     """Print how to repeat this run's random worlds."""
-    return f"random worlds: {SEED_VARIABLE}={base_seed()}"
+    chosen = os.environ.get(SEED_VARIABLE)
+    return f"random worlds: {SEED_VARIABLE}={chosen}" if chosen else "random worlds: the default seed"
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """Print the seed after a failure, because `-q` hides the header."""
+    if terminalreporter.stats.get("failed"):
+        terminalreporter.write_line(pytest_report_header())

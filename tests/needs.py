@@ -15,8 +15,12 @@ def skip(why: str) -> NoReturn:
     pytest.skip(why)
 
 
-def tool(name: str, hint: str) -> str:
+def find(name: str) -> str | None:
     """Return the path of a program: the one that make installed, whichever Python runs this, else the PATH's."""
     own = Path(__file__).parents[1] / ".venv" / "bin" / name
-    found = str(own) if os.access(own, os.X_OK) else shutil.which(name)
-    return found or skip(f"{name} is not installed: {hint}")
+    return str(own) if os.access(own, os.X_OK) else shutil.which(name)
+
+
+def tool(name: str, hint: str) -> str:
+    """Return the path of a program, or skip the test. Mark such a test `programs`."""
+    return find(name) or skip(f"{name} is not installed: {hint}")

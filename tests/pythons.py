@@ -14,7 +14,7 @@ from typing import Final
 
 OLDEST: Final = (3, 11)
 ROOT: Final = Path(__file__).parents[1]
-FAST: Final = "not slow and not e2e and not cluster"
+FAST: Final = "not (slow or cluster or programs or e2e)"
 
 Minor = tuple[int, int]
 

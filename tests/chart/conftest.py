@@ -1,25 +1,16 @@
 """The chart, rendered by helm itself."""
 
-import os
-
 import pytest
 
-from tests.chart.binaries import MISSING, Binaries, UnavailableError, find, obtain
+from tests.chart.binaries import MISSING, Binaries, find
 from tests.chart.rendering import Chart
+from tests.needs import skip
 
 
 @pytest.fixture(scope="session")
 def tools() -> Binaries:
-    """Helm and kubectl; in CI they must be there."""
-    found = find()
-    if found is None and os.environ.get("CI"):
-        try:
-            found = obtain()
-        except UnavailableError as error:
-            pytest.fail(str(error))
-    if found is None:
-        pytest.skip(MISSING)
-    return found
+    """Helm and kubectl."""
+    return find() or skip(MISSING)
 
 
 @pytest.fixture(scope="session")

@@ -1,6 +1,16 @@
-"""The API server of these tests: built before they run if need be, one for all that leave it as it was."""
+"""API servers for tests. They run Kubernetes 1.38 unless a test asks for another release.
 
-import sys
+`shared_cluster` serves the CRDs of kruntimes and the Workload API, for tests that keep to their own namespaces.
+`new_cluster()` starts one with the CRDs for a single test, and `bare_cluster` is one without them.
+`bare_cluster_of(release)` starts one of "1.38" or "1.34" with no CRDs and the default feature gates:
+
+    @pytest.mark.parametrize("release", ["1.38", "1.34"])
+    def test_something(bare_cluster_of, release):
+        cluster = bare_cluster_of(release)  # flags=(...) adds flags of kube-apiserver
+
+A test that needs 1.37 has the marker `kubernetes_1_37`, and only `make test-1.37` runs it.
+"""
+
 from asyncio import AbstractEventLoop
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack
@@ -9,11 +19,10 @@ from pathlib import Path
 import pytest
 import uvloop
 
-from tests.cluster.binaries import ASSETS, MISSING, RELEASE, Binaries, BuildError, find, obtain
+from tests.cluster.binaries import RELEASE, Binaries, require
 from tests.cluster.gates import workload_flags
 from tests.cluster.processes import Cluster, running
 from tests.cluster.secured import Secured, secured_by
-from tests.needs import skip
 
 HERE = Path(__file__).parent
 CRDS = HERE / "crds"
@@ -24,31 +33,10 @@ def pytest_asyncio_loop_factories() -> Mapping[str, Callable[[], AbstractEventLo
     return {"uvloop": uvloop.new_event_loop}
 
 
-def pytest_collection_finish(session: pytest.Session) -> None:
-    """Build outside of any test, whose time is limited, and where the progress can be seen."""
-    ours = [item for item in session.items if HERE in item.path.parents and item.get_closest_marker("cluster")]
-    if not ours or session.config.option.collectonly:
-        return
-    every = any("releases" in item.fixturenames for item in ours if isinstance(item, pytest.Function))
-    capture = session.config.pluginmanager.getplugin("capturemanager")
-    try:
-        with capture.global_and_fixture_disabled():
-            for release in ASSETS if every else (RELEASE,):
-                obtain(sys.stderr, release)
-    except BuildError as error:
-        raise pytest.UsageError(str(error)) from None
-
-
 @pytest.fixture(scope="session")
 def binaries() -> Binaries:
-    """The programs; without them the test is skipped, and fails in CI."""
-    return find() or skip(MISSING)
-
-
-@pytest.fixture(scope="session")
-def releases() -> Mapping[str, Binaries]:
-    """The programs of every release of Kubernetes that there are rules for."""
-    return {release: find(release) or skip(MISSING) for release in ASSETS}
+    """The programs of the default release. Without them the test is skipped, or fails in CI."""
+    return require()
 
 
 @pytest.fixture(scope="session")
@@ -78,8 +66,18 @@ def new_cluster(binaries: Binaries, tmp_path_factory: pytest.TempPathFactory) ->
 
 
 @pytest.fixture
-def bare_cluster(binaries: Binaries, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """An API server that does not know our custom resources yet."""
-    folder = tmp_path_factory.mktemp("bare")
-    with running(binaries, folder, folder / "none") as cluster:
-        yield cluster
+def bare_cluster_of(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[..., Cluster]]:
+    """Start API servers of a given release, without CRDs. They stop when the test ends."""
+    with ExitStack() as stack:
+
+        def start(release: str, *, flags: tuple[str, ...] = ()) -> Cluster:
+            folder = tmp_path_factory.mktemp("bare")
+            return stack.enter_context(running(require(release), folder, folder / "none", flags=flags))
+
+        yield start
+
+
+@pytest.fixture
+def bare_cluster(bare_cluster_of: Callable[..., Cluster]) -> Cluster:
+    """An API server of the default release, without CRDs."""
+    return bare_cluster_of(RELEASE)

@@ -1,6 +1,7 @@
 """Many rounds of each way in which a leader fails, in a random order, and their report: `make soak-leader`."""
 
 import asyncio
+import secrets
 import sys
 import time
 from collections import defaultdict
@@ -14,7 +15,7 @@ import click
 import uvloop
 
 from tests.cluster.berth import until
-from tests.cluster.binaries import MISSING, Binaries, obtain
+from tests.cluster.binaries import MISSING, Binaries, find
 from tests.cluster.rounds import FAULTS, RATES, Scene, scene_on
 
 WAYS: Final = {way: list(variants) for way, variants in groupby(FAULTS, key=lambda name: name.partition("-")[0])}
@@ -64,10 +65,11 @@ def report(scene: Scene, seconds: float) -> str:
 @click.argument("rounds", type=click.IntRange(1))
 @click.option("--load", default=1.0, help="Share of 50 Runs and 20 Pods a second.")
 @click.option("--only", multiple=True, type=click.Choice(list(WAYS)), help="This fault alone; may be repeated.")
-@click.option("--seed", default=0, help="Of the order and the moments of the faults.")
+@click.option("--seed", default=secrets.randbits(32), help="Seed of the faults; by default a new one.")
 def main(rounds: int, load: float, only: tuple[str, ...], seed: int) -> None:
     """Let leaders fail ROUNDS times in each way. Exits with 1 after a violation, or a failover that took too long."""
-    binaries = obtain(sys.stderr) or sys.exit(MISSING)
+    print(f"--seed {seed} repeats this run", file=sys.stderr)
+    binaries = find() or sys.exit(MISSING)
     faults = [fault for way in only or WAYS for fault in islice(cycle(WAYS[way]), rounds)]
     with TemporaryDirectory() as folder:
         in_time = uvloop.run(soak(binaries, Path(folder), faults, load, seed))

@@ -22,7 +22,7 @@ async def test_agrees_with_kube_scheduler(
 ) -> None:
     """Feasible Nodes, counts by reason and choice; the oracle agrees, too."""
     if binaries.scheduler is None:
-        skip("there is no kube-scheduler beside the API server: unset KUBEBUILDER_ASSETS, and it is built")
+        skip("there is no kube-scheduler beside the API server: unset KUBEBUILDER_ASSETS and run make apiserver")
     folder = tmp_path_factory.mktemp("agreement")
     different: list[str] = []
     with running(binaries, folder, folder / "none", flags=FLAGS) as cluster:

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from berth.workload import RELEASES
-from tests.cluster.binaries import ASSETS, RELEASE, version
+from tests.cluster.binaries import ASSETS, marks_of, version
 from tests.cluster.processes import Cluster
 
 pytestmark = pytest.mark.cluster
@@ -26,14 +26,16 @@ def terms(count: int) -> dict[str, Any]:
     return {"runAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term] * count}}
 
 
-def test_it_is_the_pinned_version(shared_cluster: Cluster) -> None:
-    """The binary says which release it is."""
-    assert shared_cluster.call("GET", "/version")["gitVersion"] == version(RELEASE) == "v1.37.2"
+@pytest.mark.parametrize("release", [pytest.param(name, marks=marks_of(name)) for name in ASSETS])
+def test_a_bare_cluster_has_the_pinned_version_and_no_crds(bare_cluster_of, release):
+    cluster = bare_cluster_of(release)
+    assert cluster.call("GET", "/version")["gitVersion"] == version(release)
+    assert cluster.call("GET", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions")["items"] == []
 
 
 def test_there_is_a_server_of_every_release_that_has_rules() -> None:
     """Rules that no server was asked about are guesses."""
-    assert list(ASSETS) == list(RELEASES)
+    assert RELEASES.keys() <= ASSETS.keys()
 
 
 @pytest.mark.parametrize(

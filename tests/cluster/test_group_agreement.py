@@ -25,7 +25,6 @@ from tests.needs import skip
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(900)]
 
-RELEASE = "1.38"
 WORLDS = int(os.environ.get("BERTH_GROUP_WORLDS", "150"))
 A_CLUSTER = 150
 """Worlds that share an API server."""
@@ -37,13 +36,12 @@ VERSIONS = {"Node": "v1", "Pod": "v1", "PodGroup": GROUPS, "CompositePodGroup": 
 
 @pytest.mark.parametrize("first", range(0, WORLDS, A_CLUSTER))
 async def test_groups_agree_with_kube_scheduler(
-    first: int, releases: Mapping[str, Binaries], tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    first: int, binaries: Binaries, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Every PodGroup has the same number of members on every Node, and every group the same status and reason."""
-    binaries = releases[RELEASE]
     if binaries.scheduler is None:
-        skip("there is no kube-scheduler beside the API server: unset KUBEBUILDER_ASSETS_1_38, and it is built")
-    versions, gates = workload_flags(release=RELEASE)
+        skip("there is no kube-scheduler beside the API server: unset KUBEBUILDER_ASSETS and run make apiserver")
+    versions, gates = workload_flags()
     flags = (versions, gates, "--disable-admission-plugins=TaintNodesByCondition")
     seed = base_seed() if "BERTH_GROUP_WORLDS" in os.environ else 1000
     worlds = [World(seed + number) for number in range(first, min(first + A_CLUSTER, WORLDS))]

@@ -1,6 +1,6 @@
 """The example controller on a real API server, over its own HTTP client."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 
 import pytest
 
@@ -14,10 +14,10 @@ pytestmark = pytest.mark.cluster
 
 
 @pytest.fixture(scope="module")
-def cluster(releases: Mapping[str, Binaries], tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def cluster(binaries: Binaries, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """An API server of the release that the example is written for."""
-    folder, flags = tmp_path_factory.mktemp("jobs"), workload_flags(release="1.38")
-    with running(releases["1.38"], folder, folder / "none", flags=flags) as cluster:
+    folder, flags = tmp_path_factory.mktemp("jobs"), workload_flags()
+    with running(binaries, folder, folder / "none", flags=flags) as cluster:
         yield cluster
 
 

@@ -2,7 +2,7 @@
 
 import json
 import random
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from typing import Any
 
 import msgspec
@@ -11,7 +11,7 @@ import pytest
 from berth.lint.target import Target
 from berth.workload import RELEASES, SERVER
 from tests.cluster.api import Api, admin
-from tests.cluster.binaries import Binaries
+from tests.cluster.binaries import marks_of, require
 from tests.cluster.gates import workload_flags
 from tests.cluster.processes import Cluster, running
 from tests.unit.lint.linting import findings
@@ -24,14 +24,14 @@ V1BETA1 = "scheduling.k8s.io/v1beta1"
 V1ALPHA3 = "scheduling.k8s.io/v1alpha3"
 
 
-@pytest.fixture(scope="module", params=RELEASES)
+@pytest.fixture(scope="module", params=[pytest.param(name, marks=marks_of(name)) for name in RELEASES])
 def server(
-    request: pytest.FixtureRequest, releases: Mapping[str, Binaries], tmp_path_factory: pytest.TempPathFactory
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[tuple[Cluster, Target]]:
     """An API server of each release, and the linter for it."""
     name: str = request.param
     folder = tmp_path_factory.mktemp("lint")
-    with running(releases[name], folder, folder / "none", flags=workload_flags(release=name)) as cluster:
+    with running(require(name), folder, folder / "none", flags=workload_flags(release=name)) as cluster:
         yield cluster, Target(release=RELEASES[name], rules=SERVER)
 
 

@@ -1,6 +1,6 @@
 """The corpora of verdicts, asked of API servers anew: a newer one shows which of its answers moved."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -12,7 +12,7 @@ import pytest
 from berth.workload import RELEASES
 from berth_server.placement.ports import KubeError
 from tests.cluster.api import admin
-from tests.cluster.binaries import Binaries
+from tests.cluster.binaries import RELEASE, marks_of, require
 from tests.cluster.corpus import Question, moved
 from tests.cluster.gates import workload_flags
 from tests.cluster.processes import Cluster
@@ -40,15 +40,14 @@ class AnyServer:
     No older release is run on the data of a newer one, which no upgrade of a cluster does either.
     """
 
-    def __init__(self, releases: Mapping[str, Binaries], folder: Path) -> None:
-        self._releases = releases
+    def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._cluster: Cluster | None = None
         self._server: Server | None = None
 
     def run(self, server: Server) -> Cluster:
         """Return the cluster, serving so."""
-        flags, binaries = workload_flags(server.gates, server.release), self._releases[server.release]
+        flags, binaries = workload_flags(server.gates, server.release), require(server.release)
         if self._server is not None and age(self._server.release) > age(server.release):
             self.stop()
         if self._cluster is None:
@@ -67,9 +66,9 @@ class AnyServer:
 
 
 @pytest.fixture(scope="module")
-def servers(releases: Mapping[str, Binaries], tmp_path_factory: pytest.TempPathFactory) -> Iterator[AnyServer]:
+def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AnyServer]:
     """A cluster of this module's own: it makes PriorityClasses that are the default of every Pod."""
-    found = AnyServer(releases, tmp_path_factory.mktemp("corpus"))
+    found = AnyServer(tmp_path_factory.mktemp("corpus"))
     try:
         yield found
     finally:
@@ -106,7 +105,10 @@ def by_server_and_file() -> list[Any]:
         oldest = min(age(old_server_of(case).release) for case in cases)
         return oldest, age(server.release), server.gates != RELEASES[server.release].all_gates
 
-    return [pytest.param(cases, id=f"{file}-{server}") for (server, file), cases in sorted(found.items(), key=place)]
+    return [
+        pytest.param(cases, id=f"{file}-{server}", marks=marks_of(server.release, *(c.old_kubernetes for c in cases)))
+        for (server, file), cases in sorted(found.items(), key=place)
+    ]
 
 
 async def replayed(cases: list[CorpusCase], servers: AnyServer) -> list[str]:
@@ -141,7 +143,9 @@ def named(case: CorpusCase, found: list[str]) -> Iterator[None]:
 
 async def test_what_moved_is_named(servers: AnyServer) -> None:
     """A replay that finds nothing whatever the server says would pass for ever."""
-    case = next(case for case in all_cases() if case.data["id"] == "priority-podgroup-default")
+    case = next(
+        case for case in all_cases() if (case.data["id"], case.kubernetes) == ("priority-podgroup-default", RELEASE)
+    )
     other = replace(case, data={**case.data, "code": 200, "stored": {"spec.priority": 51}})
     want_lines = (
         f"  {case.id} (PodGroup: a global default class: name, value and policy are filled in)\n"

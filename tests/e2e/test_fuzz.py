@@ -1,7 +1,6 @@
 """A few thousand inputs that nobody would send on purpose; `make fuzz` sends a hundred thousand."""
 
 import asyncio
-import secrets
 
 import pytest
 
@@ -12,9 +11,8 @@ INPUTS = 3000
 GROWTH = 64 * 2**20
 
 
-def test_nothing_breaks_the_server() -> None:
+def test_nothing_breaks_the_server(seed: int) -> None:
     """No bug is answered or logged, both ports live on, and the memory is what it was."""
-    seed = secrets.randbelow(2**32)
     with with_two_ports() as server:
         result = asyncio.run(fuzz(server, INPUTS, seed))
         server.close()

@@ -10,6 +10,7 @@ from tests import needs
 from tests.e2e.process import ROOT, serving
 
 
+@pytest.mark.programs
 @pytest.mark.timeout(900)
 def test_a_go_client_places_runs_and_keeps_its_connection(tmp_path: Path) -> None:
     """It pings every 10 s. A server with gRPC's default policy closes the connection at the fourth ping."""

@@ -26,6 +26,7 @@ def scripts(document: Path) -> list[str]:
     return ["\n".join(_PROMPTED.findall(each)) or each.rstrip() for each in found if "grpcurl -" in each]
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("document", [*filter(scripts, markdown.documents())], ids=markdown.name_of)
 async def test_every_line_works_as_printed(document: Path, tmp_path: Path) -> None:
     """In the order of the page, on the quickstart without a driver unless a block starts its own server."""

@@ -1,5 +1,6 @@
 """Twenty-four hours of churn in less than one, and their report: `make soak-day`."""
 
+import secrets
 import sys
 import time
 from contextlib import nullcontext
@@ -11,7 +12,7 @@ import structlog
 import uvloop
 
 from berth_server.observability.collector import Collector, reading_much
-from tests.cluster.binaries import MISSING, obtain
+from tests.cluster.binaries import MISSING, find
 from tests.cluster.gates import workload_flags
 from tests.cluster.processes import Cluster, running
 from tests.cluster.rounds import CRDS
@@ -41,10 +42,11 @@ async def soak(cluster: Cluster | Path, hours: int, seed: int) -> list[str]:
 @click.command()
 @click.option("--hours", default=24, type=click.IntRange(2), help="Of virtual time.")
 @click.option("--embedded", is_flag=True, help="On the embedded store in place of a real API server.")
-@click.option("--seed", default=0, help="Of the churn.")
+@click.option("--seed", default=secrets.randbits(32), help="Seed of the churn; by default a new one.")
 def main(hours: int, seed: int, *, embedded: bool) -> None:
     """Exit with 1 if memory, tasks, descriptors or series grow after the first hour."""
-    binaries = None if embedded else obtain(sys.stderr) or sys.exit(MISSING)
+    click.echo(f"--seed {seed} repeats this run", err=True)
+    binaries = None if embedded else find() or sys.exit(MISSING)
     with (
         TemporaryDirectory() as folder,
         running(binaries, Path(folder), CRDS, flags=workload_flags()) if binaries else nullcontext() as cluster,

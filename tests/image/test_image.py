@@ -10,7 +10,7 @@ import pytest
 from tests.e2e.process import ROOT
 from tests.image.building import Image, build, missing
 
-pytestmark = [pytest.mark.slow, pytest.mark.e2e, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.programs, pytest.mark.timeout(900)]
 MIB = 2**20
 
 

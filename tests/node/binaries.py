@@ -1,17 +1,15 @@
-"""The programs that the test node needs beyond the API server, built once from their Go module.
+"""The programs that the test node needs beyond the control plane, built from the API server's Go module.
 
-The module pins the same versions as that of the API server, so that both builds share Go's build cache. Run as a
-program, this module builds what is missing of both and prints the folder.
+Run as a program, this module builds those that are missing and prints their folder.
 """
 
-import shutil
 import sys
 from pathlib import Path
 from typing import Final
 
-from tests.cluster.binaries import BuildError, build, cache_of, obtain
+from tests.cache import UnavailableError
+from tests.cluster.binaries import RELEASE, build, cache_of
 
-MODULE: Final = Path(__file__).parent / "programs"
 PACKAGES: Final = {
     "pause": "./pause",
     "kubelet": "k8s.io/kubernetes/cmd/kubelet",
@@ -22,14 +20,11 @@ PACKAGES: Final = {
 
 def program(name: str) -> Path:
     """Return the path that a program has once it is built."""
-    return cache_of(MODULE) / name
+    return cache_of(RELEASE) / name
 
 
 if __name__ == "__main__":
-    if shutil.which("go") is None:
-        sys.exit("the test node is built with Go, which is not here: see https://go.dev/dl")
     try:
-        obtain(sys.stderr)
-        print(build(PACKAGES, MODULE, sys.stderr))
-    except BuildError as error:
+        print(build(PACKAGES, RELEASE))
+    except UnavailableError as error:
         sys.exit(str(error))

@@ -29,8 +29,8 @@ REPOSITORY: Final = "docker.io/library/berth-server"
 _PROGRAMS: Final = (*building.PROGRAMS, "containerd", "dnsmasq", "ip", "iptables", "unshare", "/usr/lib/cni/bridge")
 
 
-def missing() -> str:
-    """Return one sentence on why no node can run here; empty if one can."""
+def missing_on_host() -> str:
+    """Return the rights or Debian packages that the host lacks for a node, as one sentence; empty if it has all."""
     if sys.platform != "linux" or os.geteuid():
         return "the test node needs root on Linux"
     if absent := [name for name in _PROGRAMS if shutil.which(name, path=_path()) is None]:
@@ -38,6 +38,13 @@ def missing() -> str:
     refused = subprocess.run(["unshare", "--mount", "--net", "true"], capture_output=True, check=False).returncode
     if refused or not all(os.access(each, os.W_OK) for each in cgroup_parents()):
         return "the test node needs the right to create namespaces and cgroups"
+    return ""
+
+
+def missing() -> str:
+    """Return one sentence on why no node can run here; empty if one can."""
+    if reason := missing_on_host():
+        return reason
     control_plane = cluster_binaries.find()
     if control_plane is None or control_plane.scheduler is None:
         return "the test node needs kube-apiserver, etcd and kube-scheduler: run make apiserver"

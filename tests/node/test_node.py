@@ -1,16 +1,13 @@
 """Runs the scenario on a real node, as one test and so in one worker, and checks the host around it."""
 
 import os
-import re
 import socket
 from pathlib import Path
 from typing import Final
 
 import pytest
 
-from tests.cluster.binaries import MODULES, RELEASE
 from tests.needs import skip
-from tests.node.binaries import MODULE
 from tests.node.isolation import CGROUP_PREFIX, cgroup_parents
 from tests.node.launch import launch, missing
 
@@ -29,7 +26,7 @@ def host() -> dict[str, object]:
 
 
 @pytest.mark.slow
-@pytest.mark.e2e
+@pytest.mark.programs
 @pytest.mark.timeout(2400)
 def test_a_release_on_a_real_node(tmp_path: Path) -> None:
     """Every step of the scenario passes, and the host is as it was."""
@@ -40,13 +37,3 @@ def test_a_release_on_a_real_node(tmp_path: Path) -> None:
     code = launch(["-m", "pytest", "-xv", scenario, "-k", "not test_the_gaps_are_short"], tmp_path)
     assert code == 0, f"see the captured output, and the logs in {tmp_path}"
     assert host() == before
-
-
-def test_the_programs_share_the_api_servers_build_cache() -> None:
-    """Both Go modules pin the same version of each dependency that they have in common."""
-    ours, theirs = (
-        dict(re.findall(r"^\t(.+) (v\S+)", (module / "go.mod").read_text(), re.MULTILINE))
-        for module in (MODULE, MODULES / RELEASE)
-    )
-    assert "k8s.io/kubernetes" in ours.keys() & theirs.keys()
-    assert ours | theirs == theirs | ours
