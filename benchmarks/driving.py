@@ -9,6 +9,7 @@ from prometheus_client import CollectorRegistry
 
 from benchmarks.measure import Figure
 from benchmarks.worlds import KINDS, POOL, SCHEME, STAMP, pods, runs
+from berth_server.app.dump_records import RECORDS
 from berth_server.app.wiring import engines_of, metrics_of
 from berth_server.config.file import Config
 from berth_server.driver.loop import Driver
@@ -59,6 +60,7 @@ def service_of(store: EmbeddedStore, kinds: Kinds = KINDS, *, standing: bool = T
             log=Silent(),
             jitter=lambda: 0.0,
             identity=Identity("bench"),
+            dump_records=RECORDS,
             standing_at=micros(STAMP) if standing else None,
         )
     )

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from prometheus_client import CollectorRegistry
 
+from berth_server.app.dump_records import RECORDS
 from berth_server.driver.loop import OWNER, Driver
 from berth_server.framework.engine import Engine
 from berth_server.framework.kinds import Kinds
@@ -101,6 +102,7 @@ class Harness:
                 log=self.log,
                 jitter=lambda: 0.0,
                 identity=Identity("test", leader=leader),
+                dump_records=RECORDS,
                 standing_at=self.standing_at,
                 tracer=tracer or NoTracer(),
             )

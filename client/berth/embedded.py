@@ -39,15 +39,20 @@ async def running(cluster: str, *, driver: bool) -> AsyncIterator[Any]:
 
 
 async def replay(
-    dump: str, *, config: str = "", progress: Callable[[int, int], None] = lambda _done, _total: None
+    dump: str,
+    *,
+    config: str = "",
+    progress: Callable[[int, int], None] = lambda _done, _total: None,
+    warn: Callable[[str], None] = lambda _note: None,
 ) -> list[dict[str, Any]]:
     """Make the decisions of a dump (a file, or `-`) again; return the rows of `berth replay -o json`, oldest first.
 
-    `config`: a server configuration whose profiles replace those of the dump. Raises EmbeddedError.
+    `config`: a server configuration whose profiles replace those of the dump. `warn`: called with a note if another
+    version of Berth wrote the dump. Raises EmbeddedError.
     """
     server = _server_module("dumps")
     try:
-        return list(await server.replay_file(dump, config, progress))
+        return list(await server.replay_file(dump, config, progress, warn))
     except server.StartError as error:
         raise EmbeddedError(str(error)) from None
 

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from berth_server.app.dump_records import RECORDS
 from berth_server.placement.decide import steps
 from berth_server.placement.history.dump import read
 from tests.conftest import base_seed
@@ -89,7 +90,7 @@ async def test_a_dump_replays_identically(start: Callable[[Random], Awaitable[Se
         counts = await check_replay(harness, tmp_path, redact=bool(number % 3))
         assert not counts["skipped"], f"world {number}"
         identical += counts["identical"]
-        dump, state = read((await dump_of(harness, tmp_path, redact=False)).read_bytes()), harness.core.state
+        dump, state = read((await dump_of(harness, tmp_path, redact=False)).read_bytes(), RECORDS), harness.core.state
         assert (list(dump.items), list(dump.journal)) == (list(state.items.values()), list(state.journal))
     assert identical >= WORLDS
 

@@ -85,15 +85,18 @@ def replay(path: str, config: str, form: str) -> None:
 
     Calls no server. Exits with 1 if any decision differs.
     """
+    notes: list[str] = []
     with Progress("reading the dump") as progress:
 
         def count(done: int, total: int) -> None:
             progress.text = f"replaying: {done} of {total}"
 
         try:
-            rows = asyncio.run(embedded.replay(path, config=config, progress=count))
+            rows = asyncio.run(embedded.replay(path, config=config, progress=count, warn=notes.append))
         except embedded.EmbeddedError as error:
             raise CliError("; ".join(str(error).splitlines())) from None
+    for note in notes:
+        click.echo(printable(f"note: {note}"), err=True)
     if form == "text":
         print_lines(_report(rows))
     else:

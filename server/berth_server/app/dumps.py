@@ -14,6 +14,7 @@ import msgspec
 import structlog
 from prometheus_client import CollectorRegistry
 
+from berth_server.app.dump_records import RECORDS
 from berth_server.app.wiring import Parts, StartError, engines_of, groups_of, kinds_of, metrics_of
 from berth_server.config.faults import ConfigError
 from berth_server.config.file import Config, ProfileConfig, parse_config
@@ -68,11 +69,15 @@ def restored_parts(source: str, log: Any) -> Parts:
     return parts
 
 
-async def replay_file(source: str, config: str, progress: Callable[[int, int], None]) -> list[dict[str, Any]]:
+async def replay_file(
+    source: str, config: str, progress: Callable[[int, int], None], warn: Callable[[str], None]
+) -> list[dict[str, Any]]:
     """See `berth.embedded.replay`. Raises StartError."""
     profiles = _profiles(config) if config else ()
     with _reading(source):
         dump = _load(source)
+        if note := dump.version_note():
+            warn(note)
         header = dump.header
         clock = StoppedClock(header.wall, header.monotonic)
         used = replace(header.config, profiles=profiles or header.config.profiles)
@@ -86,7 +91,7 @@ def _profiles(path: str) -> tuple[ProfileConfig, ...]:
 
 
 def _load(source: str) -> Dump:
-    return read(sys.stdin.buffer.read() if source == "-" else Path(source).read_bytes())
+    return read(sys.stdin.buffer.read() if source == "-" else Path(source).read_bytes(), RECORDS)
 
 
 @contextmanager
@@ -118,6 +123,7 @@ def _parts(header: Header, config: Config, clock: StoppedClock, log: Any) -> Par
         log=log,
         jitter=lambda: 0.0,
         identity=Identity(header.instance),
+        dump_records=RECORDS,
         standing_at=header.as_of or header.wall,
         as_of=instant(header.as_of or header.wall),
         config=config,

@@ -12,6 +12,7 @@ from typing import Any, Final
 from prometheus_client import CollectorRegistry
 
 from berth_server.app.decision_log import log_decisions
+from berth_server.app.dump_records import RECORDS
 from berth_server.app.kubelet import Kubelet
 from berth_server.app.leadership import Candidacy
 from berth_server.app.play import Play
@@ -161,6 +162,7 @@ def build_parts(settings: Settings, config: Config, log: Any, clock: Clock | Non
             log=log,
             jitter=random.random,
             identity=identity,
+            dump_records=RECORDS,
             standing_at=None if cluster.standing_at is None else micros(format_time(cluster.standing_at)),
             as_of=cluster.standing_at,
             partial_timeout=config.groups.partial_timeout,

@@ -30,6 +30,7 @@ from berth_server.placement.decide.reserve import Reserver
 from berth_server.placement.decide.trees import Trees
 from berth_server.placement.events.ingest import Ingest, Log
 from berth_server.placement.group_answers import BindGroupAnswer, PlanGroupAnswer, ReserveGroupAnswer
+from berth_server.placement.history.registry import Registry
 from berth_server.placement.history.ring import DecisionRing
 from berth_server.placement.ports import LEASE_SECONDS, NoEvents, Recorder, Store, Writer
 from berth_server.placement.questions import (
@@ -78,6 +79,7 @@ class Surroundings:
     log: Log
     jitter: Jitter
     identity: Identity
+    dump_records: Registry
     standing_at: int | None = None
     as_of: datetime | None = None
     partial_timeout: float = 300.0
@@ -128,7 +130,7 @@ class PlacementService:
             time.add(source)
         self.rescuer = Rescuer(self.core)
         self.partial_groups = PartialGroups(self.core, self.work.groups, timeout=given.partial_timeout)
-        self.inspector = Inspector(self.core, self.work, given.as_of)
+        self.inspector = Inspector(self.core, self.work, given.as_of, given.dump_records)
         self._planner = Planner(self.core, self.work.reserved)
         trees = Trees(self.core)
         self._group_planner = GroupPlanner(self.core, trees)

@@ -1,6 +1,7 @@
 """`berth dump`, `berth replay`, and `--cluster` on a dump."""
 
 import asyncio
+import re
 from collections.abc import Callable
 from pathlib import Path
 
@@ -73,8 +74,18 @@ def test_another_profile_shows_as_a_difference(dump: Path, tmp_path: Path) -> No
     [
         pytest.param(lambda text: text[:-50], "not a complete dump", id="truncated"),
         pytest.param(lambda _: "[]", "not a dump", id="other-json"),
-        pytest.param(lambda text: text.replace('Dump":1', 'Dump":99'), "has format 99", id="newer-format"),
-        pytest.param(lambda text: text.replace('"arrival"', '"born"'), "of another version", id="unknown-field"),
+        pytest.param(
+            lambda text: text.replace('Dump":2', 'Dump":99'),
+            "has format 99, and this version reads formats 1 to 2; upgrade Berth",
+            id="newer-format",
+        ),
+        pytest.param(lambda text: text.replace('Dump":2', 'Dump":true'), "has format true", id="format-not-a-number"),
+        pytest.param(lambda text: text.replace('Dump":2', 'Dump":1'), 'unknown record "Header"', id="wrong-format"),
+        pytest.param(lambda text: text.replace('"arrival"', '"born"'), 'unknown field "Item.born"', id="new-field"),
+        pytest.param(lambda text: text.replace('"Pool"', '"A\\nB"'), 'unknown record "A\\nB"', id="new-record"),
+        pytest.param(lambda text: text.replace('"ACTIVE"', '"NEW"'), 'unknown ItemStage "NEW"', id="new-member"),
+        pytest.param(lambda text: text.replace('"groups":[', '"x":['), 'unknown section "x"', id="new-section"),
+        pytest.param(lambda text: text.replace('"horizon":0,', ""), "Header.horizon is missing", id="missing-field"),
         pytest.param(lambda text: text.replace('"labels":{}', '"labels":7'), "inconsistent", id="wrong-type"),
     ],
 )
@@ -84,6 +95,17 @@ def test_a_bad_dump_is_one_line(dump: Path, damage: Callable[[str], str], want: 
     result = berth("replay", str(dump))
     (line,) = result.stderr.splitlines()
     assert (result.exit_code, line.startswith(f"error: {dump}: "), want in line) == (1, True, True), line
+
+
+@pytest.mark.parametrize(
+    ("version", "want"),
+    [pytest.param("0.0.9", "an older version", id="older"), pytest.param("99.0.0", "another version", id="newer")],
+)
+def test_replay_names_another_version(dump: Path, version: str, want: str) -> None:
+    """A dump of this version gets no note."""
+    assert berth("replay", str(dump)).stderr == ""
+    dump.write_text(re.sub('"version":"[^"]*"', f'"version":"{version}"', dump.read_text(), count=1))
+    assert f'{want} of Berth ("{version}", dump format 2)' in berth("replay", str(dump)).stderr
 
 
 def test_a_failed_dump_keeps_the_old_file(dump: Path) -> None:

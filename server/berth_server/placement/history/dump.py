@@ -4,8 +4,9 @@ Taking one copies references in a single step. Encoding takes seconds on a large
 """
 
 import asyncio
+import re
 from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, replace
 from importlib.metadata import version as version_of
 from itertools import chain
 from typing import Any, Final
@@ -14,21 +15,28 @@ import msgspec
 
 from berth_server.config.file import Config
 from berth_server.objects.candidate import Candidate
+from berth_server.objects.faults import shown
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.placement.core import Core
 from berth_server.placement.decisions import Decision
-from berth_server.placement.history.encoding import Encoder, decode
+from berth_server.placement.history import format1
+from berth_server.placement.history.encoding import Encoder, UnknownNameError, decode
+from berth_server.placement.history.registry import Registry
 from berth_server.queue.key import PendingRow
 from berth_server.state.journal import Table, Undo
 from berth_server.state.reservations import Reservation
 
-FORMAT: Final = 1
+FORMAT: Final = 2
+"""See docs/dump-format.md for the changes that need a new format."""
 FORMAT_KEY: Final = "berthDump"
 """The first key of the document. Its value is the format version."""
+SECTIONS: Final = ("related", "candidates", "groups", "items", "reservations", "queue", "journal", "decisions")
+"""The keys of the document that hold lists of records. Each is also an attribute of `Dump`."""
 CHUNK_BYTES: Final = 32 * 1024
 """About two milliseconds of encoding."""
+_RELEASE: Final = re.compile(r"([0-9]{1,9})\.([0-9]{1,9})\.([0-9]{1,9})")
 
 
 class DumpError(Exception):
@@ -63,9 +71,19 @@ class Dump:
     queue: Sequence[PendingRow]
     journal: Sequence[Undo]
     decisions: Sequence[Decision]
+    format: int = FORMAT
+    """The format in which it was written."""
 
-
-_SECTIONS: Final = tuple(each.name for each in fields(Dump))[1:]
+    def version_note(self) -> str:
+        """Return a warning if another version of Berth wrote the dump; otherwise an empty string."""
+        theirs, ours = self.header.version, version_of("berth-scheduler")
+        if (self.format, theirs) == (FORMAT, ours):
+            return ""
+        is_older = (self.format, _release(theirs)) < (FORMAT, _release(ours))
+        return (
+            f"this dump comes from {'an older' if is_older else 'another'} version of Berth "
+            f"({shown(theirs)}, dump format {self.format}), whose scheduling rules may differ"
+        )
 
 
 async def take(core: Core, as_of: int | None, *, redact: bool) -> Dump:
@@ -104,10 +122,10 @@ async def take(core: Core, as_of: int | None, *, redact: bool) -> Dump:
     return dump
 
 
-async def write(dump: Dump) -> AsyncGenerator[str, None]:
+async def write(dump: Dump, registry: Registry) -> AsyncGenerator[str, None]:
     """Yield one JSON document in chunks, with one record on each line. Other tasks run between chunks."""
     chunk = bytearray()
-    for part in _parts(dump):
+    for part in _parts(dump, registry):
         chunk += part
         if len(chunk) >= CHUNK_BYTES:
             yield chunk.decode()
@@ -116,28 +134,45 @@ async def write(dump: Dump) -> AsyncGenerator[str, None]:
     yield chunk.decode()
 
 
-def read(data: bytes) -> Dump:
-    """Parse what `write` wrote. Raises DumpError."""
+def read(data: bytes, registry: Registry) -> Dump:
+    """Parse a dump of this format or an earlier one. Raises DumpError."""
     try:
         raw = msgspec.json.decode(data)
     except (ValueError, RecursionError) as error:
         raise DumpError(f"not a complete dump ({error}); write one with `berth dump`") from None
     if not isinstance(raw, dict) or FORMAT_KEY not in raw:
         raise DumpError("not a dump; write one with `berth dump`")
-    other = "read it with the version of Berth in its header"
-    if raw[FORMAT_KEY] != FORMAT:
-        raise DumpError(f"the dump has format {raw[FORMAT_KEY]} and this version reads {FORMAT}; {other}")
+    written_in = raw.pop(FORMAT_KEY)
+    if type(written_in) is not int or not 1 <= written_in <= FORMAT:
+        problem = f"the dump has format {shown(written_in)}, and this version reads formats 1 to {FORMAT}"
+        raise DumpError(f"{problem}; upgrade Berth")
     try:
-        shared = decode(raw["shared"])
-        return Dump(decode(raw["header"]), *(decode(raw.pop(name), shared) for name in _SECTIONS))
+        if written_in == 1:
+            format1.migrate(raw)
+        return _decode(raw, registry, written_in)
+    except UnknownNameError as error:
+        raise DumpError(f"the dump is damaged or of a newer version ({error}); upgrade Berth") from None
     except (LookupError, TypeError, ValueError, RecursionError) as error:
-        raise DumpError(f"the dump is damaged or of another version ({error}); {other}") from None
+        raise DumpError(f"the dump is damaged ({error}); write a new one with `berth dump`") from None
 
 
-def _parts(dump: Dump) -> Iterator[bytes]:
-    encoder = _Redacting(dump) if dump.header.redacted else Encoder(redact=False)
+def _decode(raw: dict[str, Any], registry: Registry, written_in: int) -> Dump:
+    header, shared = decode(raw.pop("header"), registry), decode(raw.pop("shared"), registry)
+    if unknown := raw.keys() - SECTIONS:
+        raise UnknownNameError("section", min(unknown))
+    # Popping frees the JSON of each section as soon as it is decoded.
+    return Dump(header, **{name: decode(raw.pop(name), registry, shared) for name in list(raw)}, format=written_in)
+
+
+def _release(version: str) -> tuple[int, ...]:
+    found = _RELEASE.match(version)
+    return tuple(map(int, found.groups())) if found else ()
+
+
+def _parts(dump: Dump, registry: Registry) -> Iterator[bytes]:
+    encoder = _Redacting(dump, registry) if dump.header.redacted else Encoder(registry, redact=False)
     yield f'{{"{FORMAT_KEY}":{FORMAT},\n"header":'.encode() + msgspec.json.encode(encoder.encode(dump.header))
-    sections: list[tuple[str, Iterable[object]]] = [(name, getattr(dump, name)) for name in _SECTIONS]
+    sections: list[tuple[str, Iterable[object]]] = [(name, getattr(dump, name)) for name in SECTIONS]
     for name, records in (*sections, ("shared", encoder.shared)):
         yield f',\n"{name}":['.encode()
         for number, record in enumerate(records):
@@ -152,8 +187,8 @@ class _Redacting(Encoder):
     Labels of Nodes stay: selectors compare them as numbers, and topology domains are tried in the order of their names.
     """
 
-    def __init__(self, dump: Dump) -> None:
-        super().__init__(redact=True)
+    def __init__(self, dump: Dump, registry: Registry) -> None:
+        super().__init__(registry, redact=True)
         earlier = (value for _, table, _, value in dump.journal if table is Table.GROUPS and value is not None)
         self._topology_keys = {group.key for group in chain(dump.groups, earlier)}
 

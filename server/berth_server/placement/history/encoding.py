@@ -1,34 +1,36 @@
 """Converts the server's values to tagged JSON and back, without loss.
 
-The state holds parsed values of every kind, not manifests, and this module must not know a kind: a record carries the
-name of its class. A dump is untrusted input, so decoding imports nothing and builds only this package's plain values.
+Each record carries its name from the registry. A dump is untrusted input, so decoding imports nothing and constructs
+only registered classes.
 """
 
-import dataclasses
 import hmac
 import math
 import secrets
-import sys
 from collections.abc import Mapping, Sequence
-from enum import Enum
-from functools import cache
+from dataclasses import MISSING
 from typing import Any, Final
 
-import msgspec
-
+from berth_server.objects.faults import shown
 from berth_server.objects.sensitive import OMITTED, PSEUDONYM
+from berth_server.placement.history.registry import Record, Registry
 
-_PACKAGE: Final = "berth_server."
-_TYPE: Final = "$type"
+TYPE_KEY: Final = "$type"
 _SCALARS: Final = frozenset({str, int, bool, type(None)})
-_SHARED_FIELD: Final = "spec"
-"""Items of one template share this value, which is most of their size; it is written once."""
+
+
+class UnknownNameError(ValueError):
+    """A dump contains a section, record, field or enum member that this version does not know."""
+
+    def __init__(self, what: str, name: object) -> None:
+        super().__init__(f"unknown {what} {shown(name)}")
 
 
 class Encoder:
     """Encodes the values of one dump. `shared` collects the targets of `{"$ref": n}`; the caller writes them last."""
 
-    def __init__(self, *, redact: bool) -> None:
+    def __init__(self, registry: Registry, *, redact: bool) -> None:
+        self._records = registry.by_class
         self.shared: list[object] = []
         self._numbers: dict[int, int] = {}
         # A new key for each dump: pseudonyms cannot be reversed by hashing guesses.
@@ -40,12 +42,9 @@ class Encoder:
             return value
         if type(value) is tuple:
             return [self.encode(each) for each in value]
-        layout = _layout(value.__class__)
-        if layout is not None:
-            return self._record(value, layout)
+        if (record := self._records.get(type(value))) is not None:
+            return self._record(value, record)
         match value:
-            case Enum():
-                return {_TYPE: _name(type(value)), "name": value.name}
             case Mapping() if all(type(key) is str and not key.startswith("$") for key in value):
                 return {key: self.encode(each) for key, each in value.items()}
             case Mapping():
@@ -58,7 +57,7 @@ class Encoder:
                 return {"$bytes": value.decode("latin-1")}
             case float():
                 return value if math.isfinite(value) else {"$float": repr(value)}
-        raise TypeError(f"a dump cannot hold a {type(value).__qualname__}")
+        raise TypeError(f"{type(value).__qualname__} is not a registered record of the dump format")
 
     def pseudonyms(self, value: Any) -> Any:
         """Return `value` with a pseudonym in place of every string in it."""
@@ -71,18 +70,20 @@ class Encoder:
                 return type(value)(map(self.pseudonyms, value))
         return value
 
-    def _record(self, value: object, layout: "_Layout") -> dict[str, Any]:
-        record: dict[str, Any] = {_TYPE: _name(type(value))}
-        for name, default, marks in layout:
-            each = getattr(value, name)
-            if type(each) is type(default) and each == default:
+    def _record(self, value: Any, record: Record) -> dict[str, Any]:
+        if record.is_enum:
+            return {TYPE_KEY: record.name, "name": record.names[value.name]}
+        encoded: dict[str, Any] = {TYPE_KEY: record.name}
+        for name, field in record.fields.items():
+            each = getattr(value, field.attribute)
+            if type(each) is type(field.default) and each == field.default:
                 continue
-            if marks and self._key:
-                if marks == OMITTED:
+            if field.redaction and self._key:
+                if field.redaction == OMITTED:
                     continue
-                each = self.pseudonyms(each) if marks == PSEUDONYM else each
-            record[name] = self._reference(each) if name == _SHARED_FIELD else self.encode(each)
-        return record
+                each = self.pseudonyms(each) if field.redaction == PSEUDONYM else each
+            encoded[name] = self._reference(each) if name == record.shared else self.encode(each)
+        return encoded
 
     def _reference(self, value: object) -> dict[str, int]:
         number = self._numbers.setdefault(id(value), len(self.shared))
@@ -91,16 +92,18 @@ class Encoder:
         return {"$ref": number}
 
 
-def decode(raw: Any, shared: Sequence[object] = ()) -> Any:
+def decode(raw: Any, registry: Registry, shared: Sequence[object] = ()) -> Any:
     """Reverse `Encoder.encode`. Raises LookupError, TypeError or ValueError for input that it did not write."""
     if type(raw) is list:
-        return tuple(decode(each, shared) for each in raw)
+        return tuple(decode(each, registry, shared) for each in raw)
     if type(raw) is not dict:
         return raw
-    values = {key: decode(each, shared) for key, each in raw.items()}
-    if _TYPE in values:
-        found = _class(values.pop(_TYPE))
-        return found[values["name"]] if issubclass(found, Enum) else found(**values)
+    values = {key: decode(each, registry, shared) for key, each in raw.items()}
+    if TYPE_KEY in values:
+        name = values.pop(TYPE_KEY)
+        if name not in registry.by_name:
+            raise UnknownNameError("record", name)
+        return _construct(registry.by_name[name], values)
     match values:
         case {"$ref": number}:
             return shared[number]
@@ -117,28 +120,17 @@ def decode(raw: Any, shared: Sequence[object] = ()) -> Any:
     return values
 
 
-_Layout = tuple[tuple[str, object, Mapping[str, str]], ...]
-"""The name, the default and the metadata of each field."""
-
-
-@cache
-def _layout(found: Any) -> _Layout | None:
-    """Return the fields of a dataclass, a struct or a named tuple; None for any other class."""
-    if dataclasses.is_dataclass(found):
-        return tuple((each.name, each.default, each.metadata) for each in dataclasses.fields(found) if each.init)
-    names = found.__struct_fields__ if issubclass(found, msgspec.Struct) else getattr(found, "_fields", None)
-    return None if names is None else tuple((name, dataclasses.MISSING, {}) for name in names)
-
-
-def _name(found: type) -> str:
-    return f"{found.__module__.removeprefix(_PACKAGE)}.{found.__name__}"
-
-
-@cache
-def _class(name: str) -> Any:
-    module, _, attribute = f"{_PACKAGE}{name}".rpartition(".")
-    found = getattr(sys.modules.get(module), attribute, None)
-    is_ours = isinstance(found, type) and found.__module__ == module
-    if not (is_ours and (isinstance(found, type(Enum)) or _layout(found) is not None)):
-        raise ValueError(f"unknown type {name}")
-    return found
+def _construct(record: Record, values: dict[str, Any]) -> Any:
+    fields = record.fields
+    if record.is_enum:
+        if values.get("name") not in fields:
+            raise UnknownNameError(record.name, values.get("name"))
+        return record.cls[fields[values["name"]].attribute]
+    if unknown := values.keys() - fields.keys():
+        raise UnknownNameError("field", f"{record.name}.{min(unknown)}")
+    try:
+        return record.cls(**{fields[name].attribute: each for name, each in values.items()})
+    except TypeError:
+        if missing := [name for name, field in fields.items() if field.default is MISSING and name not in values]:
+            raise ValueError(f"{record.name}.{missing[0]} is missing") from None
+        raise

@@ -23,6 +23,7 @@ from berth_server.placement.decide.steps import ShortSteps
 from berth_server.placement.decide.trees import Trees
 from berth_server.placement.decisions import DecisionsAnswer, DecisionsQuestion
 from berth_server.placement.history import dump
+from berth_server.placement.history.registry import Registry
 from berth_server.placement.questions import ReadOptions
 from berth_server.placement.show.groups import summaries
 from berth_server.placement.simulate.simulator import Simulator
@@ -34,11 +35,12 @@ from berth_server.state.reservations import State
 class Inspector:
     """Implements `ports.Inspection`."""
 
-    def __init__(self, core: Core, work: Work, as_of: datetime | None) -> None:
+    def __init__(self, core: Core, work: Work, as_of: datetime | None, dump_records: Registry) -> None:
         """`as_of`: where the clock of a cluster from files stands still."""
         self._core = core
         self._work = work
         self._as_of = as_of
+        self._dump_records = dump_records
         self._simulator = Simulator(core)
         self._explainer = Explainer(core, as_of)
 
@@ -224,7 +226,7 @@ class Inspector:
         """See ports.Inspection."""
         self._core.reader.check_view(ReadOptions())
         as_of = None if self._as_of is None else micros(format_time(self._as_of))
-        return dump.write(await dump.take(self._core, as_of, redact=redact))
+        return dump.write(await dump.take(self._core, as_of, redact=redact), self._dump_records)
 
     async def _counts(self) -> dict[str, int]:
         core = self._core

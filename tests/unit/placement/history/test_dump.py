@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from berth import embedded
+from berth_server.app.dump_records import RECORDS
 from berth_server.objects.faults import InvalidSpec
 from berth_server.placement.decide import steps
 from berth_server.placement.decisions import Basis
@@ -25,7 +26,7 @@ from tests.replays import check_replay, dump_of
 @pytest.mark.parametrize(
     "value",
     [
-        pytest.param({"$type": "objects.item.Item", "$ref": "0"}, id="labels-that-look-like-tags"),
+        pytest.param({"$type": "Item", "$ref": "0"}, id="labels-that-look-like-tags"),
         pytest.param({("a", 1): [2, (3,)]}, id="lists-and-odd-keys"),
         pytest.param((2**70, 1.0, inf, True, None, b"\xff"), id="scalars"),
         pytest.param(frozenset({InvalidSpec("a", "b", "c")}), id="a-subclass-in-a-set"),
@@ -33,14 +34,14 @@ from tests.replays import check_replay, dump_of
 )
 def test_values_survive(value: object) -> None:
     """With their types."""
-    assert repr(decode(json.loads(json.dumps(Encoder(redact=False).encode(value))))) == repr(value)
+    assert repr(decode(json.loads(json.dumps(Encoder(RECORDS, redact=False).encode(value))), RECORDS)) == repr(value)
 
 
-@pytest.mark.parametrize("name", ["os.system", "app.dumps.Path", "state.cluster.ClusterState", "objects.item.field"])
-def test_only_plain_values_are_built(name: str) -> None:
+@pytest.mark.parametrize("name", ["os.system", "ClusterState", "objects.item.Item", "objects.access.User", "Stage"])
+def test_only_registered_records_are_built(name: str) -> None:
     """A dump from a stranger cannot call a function or construct anything else."""
-    with pytest.raises(ValueError, match="unknown type"):
-        decode({"$type": name})
+    with pytest.raises(ValueError, match="unknown record"):
+        decode({"$type": name}, RECORDS)
 
 
 async def test_redaction_hides_what_tenants_wrote(tmp_path: Path) -> None:
@@ -73,7 +74,7 @@ async def test_a_dump_is_of_one_moment() -> None:
     chunks = await harness.service.inspector.dump(redact=True)
     await harness.bind(held.id)
     harness.pump()
-    dump = read("".join([each async for each in chunks]).encode())
+    dump = read("".join([each async for each in chunks]).encode(), RECORDS)
     assert (dump.items[0].phase, dump.reservations[0].state.value) == ("Pending", "HELD")
 
 

@@ -1,0 +1,102 @@
+"""The records of the dump format, which docs/dump-format.md describes.
+
+Stored dumps use these names, so they never change. When you rename an attribute or an enum member, keep its name in the
+format with `renamed={"new_attribute": "old_name"}`. A new field needs a default. After adding a record or a field, run
+`make compat-update`.
+"""
+
+from typing import Final
+
+from berth_server.config.file import Config, PluginConfig, ProfileConfig
+from berth_server.config.groups import GroupsConfig
+from berth_server.config.kinds import PodsConfig
+from berth_server.framework.contracts import Lack
+from berth_server.kinds.pod.candidate import NodeFacts, Unavailable
+from berth_server.kinds.pod.item import Ways
+from berth_server.kinds.pod.related import VolumeFacts
+from berth_server.kinds.pod.requests import Asked
+from berth_server.kinds.pod.selection import NodeOperator, NodeRequirement, NodeTerm
+from berth_server.kinds.pod.spec import ClaimUse, HostPort, PodNeeds
+from berth_server.kinds.pod.taints import Taint, Toleration
+from berth_server.kinds.pod.terms import Affinities, Bearing, Role, Spread, Term
+from berth_server.kinds.run.item import Retry
+from berth_server.kinds.run.spec import ParsedSpec
+from berth_server.kinds.run.words import Availability
+from berth_server.kinds.run.workspace import Workspace
+from berth_server.objects.candidate import Candidate, CandidateRef, PoolKey
+from berth_server.objects.faults import Fault, InvalidSpec, UnsupportedField
+from berth_server.objects.group import Group
+from berth_server.objects.item import Item, Stage
+from berth_server.objects.related import Related
+from berth_server.objects.selectors import Operator, Requirement, Selector
+from berth_server.placement.answers import Diagnosis, ReasonCount
+from berth_server.placement.decisions import Basis, Decision, Placement, Result
+from berth_server.placement.history.dump import Header
+from berth_server.placement.history.registry import Record, Registry
+from berth_server.queue.key import PendingRow, PendingState, QueueKey, Rank
+from berth_server.state.journal import Table
+from berth_server.state.reservations import Reservation, State
+
+RECORDS: Final = Registry(
+    # The header
+    Record("Header", Header),
+    Record("Config", Config),
+    Record("ProfileConfig", ProfileConfig),
+    Record("PluginConfig", PluginConfig),
+    Record("PodsConfig", PodsConfig),
+    Record("GroupsConfig", GroupsConfig),
+    # Objects of every kind
+    Record("Item", Item, shared="spec"),
+    Record("ItemStage", Stage),
+    Record("Candidate", Candidate),
+    Record("CandidateRef", CandidateRef),
+    Record("Pool", PoolKey),
+    Record("Group", Group),
+    Record("RelatedObject", Related),
+    Record("LabelSelector", Selector),
+    Record("LabelRequirement", Requirement),
+    Record("LabelOperator", Operator),
+    Record("SpecError", Fault),
+    Record("InvalidSpec", InvalidSpec),
+    Record("UnsupportedField", UnsupportedField),
+    # Runs
+    Record("RunSpec", ParsedSpec),
+    Record("RunRetry", Retry),
+    Record("RuntimePodAvailability", Availability),
+    Record("Workspace", Workspace),
+    # Pods
+    Record("PodSpec", PodNeeds),
+    Record("PodRequests", Asked),
+    Record("PodEligibility", Ways),
+    Record("PodAffinity", Affinities),
+    Record("PodAffinityTerm", Term),
+    Record("ExistingPodTerm", Bearing),
+    Record("ExistingPodTermRole", Role),
+    Record("TopologySpreadConstraint", Spread),
+    Record("HostPort", HostPort),
+    Record("VolumeClaimRef", ClaimUse),
+    Record("PersistentVolume", VolumeFacts),
+    Record("Toleration", Toleration),
+    Record("Taint", Taint),
+    Record("NodeStatus", NodeFacts),
+    Record("NodeAvailability", Unavailable),
+    Record("NodeSelectorTerm", NodeTerm),
+    Record("NodeSelectorRequirement", NodeRequirement),
+    Record("NodeSelectorOperator", NodeOperator),
+    # Scheduler state
+    Record("Reservation", Reservation),
+    Record("ReservationState", State),
+    Record("QueueEntry", PendingRow),
+    Record("QueueKey", QueueKey),
+    Record("QueueState", PendingState),
+    Record("QueueRank", Rank),
+    Record("JournalTable", Table),
+    # Decisions
+    Record("Decision", Decision),
+    Record("DecisionBasis", Basis),
+    Record("DecisionResult", Result),
+    Record("Placement", Placement),
+    Record("Diagnosis", Diagnosis),
+    Record("ReasonCount", ReasonCount),
+    Record("ResourceShortage", Lack),
+)

@@ -1,0 +1,1 @@
+"""The compatibility promises of docs/upgrading.md."""

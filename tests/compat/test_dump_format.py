@@ -1,0 +1,137 @@
+"""Stored dumps stay readable: the schema is fixed, and dumps of format 1 list what they listed when written.
+
+Commit b25db46 wrote the dumps in `dumps/`. Each `.lists.json` is the output of its `berth get WHAT -A -o json`.
+"""
+
+import gzip
+import json
+import re
+from dataclasses import is_dataclass, make_dataclass
+from enum import Enum
+from pathlib import Path
+from typing import get_args, get_type_hints
+
+import msgspec
+import pytest
+
+from berth_server.app.dump_records import RECORDS
+from berth_server.config.file import CertificateUser
+from berth_server.placement.history import format1
+from berth_server.placement.history.dump import Dump, read, write
+from berth_server.placement.history.encoding import Encoder, decode
+from berth_server.placement.history.registry import Record, Registry
+from tests.unit.cli.asking import berth
+from tests.unit.docs.markdown import ROOT
+from tools.compat import dumps, snapshot
+
+DUMPS = Path(__file__).with_name("dumps")
+NAMES = ["dump-1-group-reserved", "dump-1-quickstart-redacted", "dump-1-pod-features"]
+
+
+def stored(name):
+    """Return the text of a stored dump."""
+    return gzip.decompress((DUMPS / f"{name}.json.gz").read_bytes()).decode()
+
+
+def restricted_to(expected, actual):
+    """Drop the JSON fields that later versions added."""
+    if isinstance(expected, dict) and isinstance(actual, dict):
+        return {key: restricted_to(expected[key], each) for key, each in actual.items() if key in expected}
+    if isinstance(expected, list) and isinstance(actual, list) and len(expected) == len(actual):
+        return list(map(restricted_to, expected, actual))
+    return actual
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_format_1_lists_the_same_objects_use_and_reservations(name):
+    """Every list of `berth get`."""
+    for what, expected in json.loads((DUMPS / f"{name}.lists.json").read_text()).items():
+        result = berth("get", what, "-A", "-o", "json", "--cluster", "-", text=stored(name))
+        assert result.exit_code == 0, result.output
+        actual = json.loads(result.stdout)
+        assert restricted_to(expected, actual) == expected, what
+        # JSON omits a use of zero, so a new `used` is a difference and not a new field.
+        assert result.stdout.count('"used"') == json.dumps(expected).count('"used"'), what
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_replay_of_format_1_warns_of_older_rules(name):
+    """The note goes to standard error, and every decision is reported."""
+    result = berth("replay", "-", "-o", "json", text=stored(name))
+    assert result.stderr == (
+        'note: this dump comes from an older version of Berth ("0.1.0", dump format 1), '
+        "whose scheduling rules may differ\n"
+    )
+    assert len(json.loads(result.stdout)["decisions"]) == len(json.loads(stored(name))["decisions"])
+
+
+@pytest.mark.parametrize("name", NAMES)
+async def test_format_2_has_no_module_paths(name):
+    """Every `$type` is a name of the schema."""
+    text = "".join([chunk async for chunk in write(read(stored(name).encode(), RECORDS), RECORDS)])
+    assert text.startswith('{"berthDump":2,')
+    assert set(re.findall(r'"\$type":"([^"]*)"', text)) <= snapshot.load("dump").keys()
+
+
+def test_the_schema_is_the_committed_one():
+    """A rename or a changed default breaks stored dumps. For an addition, run `make compat-update`."""
+    committed, current = snapshot.load("dump"), dumps.surface()
+    assert list(snapshot.breaking_changes(committed, current)) == []
+    assert current == committed, "run make compat-update"
+
+
+def test_every_record_is_documented():
+    """In the table of records."""
+    text = (ROOT / "docs" / "dump-format.md").read_text()
+    assert [name for name in RECORDS.by_name if f"`{name}`" not in text] == []
+
+
+def test_every_record_of_format_1_still_exists():
+    """Including those that no stored dump contains."""
+    assert set(format1.RECORD_NAMES.values()) <= RECORDS.by_name.keys()
+
+
+def test_the_class_of_every_field_is_registered():
+    """Otherwise `berth dump` fails as soon as the field is set. Add the class to `RECORDS`."""
+    hints = [hint for cls in (Dump, *RECORDS.by_class) for hint in get_type_hints(cls).values()]
+    for hint in hints:
+        hints.extend(get_args(hint))
+    classes = {each for each in hints if isinstance(each, type)}
+    records = {each for each in classes if is_dataclass(each) or issubclass(each, (Enum, msgspec.Struct))}
+    assert records - RECORDS.by_class.keys() == {CertificateUser}  # a dump leaves certificate users out
+
+
+BEFORE = make_dataclass("Before", ["size", ("zone", str, "a")])
+
+
+@pytest.mark.parametrize(
+    ("fields", "name", "renamed", "breaks"),
+    [
+        pytest.param(["size", ("zone", str, "a")], "Disk", {}, [], id="class-renamed"),
+        pytest.param(["gib", ("zone", str, "a")], "Disk", {"gib": "size"}, [], id="attribute-renamed-and-mapped"),
+        pytest.param(["size", ("zone", str, "a"), ("iops", int, 0)], "Disk", {}, [], id="field-added-with-default"),
+        pytest.param(["size", ("zone", str, "a")], "Volume", {}, ["Disk was removed"], id="record-renamed"),
+        pytest.param(
+            ["size", ("area", str, "a")], "Disk", {}, ["Disk zone was removed"], id="attribute-renamed-and-not-mapped"
+        ),
+        pytest.param(
+            ["size", "iops", ("zone", str, "a")], "Disk", {}, ["Disk iops is new and has no default"], id="no-default"
+        ),
+        pytest.param(["size", ("zone", str, "b")], "Disk", {}, ['Disk zone changed from "a" to "b"'], id="new-default"),
+    ],
+)
+def test_the_schema_check_fails_exactly_when_a_stored_record_breaks(fields, name, renamed, breaks):
+    """A change that passes the check reads the stored record."""
+    after = make_dataclass("After", fields)
+    old, new = Registry(Record("Disk", BEFORE)), Registry(Record(name, after, renamed=renamed))
+    assert list(snapshot.breaking_changes(dumps.surface(old), dumps.surface(new))) == breaks
+    if not breaks:
+        assert decode(Encoder(old, redact=False).encode(BEFORE(7, "c")), new) == after(7, "c")
+
+
+def test_an_enum_member_keeps_its_name_in_the_format():
+    """After a rename in Python."""
+    state = Enum("State", ["READY"])
+    registry = Registry(Record("State", state, renamed={"READY": "OK"}))
+    raw = Encoder(registry, redact=False).encode(state.READY)
+    assert (raw, decode(raw, registry)) == ({"$type": "State", "name": "OK"}, state.READY)
