@@ -2298,7 +2298,12 @@ type ViewInfo struct {
 	Age             *durationpb.Duration `protobuf:"bytes,4,opt,name=age,proto3" json:"age,omitempty"`
 	// Those that can't be decoded as they are now: the last good version of each stays, if there was one. The log names
 	// them.
-	Undecodable   int64 `protobuf:"varint,5,opt,name=undecodable,proto3" json:"undecodable,omitempty"`
+	Undecodable int64 `protobuf:"varint,5,opt,name=undecodable,proto3" json:"undecodable,omitempty"`
+	// Why the kind counts as empty: `NotServed` (the cluster has no such API) or `Forbidden` (the server may not list
+	// it). Empty if the kind is listed.
+	Absent string `protobuf:"bytes,6,opt,name=absent,proto3" json:"absent,omitempty"`
+	// With `Forbidden`: what the server cannot do without that right.
+	Limitation    string `protobuf:"bytes,7,opt,name=limitation,proto3" json:"limitation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2366,6 +2371,20 @@ func (x *ViewInfo) GetUndecodable() int64 {
 		return x.Undecodable
 	}
 	return 0
+}
+
+func (x *ViewInfo) GetAbsent() string {
+	if x != nil {
+		return x.Absent
+	}
+	return ""
+}
+
+func (x *ViewInfo) GetLimitation() string {
+	if x != nil {
+		return x.Limitation
+	}
+	return ""
 }
 
 // Who answers.
@@ -2686,13 +2705,17 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"Q\n" +
 	"\vProfileInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12.\n" +
-	"\aplugins\x18\x02 \x03(\v2\x14.berth.v1.PluginInfoR\aplugins\"\xb2\x01\n" +
+	"\aplugins\x18\x02 \x03(\v2\x14.berth.v1.PluginInfoR\aplugins\"\xea\x01\n" +
 	"\bViewInfo\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x18\n" +
 	"\aobjects\x18\x02 \x01(\x03R\aobjects\x12)\n" +
 	"\x10resource_version\x18\x03 \x01(\tR\x0fresourceVersion\x12+\n" +
 	"\x03age\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x03age\x12 \n" +
-	"\vundecodable\x18\x05 \x01(\x03R\vundecodable\"\xc1\x03\n" +
+	"\vundecodable\x18\x05 \x01(\x03R\vundecodable\x12\x16\n" +
+	"\x06absent\x18\x06 \x01(\tR\x06absent\x12\x1e\n" +
+	"\n" +
+	"limitation\x18\a \x01(\tR\n" +
+	"limitation\"\xc1\x03\n" +
 	"\x15GetServerInfoResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x1a\n" +
 	"\binstance\x18\x02 \x01(\tR\binstance\x12\x16\n" +

@@ -817,7 +817,8 @@ type Diagnosis struct {
 	Message string `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
 	// What bears on where the item may go and is not judged here, so that `feasible` promises less:
 	// `not_judged: VolumeBinding (1 unbound claim)`. The words after `not_judged:` are from a closed list: VolumeBinding,
-	// DynamicResources, VolumeRestrictions.
+	// DynamicResources, VolumeRestrictions, NodeVolumeLimits, InterPodAffinity, Extenders. A missing right is named in
+	// the parentheses: `not_judged: VolumeBinding (cannot list persistentvolumes)`.
 	Caveats       []string `protobuf:"bytes,5,rep,name=caveats,proto3" json:"caveats,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -14,6 +14,7 @@ from berth_server.app.needs import needed_rights
 from berth_server.app.wiring import kinds_of
 from berth_server.config.file import Config
 from berth_server.config.groups import GroupsConfig
+from berth_server.config.kinds import PodsConfig
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
 from berth_server.objects.clock import SECOND
@@ -76,12 +77,33 @@ async def test_what_is_missing_has_a_remedy(shared_cluster: Cluster) -> None:
     assert said.count(" -> ") == len(failed) > 10
 
 
-async def test_custom_resources_that_are_not_there(bare_cluster: Cluster) -> None:
-    """Nothing of kruntimes is installed yet."""
-    code, said = await doctor(bare_cluster)
-    assert code == 1
-    assert "failed   served       runs.kruntimes.io v1alpha1 is not served\n" in said
-    assert " -> Install what brings runs.kruntimes.io, or switch the kind off.\n" in said
+@pytest.mark.parametrize(
+    ("kinds", "want_code", "want"),
+    [
+        pytest.param("{}", 0, "warning  kinds        there is nothing to schedule", id="defaults"),
+        pytest.param("{pod: {mode: read}}", 0, "ok       served       runs.kruntimes.io v1alpha1 is not", id="auto"),
+        pytest.param(
+            "{run: {mode: schedule}}", 1, "-> Install kruntimes, or set kinds.run.mode to auto.", id="required"
+        ),
+        pytest.param("{run: {mode: off}, pod: {mode: schedule}}", 0, "may create pods/binding", id="off"),
+    ],
+)
+async def test_without_kruntimes(bare_cluster: Cluster, tmp_path: Path, kinds: str, want_code: int, want: str) -> None:
+    """A cluster without the CRDs is a failure only if the configuration requires them."""
+    (tmp_path / "berth.yaml").write_text(f"kinds: {kinds}")
+    code, said = await doctor(bare_cluster, "--config", str(tmp_path / "berth.yaml"))
+    assert (code, want in said) == (want_code, True), said
+    assert ("runs.kruntimes.io" in said) == ("off" not in kinds)
+
+
+async def test_a_missing_optional_right_is_a_warning(shared_cluster: Cluster) -> None:
+    """It names what Berth cannot do without that right."""
+    settings = Settings(kubeconfig=str(shared_cluster.kubeconfig("nobody")))
+    found = [each async for each in examine(settings, Config(pods=PodsConfig("read")))]
+    assert {(each.state, each.says) for each in found if each.check == "rights" and "csinodes" in each.says} == {
+        (State.WARNING, f"may not {verb} csinodes of storage.k8s.io everywhere, so Pods with CSI volumes are not bound")
+        for verb in ("list", "watch")
+    }
 
 
 async def test_the_other_scheduler_is_named(shared_cluster: Cluster) -> None:

@@ -10,6 +10,7 @@ import pytest
 import trustme
 import yaml
 
+from berth_server.config.file import Config
 from berth_server.kube import connection as connections
 from berth_server.kube import informer
 from berth_server.kube.connection import Connection
@@ -29,9 +30,9 @@ pytestmark = pytest.mark.cluster
 
 
 @asynccontextmanager
-async def starting(path: Path) -> AsyncIterator[tuple[Berth, "asyncio.Task[None]"]]:
+async def starting(path: Path, config: Config | None = None) -> AsyncIterator[tuple[Berth, "asyncio.Task[None]"]]:
     """Start Berth where it can't start yet."""
-    async with built(path) as berth:
+    async with built(path, config) as berth:
         task = asyncio.create_task(berth.service.start())
         try:
             yield berth, task
@@ -98,17 +99,16 @@ async def test_a_server_that_is_not_trusted(
         await api.clear(namespace)
 
 
-async def test_a_kind_that_is_not_there_yet(bare_cluster: Cluster) -> None:
-    """Each absent CRD is one clear line; Berth is not ready before all are there, and then works."""
-    async with admin(bare_cluster) as api, starting(bare_cluster.kubeconfig()) as (berth, started):
-        for name in ("persistentworkspaces", "runs"):
-            absent = f"the API server has no {name}.kruntimes.io of kruntimes.io/v1alpha1"
-            line = f"{absent}: waiting until its CRD is installed"
-            await until(lambda: bool(said(berth, line)), "it says so")  # noqa: B023
-            await asyncio.sleep(1)
-            assert said(berth, name) == [line]
-            assert not berth.core.ingest.synced
-            install(bare_cluster, CRDS / f"{name}.yaml")
+async def test_a_required_kind_that_is_not_there_yet(bare_cluster: Cluster) -> None:
+    """With `kinds.run.mode: schedule`, Berth logs the missing CRD once and is ready as soon as it is installed."""
+    config = Config(run_mode="schedule")
+    async with admin(bare_cluster) as api, starting(bare_cluster.kubeconfig(), config) as (berth, started):
+        line = "the API server has no runs.kruntimes.io of kruntimes.io/v1alpha1: waiting until its CRD is installed"
+        await until(lambda: bool(said(berth, line)), "it says so")
+        await asyncio.sleep(1)
+        assert said(berth, "runs.kruntimes.io") == [line]
+        assert not berth.core.ingest.synced
+        install(bare_cluster, CRDS / "runs.yaml")
         await asyncio.wait_for(started, 60)
         assert berth.core.ingest.synced
         namespace = await api.new_namespace()

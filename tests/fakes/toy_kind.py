@@ -48,7 +48,7 @@ class ToyKind:
         "actors/status",
         causes=dict.fromkeys(ChangeKind, "run_changed"),
     )
-    FOLLOWS: ClassVar[Sequence[Followed]] = (
+    follows: Sequence[Followed] = (
         Followed(Api(WORKER, "toys.dev"), Worker, Role.CANDIDATE),
         Followed(Api(ACTOR, "toys.dev"), Actor, Role.ITEM),
     )
@@ -127,6 +127,8 @@ class ToyKind:
     def caveats(self, item: Item, view: View) -> Sequence[str]:
         """See Kind."""
         return ()
+
+    blockers = caveats
 
     def uncompiled(self, item: Item) -> int:
         """See Kind."""

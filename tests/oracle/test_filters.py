@@ -57,7 +57,7 @@ READY, HEARTBEAT = pod("p1")["status"]["conditions"]
         pytest.param(pod("p1", stamp="now"), "StaleHeartbeat", id="unparsable stamp"),
         pytest.param(pod("p1", runs="1", gpu="x"), "InvalidCapacity", id="unparsable capacity"),
         pytest.param(pod("p1", gpu="-1"), "InvalidCapacity", id="negative capacity"),
-        pytest.param(pod("p1", runs="1500m"), "InvalidCapacity", id="fractional capacity"),
+        pytest.param(pod("p1", runs="999m"), "InsufficientCapacity", id="fractional capacity rounds down"),
         pytest.param(pod("p1", runs="1000m"), None, id="whole in milli"),
         pytest.param(pod("p1", runs="0"), "InsufficientCapacity", id="drained"),
         pytest.param(pod("p1", runs="", stamp=ago(60)), "StaleHeartbeat", id="stale before invalid"),

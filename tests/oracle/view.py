@@ -34,7 +34,7 @@ class Reserved:
 
 @dataclass(frozen=True, slots=True)
 class RuntimePod:
-    """A Pod that can take Runs. `capacity` None: an annotation is unparsable, negative or fractional."""
+    """A Pod that can take Runs. `capacity` None: an annotation is unparsable or negative."""
 
     json: Json
     uid: str
@@ -158,7 +158,7 @@ def _read_capacity(pod: Json) -> dict[str, int] | None:
             amounts[name.removeprefix(CAPACITY_PREFIX)] = parse_quantity(text)
     capacity = {}
     for resource, amount in amounts.items():
-        if amount is None or amount < 0 or amount.denominator != 1:
+        if amount is None or amount < 0:
             return None
         capacity[resource] = min(int(amount), LIMIT)
     return capacity

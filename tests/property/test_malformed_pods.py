@@ -21,7 +21,7 @@ from tests.pods import POD_PROFILE, SCHEDULING, node_json, pod_json
 
 KIND: Final = PodKind(SCHEDULING)
 ENGINE: Final = Engine(POD_PROFILE)
-DECODER: Final = Decoder(each.struct for each in PodKind.FOLLOWS)
+DECODER: Final = Decoder(each.struct for each in PodKind.follows)
 ODD: Final[tuple[Any, ...]] = (
     None, True, -1, 1.5, -(2**70), 1e300, "", "x", "9" * 500, "1e32", "\u00fc", [None], ["x"], [{}], {}, {"x": "1e32"},
 )  # fmt: skip

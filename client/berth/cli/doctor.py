@@ -53,7 +53,8 @@ async def _examine(session: Session, client: "Client") -> AsyncIterator[Finding]
     yield Finding("connection", State.OK, f"the server answers{' over TLS' if settings.ca_file else ''}")
     for finding in health(info):
         yield finding
-    async for finding in _probe(session, client):
+    kind = "Run" if any(each.kind == "Run" for each in info.views) else "Pod"
+    async for finding in _probe(session, client, kind):
         yield finding
 
 
@@ -72,6 +73,10 @@ def health(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
         yield Finding("view", State.FAILED, f"out of date: {', '.join(stale)}", _SERVER_DOCTOR)
     else:
         yield Finding("view", State.OK, "complete and current")
+    for each in info.views:
+        if each.limitation:
+            says = f"the server may not list {each.kind} objects, so {each.limitation}"
+            yield Finding("view", State.WARNING, says, _SERVER_DOCTOR)
     if undecodable := sum(each.undecodable for each in info.views):
         yield Finding("objects", State.WARNING, f"{undecodable} cannot be decoded", "the server's log names them")
     if overcommitted := info.counts.get("overcommitted_candidates"):
@@ -81,7 +86,7 @@ def health(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
         yield Finding("placement", State.FAILED, f"paused: {info.brake}", _SERVER_DOCTOR)
 
 
-async def _probe(session: Session, client: "Client") -> AsyncIterator[Finding]:
+async def _probe(session: Session, client: "Client", kind: str) -> AsyncIterator[Finding]:
     """Make one small call for each right to read. Some of them reach only the leader, and so test the way to it."""
     from berth.errors import BerthError  # noqa: PLC0415 - brings gRPC
 
@@ -92,7 +97,7 @@ async def _probe(session: Session, client: "Client") -> AsyncIterator[Finding]:
             pass
 
     probes: dict[str, Callable[[], Awaitable[object]]] = {
-        "get placements": lambda: _clock(client, namespace),
+        "get placements": lambda: _clock(client, kind, namespace),
         "list items": lambda: client.list_runs(namespace=namespace, page_size=1),
         "list candidates": lambda: client.list_candidates(namespace=namespace, page_size=1),
         "list reservations": lambda: client.list_reservations(namespace=namespace, page_size=1),
@@ -117,9 +122,9 @@ async def _probe(session: Session, client: "Client") -> AsyncIterator[Finding]:
         yield Finding("rights", State.OK, f"you can read everything in namespace {namespace}")
 
 
-async def _clock(client: "Client", namespace: str) -> Finding:
+async def _clock(client: "Client", kind: str, namespace: str) -> Finding:
     sent = time.time()
-    answer = await client.filter({"kind": "Run", "metadata": {"namespace": namespace}}, any_replica=True)
+    answer = await client.filter({"kind": kind, "metadata": {"namespace": namespace}}, any_replica=True)
     theirs = answer.snapshot.evaluated_at.ToMicroseconds() / 1e6
     skew = max(sent - theirs, theirs - time.time())
     if skew <= MAX_SKEW_SECONDS:

@@ -1239,6 +1239,8 @@ class ViewInfo(_message.Message):
     RESOURCE_VERSION_FIELD_NUMBER: _builtins.int
     AGE_FIELD_NUMBER: _builtins.int
     UNDECODABLE_FIELD_NUMBER: _builtins.int
+    ABSENT_FIELD_NUMBER: _builtins.int
+    LIMITATION_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
     objects: _builtins.int
     """Objects that are there, as far as the server was told; with those that can't be decoded."""
@@ -1247,6 +1249,12 @@ class ViewInfo(_message.Message):
     """Those that can't be decoded as they are now: the last good version of each stays, if there was one. The log names
     them.
     """
+    absent: _builtins.str
+    """Why the kind counts as empty: `NotServed` (the cluster has no such API) or `Forbidden` (the server may not list
+    it). Empty if the kind is listed.
+    """
+    limitation: _builtins.str
+    """With `Forbidden`: what the server cannot do without that right."""
     @_builtins.property
     def age(self) -> _duration_pb2.Duration: ...
     def __init__(
@@ -1257,10 +1265,12 @@ class ViewInfo(_message.Message):
         resource_version: _builtins.str = ...,
         age: _duration_pb2.Duration | None = ...,
         undecodable: _builtins.int = ...,
+        absent: _builtins.str = ...,
+        limitation: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["age", b"age"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["age", b"age", "kind", b"kind", "objects", b"objects", "resource_version", b"resource_version", "undecodable", b"undecodable"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["absent", b"absent", "age", b"age", "kind", b"kind", "limitation", b"limitation", "objects", b"objects", "resource_version", b"resource_version", "undecodable", b"undecodable"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

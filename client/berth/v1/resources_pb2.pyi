@@ -405,7 +405,8 @@ class Diagnosis(_message.Message):
     def caveats(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """What bears on where the item may go and is not judged here, so that `feasible` promises less:
         `not_judged: VolumeBinding (1 unbound claim)`. The words after `not_judged:` are from a closed list: VolumeBinding,
-        DynamicResources, VolumeRestrictions.
+        DynamicResources, VolumeRestrictions, NodeVolumeLimits, InterPodAffinity, Extenders. A missing right is named in
+        the parentheses: `not_judged: VolumeBinding (cannot list persistentvolumes)`.
         """
 
     def __init__(

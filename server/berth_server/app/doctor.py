@@ -19,11 +19,13 @@ from berth_server.app.wiring import DEFAULT_NAMESPACE, USER_AGENT, StartError, g
 from berth_server.config.file import Config
 from berth_server.config.settings import KUBERNETES, Settings
 from berth_server.framework.kinds import Kinds
-from berth_server.kube.checkup import Checkup
+from berth_server.kube.checkup import Checkup, NeededRight
 from berth_server.kube.connection import Connection
 from berth_server.kube.credentials import CredentialsError, Source
+from berth_server.kube.discovery import serves
 from berth_server.kube.election import LeaseRecord
 from berth_server.objects.clock import SECOND
+from berth_server.objects.followed import Followed, Role
 from berth_server.objects.timestamps import micros
 from berth_server.placement.ports import KubeError
 
@@ -71,23 +73,51 @@ async def _cluster(
     yield _clock(here, there)
     namespace = settings.lease_namespace or source.namespace or DEFAULT_NAMESPACE
     try:
+        unserved = {each.api for each in kinds.followed.values() if not await serves(connection, each.api)}
         for followed in kinds.followed.values():
-            served = await checkup.serves(followed.api)
-            says = f"{followed.api.resource} {followed.api.version} is {'' if served else 'not '}served"
-            remedy = "" if served else f"Install what brings {followed.api.resource}, or switch the kind off."
-            yield Finding("served", State.OK if served else State.FAILED, says, remedy)
+            yield _served(followed, served=followed.api not in unserved)
+        if all(each.api in unserved for each in kinds.followed.values() if each.role is Role.ITEM):
+            remedy = "Install kruntimes, or set kinds.pod.mode to read or schedule."
+            yield Finding("kinds", State.WARNING, "there is nothing to schedule: Pods are off", remedy)
+        unlisted = set()
         for right in needed_rights(settings, config, kinds, namespace):
-            where = f"in namespace {right.namespace}" if right.namespace else "everywhere"
-            group = right.api.group or '""'
-            if await checkup.may(right):
-                yield Finding("rights", State.OK, f"may {right.verb} {right.resource} of {group} {where}")
-                continue
-            remedy = f"Add verb {right.verb} on resource {right.resource} of apiGroup {group} to Berth's role."
-            yield Finding("rights", State.FAILED, f"may not {right.verb} {right.resource} of {group} {where}", remedy)
+            granted = await checkup.may(right)
+            if not granted and right.verb == "list":
+                unlisted.add(right.api)
+            # An optional resource that can be listed but not watched would go stale, which is a failure.
+            limitation = kinds.followed[right.api.name].limitation if right.api in unlisted else ""
+            yield _right(right, limitation, granted=granted, served=right.api not in unserved)
         async for finding in _leases(settings, checkup, namespace, here if there is None else there):
             yield finding
     except KubeError as error:
         yield Finding("connection", State.FAILED, str(error), "Run doctor again: the API server did not answer.")
+
+
+def _served(followed: Followed, *, served: bool) -> Finding:
+    api = f"{followed.api.resource} {followed.api.version}"
+    if served:
+        return Finding("served", State.OK, f"{api} is served")
+    if followed.role is Role.GROUP:
+        remedy = "Enable that API in kube-apiserver, or set `groups` in the configuration to a version that is served."
+        return Finding("served", State.WARNING, f"{api} is not served: members of groups wait", remedy)
+    if followed.addon:
+        return Finding("served", State.OK, f"{api} is not served: it counts as empty until it is installed")
+    remedy = "Install kruntimes, or set kinds.run.mode to auto." if followed.api.group else "Check the server's URL."
+    return Finding("served", State.FAILED, f"{api} is not served", remedy)
+
+
+def _right(right: NeededRight, limitation: str, *, granted: bool, served: bool) -> Finding:
+    group = right.api.group or '""'
+    where = f"in namespace {right.namespace}" if right.namespace else "everywhere"
+    what = f"{right.verb} {right.resource} of {group} {where}"
+    if granted:
+        return Finding("rights", State.OK, f"may {what}")
+    remedy = f"Add verb {right.verb} on resource {right.resource} of apiGroup {group} to Berth's role."
+    if not served:
+        return Finding("rights", State.WARNING, f"may not {what}, which is needed once that API is served", remedy)
+    if limitation:
+        return Finding("rights", State.WARNING, f"may not {what}, so {limitation}", remedy)
+    return Finding("rights", State.FAILED, f"may not {what}", remedy)
 
 
 def _clock(here: int, there: int | None) -> Finding:

@@ -22,7 +22,8 @@ def needed_rights(settings: Settings, config: Config, kinds: Kinds, lease_namesp
         verbs = ("get", "list", "watch") if followed.role is Role.ITEM and writes else ("list", "watch")
         yield from (NeededRight(verb, followed.api) for verb in verbs)
     if writes:
-        yield NeededRight("patch", kinds.followed["Run"].api, "status")
+        if "Run" in kinds:
+            yield NeededRight("patch", kinds.followed["Run"].api, "status")
         if config.pods.mode == "schedule":
             yield NeededRight("patch", kinds.followed["Pod"].api, "status")
             yield NeededRight("create", kinds.followed["Pod"].api, "binding")

@@ -99,13 +99,16 @@ class _Cluster:
 
 
 def kinds_of(settings: Settings, config: Config) -> tuple[Kind, ...]:
-    """Return everything that is followed: Runs, and Pods as the configuration has it."""
+    """Return the kinds of item that the configuration turns on. Raises StartError if there is none."""
+    kinds: list[Kind] = [] if config.run_mode == "off" else [RunKind(required=config.run_mode == "schedule")]
     pods = config.pods
     mode = pods.mode or ("off" if settings.cluster == KUBERNETES else "schedule")
-    if mode == "off":
-        return (RunKind(),)
-    schedulers = frozenset(pods.scheduler_names if mode == "schedule" else ())
-    return RunKind(), PodKind(Claims(schedulers, pods.runtime_pods, frozenset(pods.extended_schedulers)))
+    if mode != "off":
+        schedulers = frozenset(pods.scheduler_names if mode == "schedule" else ())
+        kinds.append(PodKind(Claims(schedulers, pods.runtime_pods, frozenset(pods.extended_schedulers))))
+    if not kinds:
+        raise StartError("kinds.run.mode and kinds.pod.mode are both off: set kinds.pod.mode to read or schedule")
+    return tuple(kinds)
 
 
 def groups_of(settings: Settings, config: Config) -> tuple[Followed, ...]:

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from berth_server.config.faults import ConfigError
 from berth_server.config.groups import OFF, PARTIAL_TIMEOUT, VERSIONS, GroupsConfig
-from berth_server.config.kinds import MAX_NAME, MAX_NAMES, MODES, PodsConfig, mode_of, names_of
+from berth_server.config.kinds import MAX_NAME, MAX_NAMES, MODES, RUN_MODES, PodsConfig, RunMode, mode_of, names_of
 from berth_server.config.strict_yaml import load_yaml
 from berth_server.objects.duration import parse_duration
 
@@ -90,6 +90,7 @@ class Config:
     certificates: Mapping[str, CertificateUser] = field(default_factory=dict)
     groups: GroupsConfig = field(default_factory=GroupsConfig)
     warnings: tuple[str, ...] = ()
+    run_mode: RunMode = "auto"
 
 
 def parse_config(text: str) -> Config:
@@ -124,9 +125,13 @@ class _Reader:
         if all(profile.name != DEFAULT_PROFILE for profile in profiles):
             profiles = (ProfileConfig(DEFAULT_PROFILE), *profiles)
         certificates = self._certificates(self._object(fields.get("certificateUsers"), "certificateUsers"))
-        pods, groups = self._pods(fields.get("kinds")), self._groups(fields.get("groups"))
+        kinds = self._fields(fields.get("kinds"), "kinds", ("pod", "run"))
+        run_mode = self._fields(kinds.get("run"), "kinds.run", ("mode",)).get("mode", "auto")
+        if run_mode not in RUN_MODES:
+            self._fault("kinds.run.mode", f"must be {', '.join(RUN_MODES)}")
+        pods, groups = self._pods(kinds.get("pod")), self._groups(fields.get("groups"))
         warnings = tuple(f"{old}: is deprecated: rename it to {new}" for old, new in renamed.items())
-        return Config(profiles, MappingProxyType(settings), pods, certificates, groups, warnings)
+        return Config(profiles, MappingProxyType(settings), pods, certificates, groups, warnings, run_mode)
 
     def _certificates(self, data: dict[str, Any]) -> Mapping[str, CertificateUser]:
         found: dict[str, CertificateUser] = {}
@@ -164,8 +169,8 @@ class _Reader:
             return PARTIAL_TIMEOUT
         return seconds
 
-    def _pods(self, kinds: Any) -> PodsConfig:
-        fields = self._fields(self._fields(kinds, "kinds", ("pod",)).get("pod"), "kinds.pod", _OF_PODS)
+    def _pods(self, data: Any) -> PodsConfig:
+        fields = self._fields(data, "kinds.pod", _OF_PODS)
         found = PodsConfig()
         if "mode" in fields and (mode := mode_of(fields["mode"])) is None:
             self._fault("kinds.pod.mode", f"must be {', '.join(MODES)}")

@@ -1,10 +1,13 @@
-"""`kinds` in the configuration file: what besides Runs is followed, and what of it is scheduled. Plain values."""
+"""`kinds` in the configuration file: which kinds of item Berth watches, and which it schedules."""
 
 from dataclasses import dataclass
 from typing import Final, Literal, cast
 
 Mode = Literal["off", "read", "schedule"]
 MODES: Final = ("off", "read", "schedule")
+RunMode = Literal["auto", "schedule", "off"]
+"""auto: schedule Runs whenever their API is served. schedule: also wait for that API before becoming ready."""
+RUN_MODES: Final = ("auto", "schedule", "off")
 DEFAULT_SCHEDULER_NAME: Final = "berth"
 MAX_NAME: Final = 63
 """Of a schedulerName, as an API server takes it."""

@@ -65,10 +65,10 @@ class Kind(Protocol):
     NAME: ClassVar[str]
     """Of its items, as in `Item.kind`; a store keeps them under this name."""
     WORDS: ClassVar[Words]
-    FOLLOWS: ClassVar[Sequence[Followed]]
-    """In the order in which they are listed first; any order gives the same state."""
     PLUGINS: ClassVar[Sequence[Factory]]
     """In the order in which filters are asked."""
+    follows: Sequence[Followed]
+    """The resources to list and watch. Any order gives the same state."""
 
     # --- what objects are ---------------------------------------------------------------------------------------
 
@@ -131,10 +131,14 @@ class Kind(Protocol):
         ...
 
     def caveats(self, item: Item, view: View) -> Sequence[str]:
-        """Return what bears on where the item may go and is judged by nobody here, one clause of a closed list each.
+        """Return the scheduling constraints that Berth cannot evaluate, one clause from a closed list each.
 
-        An item that has any is judged by everything else where somebody asks, and is never placed.
+        Answers list them, and evaluate all other constraints.
         """
+        ...
+
+    def blockers(self, item: Item, view: View) -> Sequence[str]:
+        """Return the caveats that keep Berth from placing the item."""
         ...
 
     def uncompiled(self, item: Item) -> int:

@@ -19,11 +19,11 @@ class Kinds:
         Raises TypeError if two of them read one resource in ways that do not go together.
         """
         self._by_name = {kind.NAME: kind for kind in kinds}
-        self.followed = merged([*(each for kind in kinds for each in kind.FOLLOWS), *beside])
+        self.followed = merged([*(each for kind in kinds for each in kind.follows), *beside])
         self.decoder = Decoder(each.struct for each in self.followed.values())
         self._followers: dict[str, list[tuple[Kind, Followed]]] = {resource: [] for resource in self.followed}
         for kind in kinds:
-            for each in kind.FOLLOWS:
+            for each in kind.follows:
                 self._followers[each.kind].append((kind, each))
 
     def __getitem__(self, name: str) -> Kind:

@@ -73,10 +73,10 @@ def follows(*, pod_group: str, composite_pod_group: str) -> tuple[Followed, ...]
     found = []
     if pod_group:
         api = Api(POD_GROUP, API_GROUP, pod_group, "podgroups")
-        found.append(Followed(api, PodGroup, Role.GROUP))
+        found.append(Followed(api, PodGroup, Role.GROUP, addon=True))
     if composite_pod_group:
         api = Api(COMPOSITE_POD_GROUP, API_GROUP, composite_pod_group, "compositepodgroups")
-        found.append(Followed(api, CompositePodGroup, Role.GROUP))
+        found.append(Followed(api, CompositePodGroup, Role.GROUP, addon=True))
     return tuple(found)
 
 

@@ -15,7 +15,6 @@ from berth_server.kube.lease import LEASES, LeaseClient
 from berth_server.kube.verdicts import UnavailableError, read_failure
 from berth_server.objects.followed import Api
 from berth_server.objects.timestamps import micros
-from berth_server.placement.ports import NotFoundError
 
 _SECONDS: Final = 5.0
 _SELF_REVIEWS: Final = Api(
@@ -50,15 +49,6 @@ class Checkup:
         answer = await self._get("/version")
         stamp = None if answer.date is None else parsedate_to_datetime(answer.date)
         return str(_decoded(answer).get("gitVersion")), None if stamp is None else micros(stamp.isoformat())
-
-    async def serves(self, api: Api) -> bool:
-        """Whether it serves that resource in that version."""
-        root = f"/apis/{api.group}/{api.version}" if api.group else f"/api/{api.version}"
-        try:
-            resources = _decoded(await self._get(root)).get("resources") or ()
-        except NotFoundError:
-            return False
-        return any(each.get("name") == api.plural for each in resources)
 
     async def may(self, right: NeededRight) -> bool:
         """Whether this process has that right."""

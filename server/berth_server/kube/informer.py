@@ -12,12 +12,13 @@ from typing import Any, Final, Protocol
 import aiohttp
 
 from berth_server.kube.connection import JSON_TYPE, METADATA_LIST, METADATA_ONLY, Connection
+from berth_server.kube.discovery import absence
 from berth_server.kube.pages import Page, page_of
 from berth_server.kube.reconnect import Reconnect
 from berth_server.kube.verdicts import UnavailableError, read_failure
 from berth_server.kube.watchlines import LineSplitter, event_of
 from berth_server.objects.decode import Decoder
-from berth_server.objects.followed import Followed
+from berth_server.objects.followed import Absence, Followed
 from berth_server.observability.metrics import Metrics
 from berth_server.placement.ports import GoneError, KubeError, Listing, NotFoundError, RefusedError, WatchEvent
 
@@ -91,6 +92,7 @@ class Informer:
         self._complete_at = monotonic()
         self._said = ""
         self._said_at = 0.0
+        self._absent: Absence | None = None
         metrics.watch_last_event_age[followed.kind].set_function(self.age)
 
     def age(self) -> float:
@@ -98,27 +100,35 @@ class Informer:
         return self._monotonic() - self._complete_at
 
     async def list(self) -> AsyncIterator[Listing]:
-        """Yield all objects, as new as the server's store. Waits until the server gives them, also for its API.
+        """Yield all objects, as new as the server's store. Retries from the first page until the server gives them.
 
-        After a failure it begins anew, with a first page.
+        An add-on that is not served, or an optional resource that is forbidden, yields one empty page that says so.
         """
         while True:
             await asyncio.sleep(self._reconnect.wait(self._monotonic()))
+            absent = None
             try:
                 async for page in self._list():
                     yield page
             except KubeError as error:
-                self._fail(error)
-                continue
+                absent = await absence(self._connection, self._followed, error)
+                if absent is None:
+                    self._fail(error)
+                    continue
+                yield Listing(self._kind, 0, (), absent=absent)
             self._reconnect.listed()
             self._succeed()
+            self._log_absence(absent)
             return
 
     async def watch(self, since: int) -> AsyncIterator[WatchEvent]:
         """Yield all changes after `since`, over any number of watches.
 
-        Raises GoneError when the server no longer has them, or no longer has the kind.
+        Raises GoneError when the server no longer has them, or when the resource becomes absent or available.
         """
+        if self._absent:
+            await self._poll_while_absent()
+            raise GoneError(f"{self._followed.api.resource} can be listed again")
         version, sure = since, True
         while True:
             await asyncio.sleep(self._reconnect.wait(self._monotonic()))
@@ -144,17 +154,45 @@ class Informer:
         """Return a version that no older object of this kind than now has. Raises a KubeError.
 
         Asked without a version the API server answers as of its store's newest, and not from a cache that lags.
+        An absent resource is at version 0.
         """
+        found = await self._probe()
+        return 0 if isinstance(found, Absence) else found
+
+    async def _probe(self) -> int | Absence:
+        """List one object, and return the list's version or why the resource is absent. Raises a KubeError."""
         params = {"limit": "1", **self._selection()}
         answer = await self._connection.request("GET", self._followed.api.path(), params=params, accept=METADATA_LIST)
-        return page_of(answer).metadata.version
+        try:
+            return page_of(answer).metadata.version
+        except KubeError as error:
+            if absent := await absence(self._connection, self._followed, error):
+                return absent
+            raise
+
+    async def _poll_while_absent(self) -> None:
+        """Return when the resource is no longer absent for the same reason. The pauses grow to ten seconds."""
+        polls = Reconnect()
+        while True:
+            polls.failed(self._monotonic(), chance=_chance())
+            await asyncio.sleep(polls.wait(self._monotonic()))
+            try:
+                if await self._probe() is not self._absent:
+                    return
+            except KubeError as error:
+                self._fail(error)
+            else:
+                self._succeed()
 
     async def _check(self, version: int) -> None:
         """Raise GoneError if the server's store is older than `version`: a watch from there would be silent for long.
 
         A restored store comes with a restart of the API server, which ends every watch.
         """
-        if (newest := await self.newest()) < version:
+        newest = await self._probe()
+        if isinstance(newest, Absence):
+            raise GoneError(f"{self._followed.api.resource} can no longer be listed")
+        if newest < version:
             raise GoneError(f"the API server is at version {newest}, older than {version}, which was seen")
 
     # --- list -----------------------------------------------------------------------------------------------------
@@ -251,6 +289,19 @@ class Informer:
         if said != self._said or now - self._said_at >= SAY_AGAIN_SECONDS:
             self._said, self._said_at = said, now
             self._log.warning(said, kind=self._kind)
+
+    def _log_absence(self, absent: Absence | None) -> None:
+        """Log one line when the resource becomes absent, and one when it is available again."""
+        if absent is self._absent:
+            return
+        self._absent, api = absent, self._followed.api
+        if absent is Absence.NOT_SERVED:
+            self._log.info(f"{api.resource} {api.version} is not served: it counts as empty", kind=self._kind)
+        elif absent is Absence.FORBIDDEN:
+            remedy = f"add list and watch on {api.resource} to Berth's ClusterRole"
+            self._log.warning(f"cannot list {api.resource}, so {self._followed.limitation}: {remedy}", kind=self._kind)
+        else:
+            self._log.info(f"{api.resource} is available now", kind=self._kind)
 
     def _succeed(self) -> None:
         self._complete_at = self._monotonic()

@@ -30,11 +30,15 @@ class Api:
         """Its name in RBAC rules and in sentences: `runs.kruntimes.io`, `pods`."""
         return f"{self.plural}.{self.group}" if self.group else self.plural
 
+    @property
+    def root(self) -> str:
+        """The URL path of its group and version."""
+        return f"/apis/{self.group}/{self.version}" if self.group else f"/api/{self.version}"
+
     def path(self, namespace: str = "", name: str = "") -> str:
         """Return the URL path of an object, or of the collection if `name` is empty (everywhere without namespace)."""
-        root = f"/apis/{self.group}/{self.version}" if self.group else f"/api/{self.version}"
         inside = f"/namespaces/{namespace}" if namespace else ""
-        return f"{root}{inside}/{self.plural}" + (f"/{name}" if name else "")
+        return f"{self.root}{inside}/{self.plural}" + (f"/{name}" if name else "")
 
 
 class Role(Enum):
@@ -45,6 +49,15 @@ class Role(Enum):
     RELATED = "related"
     GROUP = "group"
     """It is of no kind of items: members of any kind may name it."""
+
+
+class Absence(Enum):
+    """Why a resource counts as empty although it could not be listed."""
+
+    NOT_SERVED = "NotServed"
+    """The cluster has no such API, so it has no such objects."""
+    FORBIDDEN = "Forbidden"
+    """Berth may not list it. Objects may exist, so answers that depend on them get a caveat."""
 
 
 def no_heartbeat(_resource: Any) -> str | None:
@@ -60,6 +73,9 @@ class Followed:
     metadata is asked for: the rest would be sent, and skipped. `moderation`: seconds between two looks at a watch that
     brings more than one event in that time. `heartbeat`: the RFC 3339 stamp that tells when an object last gave a sign
     of life.
+
+    `addon`: a cluster may not serve its API, which then counts as empty. `limitation`: what Berth cannot do without the
+    right to list it; empty: Berth needs that right to start.
     """
 
     api: Api
@@ -69,6 +85,13 @@ class Followed:
     metadata_only: bool = False
     moderation: float = 0.01
     heartbeat: Callable[[Any], str | None] = no_heartbeat
+    addon: bool = False
+    limitation: str = ""
+
+    @property
+    def optional(self) -> bool:
+        """Whether Berth works without the right to list it."""
+        return bool(self.limitation)
 
     @property
     def kind(self) -> str:
@@ -99,4 +122,6 @@ def _merged(one: Followed, other: Followed) -> Followed:
         metadata_only=one.metadata_only and other.metadata_only,
         moderation=max(one.moderation, other.moderation),
         heartbeat=one.heartbeat if other.heartbeat is no_heartbeat else other.heartbeat,
+        addon=one.addon and other.addon,
+        limitation=one.limitation if other.optional else "",
     )

@@ -42,9 +42,9 @@ def parse_quantity(text: str) -> int | Fraction | None:
 
 
 def whole_units(text: str) -> int | None:
-    """The quantity as a count of whole units, or None if it is unparsable, negative or fractional. Not clamped."""
+    """The quantity rounded down to whole units, or None if it is unparsable or negative. Not clamped."""
     value = parse_quantity(text)
-    return value if isinstance(value, int) and value >= 0 else None
+    return None if value is None or value < 0 else int(value)
 
 
 @lru_cache(maxsize=4096)

@@ -5,12 +5,17 @@ those plugins know.
 """
 
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Final
 
 from berth_server.objects.candidate import PoolKey
 
 RelatedKey = tuple[str, str, str, str]
 """(kind of the items that it bears on, its own kind, namespace, name)."""
+FORBIDDEN: Final = "ForbiddenResource"
+"""The kind of the marker for a resource that Berth may not list. Its name is that resource's kind.
+
+As a related object, the marker wakes waiting items and is part of dumps, replays and simulations.
+"""
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,6 +11,7 @@ from msgspec import Struct
 from berth_server.framework.contracts import Lack
 from berth_server.framework.standing import AlreadyAssigned, Ineligible, Invalid
 from berth_server.objects.candidate import CandidateRef, PoolKey
+from berth_server.objects.followed import Absence
 from berth_server.placement.failures import Reason
 from berth_server.placement.questions import ExistingItem
 
@@ -348,13 +349,18 @@ class ProfileInfo:
 
 @dataclass(frozen=True, slots=True)
 class ViewInfo:
-    """How far the view of one kind is; age in seconds. `undecodable`: how many objects can't be decoded now."""
+    """How far the view of one kind is; age in seconds. `undecodable`: how many objects can't be decoded now.
+
+    `absent`: why the kind counts as empty. `limitation`: what Berth cannot do because it may not list the kind.
+    """
 
     kind: str
     objects: int
     version: int
     age: float
     undecodable: int
+    absent: Absence | None = None
+    limitation: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,7 +4,7 @@ An item occupies the candidate that it is assigned to and the one that it is res
 it counts there once, at every instant. Written by `ClusterState` alone.
 """
 
-from collections.abc import Callable, Hashable, Mapping
+from collections.abc import Callable, Hashable, Iterator, Mapping
 from types import MappingProxyType
 from typing import Any
 
@@ -105,6 +105,12 @@ class Occupancy:
     def named(self, name: Named) -> list[str]:
         """UIDs of items that are assigned to that name and to no UID: they follow whoever bears the name."""
         return sorted(self._by_name.get(name, ()))
+
+    def unresolved(self) -> Iterator[str]:
+        """Yield the UIDs of items that are assigned by name alone, to a name that no candidate has."""
+        for name, uids in self._by_name.items():
+            if self._resolve(name) is None:
+                yield from uids
 
     def _follow_name(self, item: Item) -> None:
         self._unfollow_name(item.uid)

@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
-from berth_server.objects.related import Related, RelatedKey
+from berth_server.objects.related import FORBIDDEN, Related, RelatedKey
 from berth_server.objects.selectors import Selector
 from berth_server.state.domains import Domains, domains_by, domains_of, topology_value
 from berth_server.state.nominations import Nominations
@@ -213,6 +213,10 @@ class View:
         """Return what is known of a related object, as its kind made it; None: there is none of that name."""
         found = self._around.related.get((self.pool.key.kind, kind, namespace, name))
         return None if found is None else found.value
+
+    def is_forbidden(self, kind: str) -> bool:
+        """Whether Berth may not list this kind of object, so that `related` finds none even if some exist."""
+        return (self.pool.key.kind, FORBIDDEN, "", kind) in self._around.related
 
     def candidate_named(self, name: str) -> Candidate | None:
         """Return the candidate of that name near to the pool: in its namespace, whatever the pool."""

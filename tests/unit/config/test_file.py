@@ -180,7 +180,8 @@ def _plugin(text: str) -> str:
             "certificateUsers.a.groups: must be a list of names",
             id="certificate-groups",
         ),
-        pytest.param("kinds: {node: {}}", "kinds.node: is not known; known are pod", id="kind-unknown"),
+        pytest.param("kinds: {node: {}}", "kinds.node: is not known; known are pod, run", id="kind-unknown"),
+        pytest.param("kinds: {run: {mode: read}}", "kinds.run.mode: must be auto, schedule, off", id="run-mode"),
         pytest.param("kinds: {pod: read}", "kinds.pod: must be an object with names as keys", id="kind-word"),
         pytest.param("kinds: {pod: {mode: on}}", "kinds.pod.mode: must be off, read, schedule", id="kind-mode"),
         pytest.param(

@@ -127,8 +127,8 @@ def test_does_not_cap(text: str, want: int | Fraction) -> None:
         pytest.param("1Ei", 2**60, id="exbi"),
         pytest.param("-0", 0, id="minus zero"),
         pytest.param("9223372036854775808", 2**63, id="above int64"),
-        pytest.param("1500m", None, id="fractional"),
-        pytest.param("0.9999999999", None, id="fractional below what Kubernetes resolves"),
+        pytest.param("1500m", 1, id="fractional"),
+        pytest.param("0.9999999999", 0, id="fractional below what Kubernetes resolves"),
         pytest.param("-1", None, id="negative"),
         pytest.param("-1Ki", None, id="negative with a suffix"),
         pytest.param("abc", None, id="garbage"),
@@ -139,7 +139,7 @@ def test_does_not_cap(text: str, want: int | Fraction) -> None:
     ],
 )
 def test_whole_units(text: str, want: int | None) -> None:
-    """Whole units are an int, and nothing but a whole number from 0 up has any."""
+    """Whole units are an int, rounded down; negative and unparsable text has none."""
     units = whole_units(text)
     assert units == want
     assert type(units) is type(want)

@@ -8,11 +8,12 @@ from berth_server.framework.profile import Factory
 from berth_server.framework.standing import Settled, Standing
 from berth_server.kinds.pod import eligibility, hypothetical, writes
 from berth_server.kinds.pod.candidate import candidate_of
+from berth_server.kinds.pod.caveats import blockers, caveats
 from berth_server.kinds.pod.eligibility import Claims
 from berth_server.kinds.pod.item import item_of, ways_of
 from berth_server.kinds.pod.objects import FOLLOWS, POD, Node, Pod
 from berth_server.kinds.pod.plugins import PLUGINS
-from berth_server.kinds.pod.related import caveats, related_of
+from berth_server.kinds.pod.related import related_of
 from berth_server.kinds.pod.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, MEMORY, written
 from berth_server.kinds.pod.spec import needs_of
 from berth_server.kinds.pod.words import WORDS
@@ -30,7 +31,7 @@ class PodKind:
 
     NAME: ClassVar[str] = POD
     WORDS: ClassVar[Words] = WORDS
-    FOLLOWS: ClassVar[Sequence[Followed]] = FOLLOWS
+    follows: Sequence[Followed] = FOLLOWS
     PLUGINS: ClassVar[Sequence[Factory]] = PLUGINS
 
     def __init__(self, claims: Claims) -> None:
@@ -101,9 +102,12 @@ class PodKind:
 
     def caveats(self, item: Item, view: View) -> Sequence[str]:
         """See Kind."""
-        needs = needs_of(item)
-        found, scheduler = caveats(needs, view), needs.scheduler_name
+        found, scheduler = caveats(item, view), needs_of(item).scheduler_name
         return (*found, f"Extenders (of {scheduler})") if scheduler in self._claims.extended else found
+
+    def blockers(self, item: Item, view: View) -> Sequence[str]:
+        """See Kind."""
+        return blockers(item, view)
 
     def uncompiled(self, item: Item) -> int:  # noqa: ARG002 -- see Kind
         """See Kind. A Pod with a term that can't be understood has a fault, and an API server takes no such Pod."""

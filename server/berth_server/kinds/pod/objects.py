@@ -221,14 +221,35 @@ class CSINode(Resource, frozen=True, rename="camel"):
     spec: CSINodeSpec | None = None
 
 
+_NO_VOLUMES: Final = "Pods with persistent volume claims are not bound"
+
 FOLLOWS: Final = (
-    Followed(Api("Namespace", plural="namespaces", namespaced=False), Namespace, Role.RELATED, metadata_only=True),
+    Followed(
+        Api("Namespace", plural="namespaces", namespaced=False),
+        Namespace,
+        Role.RELATED,
+        metadata_only=True,
+        limitation="Pods that a required affinity term with a namespaceSelector affects are not bound",
+    ),
     # A kubelet writes the status of its Node every five minutes, and its lease elsewhere: heartbeats bring nothing.
     Followed(Api("Node", plural="nodes", namespaced=False), Node, Role.CANDIDATE, moderation=0.04),
     Followed(
-        Api("CSINode", "storage.k8s.io", "v1", "csinodes", namespaced=False, has_status=False), CSINode, Role.RELATED
+        Api("CSINode", "storage.k8s.io", "v1", "csinodes", namespaced=False, has_status=False),
+        CSINode,
+        Role.RELATED,
+        limitation="Pods with CSI volumes are not bound",
     ),
-    Followed(Api("PersistentVolume", plural="persistentvolumes", namespaced=False), PersistentVolume, Role.RELATED),
-    Followed(Api("PersistentVolumeClaim", plural="persistentvolumeclaims"), PersistentVolumeClaim, Role.RELATED),
+    Followed(
+        Api("PersistentVolume", plural="persistentvolumes", namespaced=False),
+        PersistentVolume,
+        Role.RELATED,
+        limitation=_NO_VOLUMES,
+    ),
+    Followed(
+        Api("PersistentVolumeClaim", plural="persistentvolumeclaims"),
+        PersistentVolumeClaim,
+        Role.RELATED,
+        limitation=_NO_VOLUMES,
+    ),
     Followed(Api("Pod", plural="pods", merges_conditions=True), Pod, Role.ITEM),
 )

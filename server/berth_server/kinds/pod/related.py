@@ -10,7 +10,7 @@ from typing import Final
 from berth_server.kinds.pod.candidate import NODES
 from berth_server.kinds.pod.objects import CSINode, Namespace, PersistentVolume, PersistentVolumeClaim
 from berth_server.kinds.pod.selection import NodeTerm, compile_node_selector
-from berth_server.kinds.pod.spec import VOLUME_BINDING, ClaimUse, PodNeeds
+from berth_server.kinds.pod.spec import ClaimUse
 from berth_server.objects.faults import Faults
 from berth_server.objects.related import Related
 from berth_server.objects.resources import Resource
@@ -76,22 +76,14 @@ def volume_of(view: View, claim: ClaimUse) -> VolumeFacts | None:
 
 
 def is_missing(view: View, claim: ClaimUse) -> bool:
-    """Whether there is no such claim."""
-    return view.related(CLAIM, claim.namespace, claim.name) is None
+    """Whether the claim is known not to exist."""
+    return view.related(CLAIM, claim.namespace, claim.name) is None and not view.is_forbidden(CLAIM)
 
 
 def attach_limits(view: View, node: str) -> Mapping[str, int]:
     """Return how many volumes of which driver a Node can attach."""
     found: Mapping[str, int] | None = view.related(CSI_NODE, "", node)
     return found or {}
-
-
-def caveats(needs: PodNeeds, view: View) -> tuple[str, ...]:
-    """Return what of a Pod is not judged, with the claims that are still unbound."""
-    unbound = sum(not is_missing(view, claim) and volume_of(view, claim) is None for claim in needs.claims)
-    if not unbound:
-        return needs.caveats
-    return (*needs.caveats, f"{VOLUME_BINDING} ({unbound} unbound claim{'' if unbound == 1 else 's'})")
 
 
 def _volume(volume: PersistentVolume) -> VolumeFacts:

@@ -52,7 +52,7 @@ def _down(*, terminating: bool, ready: bool) -> Availability:
 
 
 def _capacity(annotations: dict[str, str]) -> dict[str, int] | None:
-    """Return whole units, at most 2^62 each; None if any annotation is unparsable, negative or fractional."""
+    """Return whole units, rounded down and at most 2^62 each; None if any annotation is unparsable or negative."""
     capacity = {RUNS: DEFAULT_RUNS}
     for key, text in annotations.items():
         if key.startswith(CAPACITY_PREFIX):

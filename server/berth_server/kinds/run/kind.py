@@ -11,7 +11,7 @@ from berth_server.kinds.run import eligibility, writes
 from berth_server.kinds.run.candidate import candidate_of
 from berth_server.kinds.run.item import item_of
 from berth_server.kinds.run.node import node_of
-from berth_server.kinds.run.objects import FOLLOWS, RUN, PersistentWorkspace, Run
+from berth_server.kinds.run.objects import FOLLOWS, RUN, PersistentWorkspace, Run, RunStatus
 from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.kinds.run.spec import RUNS, TOPOLOGY_KEY, parsed
 from berth_server.kinds.run.words import WORDS
@@ -31,8 +31,12 @@ class RunKind:
 
     NAME: ClassVar[str] = RUN
     WORDS: ClassVar[Words] = WORDS
-    FOLLOWS: ClassVar[Sequence[Followed]] = FOLLOWS
     PLUGINS: ClassVar[Sequence[Factory]] = PLUGINS
+    follows: Sequence[Followed]
+
+    def __init__(self, *, required: bool = False) -> None:
+        """`required`: the server is not ready until the Run API is served."""
+        self.follows = [replace(each, addon=False) if required and each.kind == RUN else each for each in FOLLOWS]
 
     def see(self, resource: Resource, *, monotonic: float, before: Item | None) -> Seen:
         """See Kind."""
@@ -45,9 +49,12 @@ class RunKind:
         return workspace_of(resource) if isinstance(resource, PersistentWorkspace) else None
 
     def is_assigned(self, resource: Resource, candidate: Candidate) -> bool:
-        """See Kind."""
+        """See Kind. The CRD of kruntimes v0.0.3 prunes the UID, which leaves the name."""
         assert isinstance(resource, Run)
-        return resource.status is not None and resource.status.assigned_pod_uid == candidate.uid
+        status = resource.status or RunStatus()
+        if status.assigned_pod_uid:
+            return status.assigned_pod_uid == candidate.uid
+        return status.assigned_pod == candidate.name
 
     def standing(self, item: Item, *, wall: int, monotonic: float) -> Standing | None:
         """See Kind."""
@@ -103,8 +110,10 @@ class RunKind:
         return [Share(resource, resource, amount) for resource, amount in item.requests]
 
     def caveats(self, item: Item, view: View) -> Sequence[str]:  # noqa: ARG002 -- as the Protocol has it
-        """See Kind. All that bears on a Run is judged."""
+        """See Kind. Berth evaluates every constraint of a Run."""
         return ()
+
+    blockers = caveats
 
     def uncompiled(self, item: Item) -> int:
         """See Kind."""

@@ -105,6 +105,7 @@ FOLLOWS: Final = (
         Api("PersistentWorkspace", "kruntimes.io", "v1alpha1", "persistentworkspaces"),
         PersistentWorkspace,
         Role.RELATED,
+        addon=True,
     ),
-    Followed(Api(RUN, "kruntimes.io", "v1alpha1", "runs"), Run, Role.ITEM),
+    Followed(Api(RUN, "kruntimes.io", "v1alpha1", "runs"), Run, Role.ITEM, addon=True),
 )

@@ -47,7 +47,8 @@ class Explainer:
         if isinstance(plan.result, Unschedulable):
             plan = replace(plan, diagnosis=with_details(core.state, kind.WORDS, cycle, plan.diagnosis, now))
         standing, brake = (core.standing(item), core.brakes.reason(item.kind)) if is_known else (None, None)
-        reason, message = reason_of(kind, item, plan, standing, place, brake)
+        blocked = bool(kind.blockers(item, cycle.view))
+        reason, message = reason_of(kind, item, plan, standing, place, brake, blocked=blocked)
         is_judged = isinstance(plan.result, Fits | Unschedulable)
         answer = ExplainAnswer(
             reason=reason,
@@ -60,7 +61,7 @@ class Explainer:
             would_fit_if=remedies(core.state, kind, cycle) if isinstance(plan.result, Unschedulable) else (),
             matrix=matrix(cycle, question.matrix_rows) if is_judged and question.matrix_rows else None,
         )
-        if plan.result != Unschedulable() or standing is not None or plan.diagnosis.caveats:
+        if plan.result != Unschedulable() or standing is not None or blocked:
             return answer
         return replace(answer, expected_start=await expected_start(core, cycle, now, queued=is_known))
 

@@ -29,12 +29,19 @@ class Waits(Enum):
 
 
 def reason_of(
-    kind: Kind, item: Item, plan: PlanAnswer, standing: Standing | None, place: QueuePlace | None, brake: str | None
+    kind: Kind,
+    item: Item,
+    plan: PlanAnswer,
+    standing: Standing | None,
+    place: QueuePlace | None,
+    brake: str | None,
+    *,
+    blocked: bool,
 ) -> tuple[str, str]:
     """Return the word and the sentence.
 
     `standing`: of an item of the cluster, as `Kind.standing`. `brake`: why nobody takes from the queue; empty: they do;
-    None: the item is not in the cluster.
+    None: the item is not in the cluster. `blocked`: it has a caveat that keeps Berth from placing it.
     """
     result = plan.result
     why = standing if isinstance(standing, Ineligible | Invalid) else result
@@ -54,7 +61,7 @@ def reason_of(
     if brake is None:
         return Waits.FITS.value, f"{item.title} would go to {result.candidate.name}."
     fits = f"{item.title} fits on {result.candidate.name}"
-    if plan.diagnosis.caveats:
+    if blocked:
         return IneligibleReason.NOT_JUDGED.value, f"{fits} as far as it is judged, and is not placed for what is not."
     if isinstance(standing, Member):
         return Waits.MEMBER_OF_GROUP.value, f"{fits}, and waits to be placed with its group {standing.group}."

@@ -223,7 +223,7 @@ class GroupPlacer:
             for item in (each.item for each in some):
                 if item.pool not in views:
                     views[item.pool] = self._core.state.view(item)
-                caveats = self._core.kind(item).caveats(item, views[item.pool])
+                caveats = self._core.kind(item).blockers(item, views[item.pool])
                 if caveats:
                     return f"{item.title} is not judged: {', '.join(caveats)}"
         return ""

@@ -194,7 +194,7 @@ class Planner:
 
 def not_judged(kind: Kind, cycle: Cycle) -> Ineligible | None:
     """Return why the item is never placed as it is: something bears on it that nobody here judges; None: nothing."""
-    caveats = kind.caveats(cycle.item, cycle.view)
+    caveats = kind.blockers(cycle.item, cycle.view)
     if not caveats:
         return None
     return Ineligible(IneligibleReason.NOT_JUDGED, detail=f"not judged: {', '.join(caveats)}")

@@ -9,7 +9,6 @@ stream; applying an event is synchronous.
 import asyncio
 import contextlib
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from typing import Any, Final, Protocol
 
 from msgspec import Struct
@@ -17,19 +16,17 @@ from msgspec import Struct
 from berth_server.framework.kind import Kind
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.objects import GroupResource, group_of
-from berth_server.objects.candidate import Candidate
+from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.clock import Clock
 from berth_server.objects.decode import Undecodable
-from berth_server.objects.followed import Role
+from berth_server.objects.followed import Absence, Role
 from berth_server.objects.item import Item
-from berth_server.objects.related import Related
+from berth_server.objects.related import FORBIDDEN, Related
 from berth_server.objects.resources import Identity, Resource
+from berth_server.placement.events.listings import KindView, Named, assigned_first, key_of
 from berth_server.placement.ports import EventType, GoneError, KubeError, Listing, Store, WatchEvent
 from berth_server.state.cluster import ClusterState
 from berth_server.state.facts import Fact
-
-Named = tuple[str, str]
-"""(namespace, name) of an object."""
 
 
 class Log(Protocol):
@@ -47,36 +44,6 @@ class Log(Protocol):
 RELIST_PAUSE_SECONDS: Final = 1.0
 RESTORED_LISTS: Final = 10
 """So many lists in a row that are older than the view are no lag: the store was restored to an older version."""
-
-
-@dataclass(slots=True)
-class KindView:
-    """How far the view of one kind is.
-
-    `unlisted`: what was held and no page of a listing has named so far. `held`: (namespace, name) -> (uid, version) of
-    the newest that was seen of what is there. `odd`: those of them that
-    can't be decoded at that version; the state has their last good one, or nothing. `nameless`: how many were seen, in
-    the last list and since, of which not even the identity can be read.
-    """
-
-    version: int = 0
-    listed: bool = False
-    unlisted: dict[Named, tuple[str, int]] = field(default_factory=dict)
-    held: dict[Named, tuple[str, int]] = field(default_factory=dict)
-    odd: set[Named] = field(default_factory=set)
-    nameless: int = 0
-
-    def shows(self, found: Resource | Undecodable) -> bool:
-        """Whether the state has this very version: most of what is listed again."""
-        if found.metadata is None:
-            return False
-        key = _key(found.metadata)
-        return self.held.get(key) == (found.metadata.uid, found.metadata.version) and key not in self.odd
-
-    @property
-    def undecodable(self) -> int:
-        """How many objects can't be decoded now."""
-        return len(self.odd) + self.nameless
 
 
 class Change(Struct, frozen=True):
@@ -201,7 +168,10 @@ class Ingest:
 
     async def relist(self, kind: str) -> bool:
         """List a kind; False: the list is older than the view. Nobody else may do so at the same time."""
-        async for page in self._store.list(kind):
+        pages = self._store.list(kind)
+        if self.views[kind].absent and self._kinds.followed[kind].role is Role.ITEM:
+            pages = assigned_first(pages, self._kinds[kind])
+        async for page in pages:
             # A page is short work, and a list of everything is not: the rest of the loop goes on in between.
             await asyncio.sleep(0)
             if not self.replace(page):
@@ -244,7 +214,9 @@ class Ingest:
     def replace(self, page: Listing) -> bool:
         """Take a page of a listing; False: it is older than the view. With its last one, that is all of its kind."""
         view = self.views[page.kind]
-        if view.listed and page.version < view.version:
+        if page.absent:
+            self._set_absence(page.kind, page.absent)
+        elif view.listed and page.version < view.version:
             # A lagging API server must not free capacity.
             return False
         if page.first:
@@ -254,7 +226,7 @@ class Ingest:
         every: list[Resource | Undecodable] = [*page.resources, *page.undecodable]
         for found in every:
             if found.metadata is not None:
-                view.unlisted.pop(_key(found.metadata), None)
+                view.unlisted.pop(key_of(found.metadata), None)
             if not view.shows(found):
                 self._take(page.kind, found)
         if page.last:
@@ -270,7 +242,21 @@ class Ingest:
         view.unlisted = {}
         view.listed = True
         self._listing.discard(page.kind)
+        self._set_absence(page.kind, page.absent)
         self._advance_to(page.kind, page.version)
+
+    def _set_absence(self, resource: str, absent: Absence | None) -> None:
+        """Record why a resource counts as empty, and keep the markers of a forbidden one in the state."""
+        if self.views[resource].absent is absent:
+            return
+        self.views[resource].absent = absent
+        for kind, _ in self._kinds.followers(resource):
+            marker = Related(PoolKey(kind.NAME, "", ""), FORBIDDEN, "", resource, uid="", version=0, value=None)
+            if absent is Absence.FORBIDDEN:
+                self.state.put_related(marker)
+            else:
+                self.state.remove_related(marker.key)
+        self.tell()
 
     def apply(self, event: WatchEvent) -> None:
         """Take one event of a watch."""
@@ -293,7 +279,7 @@ class Ingest:
             view.nameless += 1
             self._warn(kind, fault, "which one it is neither, so a list that has it frees nothing")
             return
-        key = _key(metadata)
+        key = key_of(metadata)
         uid, version = view.held.get(key, ("", 0))
         if metadata.version < version:
             # Whatever its UID: versions of one kind are one sequence, so it was before the one that is held. The one
@@ -349,7 +335,7 @@ class Ingest:
         self._publish(before, None)
 
     def _delete(self, kind: str, metadata: Identity) -> None:
-        key = _key(metadata)
+        key = key_of(metadata)
         known = self.views[kind].held.get(key)
         # If one that came later was deleted, the one that is held was deleted before it came.
         if known is not None and (known[0] == metadata.uid or known[1] < metadata.version):
@@ -380,7 +366,3 @@ class Ingest:
         if not self._listing:
             self.state.overcommits.settle()
         self._moved.set()
-
-
-def _key(metadata: Identity) -> Named:
-    return metadata.namespace, metadata.name

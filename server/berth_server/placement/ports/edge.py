@@ -6,6 +6,7 @@ from enum import Enum
 from typing import Any, Protocol
 
 from berth_server.objects.decode import Undecodable
+from berth_server.objects.followed import Absence
 from berth_server.objects.resources import Resource
 from berth_server.objects.writes import StatusPatch, Write
 
@@ -89,7 +90,7 @@ class Listing:
     """All objects of one kind at one version, those apart that can't be decoded; or a page of that.
 
     A page that is the `first` begins anew: what pages came before it are no part of the listing. With the `last` it is
-    whole.
+    whole. `absent`: why the resource could not be listed; the listing is then a single empty page without a version.
     """
 
     kind: str
@@ -98,6 +99,7 @@ class Listing:
     undecodable: Sequence[Undecodable] = ()
     first: bool = True
     last: bool = True
+    absent: Absence | None = None
 
 
 @dataclass(frozen=True, slots=True)

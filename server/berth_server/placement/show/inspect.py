@@ -10,6 +10,7 @@ from importlib.metadata import version as version_of
 from berth_server.framework.engine import Engine
 from berth_server.framework.profile import Profile
 from berth_server.objects.candidate import Candidate, CandidateRef
+from berth_server.objects.followed import Absence
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.selectors import EVERYTHING, Selector
@@ -200,7 +201,15 @@ class Inspector:
         core.reader.let_time_pass()
         counts = await self._counts()
         views = [
-            answers.ViewInfo(kind, len(view.held), view.version, core.ingest.age(kind), view.undecodable)
+            answers.ViewInfo(
+                kind,
+                len(view.held),
+                view.version,
+                core.ingest.age(kind),
+                view.undecodable,
+                view.absent,
+                core.kinds.followed[kind].limitation if view.absent is Absence.FORBIDDEN else "",
+            )
             for kind, view in core.ingest.views.items()
         ]
         identity = core.reader.identity

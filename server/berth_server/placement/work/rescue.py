@@ -34,6 +34,10 @@ def lost(core: Core) -> Iterator[Item]:
             item = state.items.get(uid)
             if item is not None and item.assigned_uid == candidate and core.kind(item).is_unclaimed(item):
                 yield item
+    for uid in state.occupancy.unresolved():
+        item = state.items[uid]
+        if item.assigned_name and core.kind(item).is_unclaimed(item) and core.kind(item).unassigned(REASON, ""):
+            yield item
 
 
 class Rescuer:

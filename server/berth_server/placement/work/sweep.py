@@ -42,6 +42,6 @@ class Sweeper:
         if core.reservations.of_item(item.uid) is not None:
             return False
         cycle = core.reader.look(item)
-        if core.standing(item) is not None or core.kind(item).caveats(item, cycle.view):
+        if core.standing(item) is not None or core.kind(item).blockers(item, cycle.view):
             return False
         return core.reader.engine("", item.kind).decide(cycle).row >= 0

@@ -122,7 +122,12 @@ def server_info_response(info: answers.ServerInfo) -> inspection_pb.GetServerInf
     )
     for view in info.views:
         row = response.views.add(
-            kind=view.kind, objects=view.objects, resource_version=str(view.version), undecodable=view.undecodable
+            kind=view.kind,
+            objects=view.objects,
+            resource_version=str(view.version),
+            undecodable=view.undecodable,
+            absent=view.absent.value if view.absent else "",
+            limitation=view.limitation,
         )
         row.age.SetInParent()
         put_span(row.age, view.age)

@@ -122,3 +122,14 @@ async def test_many_are_taken_back_a_few_at_a_time() -> None:
     harness.service.rescuer.look()
     await harness.rest()
     assert len(harness.store.writes) == MOST_AT_ONCE
+
+
+@pytest.mark.parametrize(
+    ("name", "want_phase"),
+    [pytest.param("gone", "Pending", id="no Pod has the name"), pytest.param("p1", "Scheduled", id="a Pod has it")],
+)
+async def test_assigned_by_name_alone(name, want_phase):
+    """The CRD of kruntimes v0.0.3 prunes status.assignedPodUID."""
+    harness = await Harness(pod("p1"), run("a", phase="Scheduled", status={"assignedPod": name})).start()
+    await looked(harness)
+    assert harness.status("a")["phase"] == want_phase

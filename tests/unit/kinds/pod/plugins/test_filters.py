@@ -4,8 +4,7 @@ import pytest
 
 from berth_server.framework.engine import Engine
 from berth_server.kinds.pod.candidate import Unavailable, candidate_of, facts_of
-from berth_server.kinds.pod.related import caveats
-from berth_server.kinds.pod.spec import needs_of
+from berth_server.kinds.pod.caveats import caveats
 from berth_server.state.trial import Trial
 from tests.unit.kinds.pod.nodes_builders import (
     PROFILE,
@@ -98,7 +97,7 @@ def test_volumes_decide_where_a_pod_can_be() -> None:
     assert set(reasons(state, pod(volumes=uses("gone"))).values()) == {"ClaimNotFound"}
     unbound = pod(volumes=uses("open"))
     assert set(reasons(state, unbound).values()) == {""}
-    assert caveats(needs_of(unbound), state.view(unbound)) == ("VolumeBinding (1 unbound claim)",)
+    assert caveats(unbound, state.view(unbound)) == ("VolumeBinding (1 unbound claim)",)
 
 
 def test_a_node_attaches_only_so_many_volumes() -> None:

@@ -1,0 +1,66 @@
+"""The scheduling constraints of a Pod that Berth cannot evaluate, because it lacks a feature or a right to list."""
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+from berth_server.kinds.pod.related import CLAIM, CSI_NODE, NAMESPACE, VOLUME, is_missing, volume_of
+from berth_server.kinds.pod.spec import VOLUME_BINDING, needs_of
+from berth_server.kinds.pod.terms import Bearing, Role, Term
+from berth_server.objects.item import Item
+from berth_server.objects.selectors import EVERYTHING, NOTHING
+from berth_server.state.view import View
+
+_NO_NAMESPACES: Final = "InterPodAffinity (cannot list namespaces)"
+
+
+def blockers(item: Item, view: View) -> tuple[str, ...]:
+    """Return the caveats that can make a feasible Node wrong. Berth does not bind a Pod that has one."""
+    needs = needs_of(item)
+    found = (*needs.caveats, *_of_claims(item, view)) if needs.claims else needs.caveats
+    if view.is_forbidden(NAMESPACE):
+        own = (*needs.affinities.required, *needs.affinities.repelled)
+        if any(map(_needs_namespaces, own)) or _selected_by_others(item, view, {Role.REPELS}):
+            return (*found, _NO_NAMESPACES)
+    return found
+
+
+def caveats(item: Item, view: View) -> tuple[str, ...]:
+    """Return the blockers, and the caveats that only affect scores."""
+    found = blockers(item, view)
+    if view.is_forbidden(NAMESPACE) and _NO_NAMESPACES not in found:
+        own = (term for _, term in needs_of(item).affinities.preferred)
+        if any(map(_needs_namespaces, own)) or _selected_by_others(item, view, {Role.REQUIRES, Role.PREFERS}):
+            return (*found, "InterPodAffinity (cannot list namespaces; affects scores only)")
+    return found
+
+
+def _of_claims(item: Item, view: View) -> Iterator[str]:
+    volumes = [volume_of(view, claim) for claim in needs_of(item).claims if not is_missing(view, claim)]
+    if not volumes:
+        return
+    if view.is_forbidden(CLAIM):
+        yield f"{VOLUME_BINDING} (cannot list persistentvolumeclaims)"
+    elif view.is_forbidden(VOLUME):
+        yield f"{VOLUME_BINDING} (cannot list persistentvolumes)"
+    elif unbound := volumes.count(None):
+        yield f"{VOLUME_BINDING} ({unbound} unbound claim{'' if unbound == 1 else 's'})"
+    if view.is_forbidden(CSI_NODE) and any(volume and volume.driver for volume in volumes):
+        yield "NodeVolumeLimits (cannot list csinodes)"
+
+
+def _needs_namespaces(term: Term) -> bool:
+    return term.namespace_selector not in (NOTHING, EVERYTHING)
+
+
+def _selected_by_others(item: Item, view: View, roles: set[Role]) -> bool:
+    """Whether another Pod has a term in one of these roles that selects this Pod, given the right namespace labels."""
+
+    def selects(each: Any) -> bool:
+        return (
+            isinstance(each, Bearing)
+            and each.role in roles
+            and _needs_namespaces(each.term)
+            and each.term.selector.matches(item.labels)
+        )
+
+    return bool(view.terms(selects, (NAMESPACE, frozenset(roles), frozenset(item.labels.items()))))
