@@ -18,7 +18,7 @@ from berth_server.config.file import Config
 from berth_server.config.kinds import PodsConfig
 from tests.cluster.api import Api, admin
 from tests.cluster.berth import serving
-from tests.cluster.binaries import MISSING, find
+from tests.cluster.binaries import find, missing
 from tests.cluster.kube_scheduler import scheduling
 from tests.cluster.pod_rate import PODS, bare_rate, bound_rate, check_bound, create_nodes, create_pods
 from tests.cluster.processes import Cluster, running
@@ -39,9 +39,9 @@ Round = tuple[float, float]
 
 def pod_driving() -> Iterator[Figure]:
     """Yield all figures of this module; none without an API server and kube-scheduler."""
-    binaries = find()
+    binaries = find("1.37")  # the release that the recorded figures name
     if binaries is None or binaries.scheduler is None:
-        print(MISSING, file=sys.stderr)
+        print(missing("1.37"), file=sys.stderr)
         return
     scheduler = binaries.scheduler
     with tempfile.TemporaryDirectory() as name, running(binaries, Path(name), CRDS) as cluster:

@@ -1,5 +1,6 @@
 """The seed of random tests, and the markers that follow from a test's fixtures."""
 
+import gc
 import os
 import secrets
 
@@ -52,6 +53,12 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         for fixture in MARKER_OF_FIXTURE.keys() & getattr(item, "fixturenames", ()):
             item.add_marker(MARKER_OF_FIXTURE[fixture])
+
+
+def pytest_collection_finish() -> None:
+    """Exempt the collected tests from garbage collection, which would spend 0.4 s on them in every full pass."""
+    gc.collect()
+    gc.freeze()
 
 
 def pytest_report_header() -> str:

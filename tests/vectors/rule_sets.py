@@ -163,6 +163,7 @@ def _side_by_side() -> Iterator[str]:
         "feature gates": [", ".join(sorted(each.all_gates)) for each in releases],
         "always on": [", ".join(sorted(each.graduated)) or "-" for each in releases],
         "rules that its server checks": [_checked(each) for each in releases],
+        "levels of a tree of templates": [str(each.max_tree_depth) for each in releases],
         "highest `priority` of groups": [str(each.max_group_priority or "any") for each in releases],
         "`preemptionPolicy` of a group that says nothing": [
             "`PreemptLowerPriority`, which a class of policy Never refuses"

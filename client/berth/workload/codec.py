@@ -19,7 +19,7 @@ from berth.workload.times import format_time, parse_time
 
 ModelT = TypeVar("ModelT", bound=Model)
 
-# Templates nest at most four levels deep in a valid Workload; a document that nests deeper than this is not looked at.
+# Templates nest at most five levels deep in a valid Workload; a document that nests deeper than this is not looked at.
 MAX_NESTING = 64
 
 

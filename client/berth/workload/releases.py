@@ -25,6 +25,7 @@ class Release:
         graduated: gates that it has no more, because what they opened is always there.
         versions: of scheduling.k8s.io, by kind; the one that objects are stored in comes first.
         rules: what its API server checks beyond the rules of all releases.
+        max_tree_depth: the levels that a tree of templates may have, its leaves included.
         max_group_priority: the highest `priority` of groups and templates; None for any.
         defaults_preemption_policy: groups that say nothing get `PreemptLowerPriority` before admission looks at them,
             so a class of policy Never refuses them.
@@ -39,6 +40,7 @@ class Release:
     graduated: frozenset[Gate] = frozenset()
     versions: Mapping[str, tuple[str, ...]]
     rules: Rules = field(default_factory=Rules)
+    max_tree_depth: int = 5
     max_group_priority: int | None = None
     defaults_preemption_policy: bool = False
     protects_composites: bool = True
@@ -56,6 +58,7 @@ _V1_37 = Release(
     name="1.37",
     gates=frozenset(Gate),
     versions={"Workload": _GROUPS, "PodGroup": _GROUPS, "CompositePodGroup": ("v1alpha3",)},
+    max_tree_depth=4,
     max_group_priority=1_000_000_000,
     defaults_preemption_policy=True,
     protects_composites=False,

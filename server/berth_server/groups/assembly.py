@@ -16,8 +16,8 @@ from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item, Stage
 from berth_server.state.cluster import ClusterState
 
-MAX_DEPTH: Final = 4
-"""Levels of a tree, its leaves included."""
+MAX_DEPTH: Final = 5
+"""Levels of a tree, its leaves included, as in kube-scheduler 1.38."""
 
 
 class Held(Enum):

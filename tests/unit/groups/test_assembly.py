@@ -178,15 +178,15 @@ def chain(levels: int) -> list[Json | Item]:
 @pytest.mark.parametrize(
     ("things", "message"),
     [
-        pytest.param(chain(5), "its tree has more than 4 levels, or a cycle of parents", id="five levels"),
+        pytest.param(chain(6), "its tree has more than 5 levels, or a cycle of parents", id="six levels"),
         pytest.param(
             [composite("c", 1, parent="d"), composite("d", 1, parent="c"), pod_group("g", 1, parent="c"), member("a")],
-            "its tree has more than 4 levels, or a cycle of parents",
+            "its tree has more than 5 levels, or a cycle of parents",
             id="a cycle",
         ),
         pytest.param(
             [composite("c", 1, parent="c"), pod_group("g", 1, parent="c")],
-            "its tree has more than 4 levels, or a cycle of parents",
+            "its tree has more than 5 levels, or a cycle of parents",
             id="its own parent",
         ),
         pytest.param(
@@ -226,9 +226,9 @@ def test_broken(things: list[Json | Item], message: str) -> None:
     assert assembled(world(*things)) == Broken(message)
 
 
-def test_four_levels() -> None:
+def test_five_levels() -> None:
     """As deep as it goes; from the leaf and from the root it is the same tree."""
-    state = world(*chain(4))
+    state = world(*chain(5))
     found = assembled(state)
     root = state.groups.named("CompositePodGroup", "ns", "c0")
     assert isinstance(found, Whole)
@@ -238,8 +238,8 @@ def test_four_levels() -> None:
 
 def test_a_deep_tree_seen_from_above() -> None:
     """From a group near the root only the way down tells that it is too deep."""
-    state = world(*chain(5))
+    state = world(*chain(6))
     root = state.groups.named("CompositePodGroup", "ns", "c0")
     assert root is not None
     found = assemble(state, root, takes_part=lambda _: True, is_gated=lambda _: False)
-    assert found == Broken("CompositePodGroup ns/c0: its tree has more than 4 levels")
+    assert found == Broken("CompositePodGroup ns/c0: its tree has more than 5 levels")

@@ -191,9 +191,9 @@ NODES = "spec.compositePodGroupTemplates"
             id="two-keys",
         ),
         pytest.param(
-            _workload(_node("1", _node("2", _node("3", _node("4", _leaf()))))),
+            _workload(_node("1", _node("2", _node("3", _node("4", _node("5", _leaf())))))),
             [(f"{NODES}[0]", "Invalid")],
-            id="five-levels",
+            id="six-levels",
         ),
         pytest.param(
             _workload(_node("a", _leaf("a"))),

@@ -152,7 +152,7 @@ def test_the_workload_is_compiled_once() -> None:
     assert len(calls) == ran > 0
 
 
-TOO_DEEP = node("1", node("2", node("3", node("4", leaf("5"), path="spec.deep"))))
+TOO_DEEP = node("1", node("2", node("3", node("4", node("5", leaf("6"), path="spec.deep")))))
 
 
 @pytest.mark.parametrize(
@@ -174,7 +174,7 @@ TOO_DEEP = node("1", node("2", node("3", node("4", leaf("5"), path="spec.deep"))
         pytest.param(
             node("r", *[node(f"n{n}", leaf(f"l{n}")) for n in range(9)]), {}, "at most 8", id="nine-composites"
         ),
-        pytest.param(TOO_DEEP, {}, 'spec.deep: Invalid value: "4": templates may be at most 4', id="five-levels"),
+        pytest.param(TOO_DEEP, {}, 'spec.deep: Invalid value: "5": templates may be at most 5', id="six-levels"),
         pytest.param(leaf(input=blocks(claims=CLAIMS * 3)), {}, "at most 4", id="six-claims"),
         pytest.param(
             leaf(input=blocks(claims=CLAIMS[:1] * 2)), {}, r"resourceClaims\[1\]: Duplicate", id="claim-twice"
@@ -194,15 +194,15 @@ def test_what_stands_in_the_way_is_raised(root: WorkloadItem, fields: dict[str, 
 
 
 def test_the_largest_tree_that_fits() -> None:
-    """Eight leaves and eight composites below one composite, four levels, four claims: the API server agrees."""
+    """Eight leaves and eight composites below one composite, five levels, four claims: the API server agrees."""
     claims = [claim(f"c{n}", claim_name="x") for n in range(4)]
-    deep = node("n0", node("d", leaf("e", input=blocks(claims=claims))))
+    deep = node("n0", node("c", node("d", leaf("e", input=blocks(claims=claims)))))
     others = [node(f"n{n}", leaf(f"m{n}")) for n in range(1, 8)]
     root = node("r" * 63, *[leaf(f"l{n}") for n in range(8)], deep, *others)
     workload = Builder(root, options()).build_workload()
     assert Builder(root, options()).validate() == []
     assert review("create", workload, version="v1beta1").causes == ()
-    assert len(list(walk_templates(workload))) == 26
+    assert len(list(walk_templates(workload))) == 27
 
 
 def _tree() -> Builder:

@@ -212,10 +212,10 @@ CREATE = [
         id="limits-at-the-item",
     ),
     pytest.param(
-        node("1", node("2", node("3", node("4", leaf("5"), path="spec.x")))),
+        node("1", node("2", node("3", node("4", node("5", leaf("6"), path="spec.x"))))),
         {},
         [("spec.x", "Invalid")],
-        id="five-levels",
+        id="six-levels",
     ),
     pytest.param(
         leaf(default_config=default(resource_claims=(GPU,) * 5)),

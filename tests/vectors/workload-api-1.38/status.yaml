@@ -1,4 +1,4 @@
-# Verdicts of kube-apiserver 1.38.0-beta.0 on status cases.  Written by verdicts.py; every value is the server's answer.
+# Verdicts of kube-apiserver 1.38.0-rc.0 on status cases.  Written by verdicts.py; every value is the server's answer.
 # object: as sent, without apiVersion (= group scheduling.k8s.io, `version`) and namespace.  operation update and status:
 # `old` is created first, `object` is the stored old with the change (so with the fields the server had filled in);
 # its resourceVersion is that of the stored object unless resource_version says otherwise (stale: the object was updated between).

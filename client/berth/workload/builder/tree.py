@@ -11,11 +11,12 @@ from berth.workload.builder.errors import BuilderError
 from berth.workload.builder.item import SchedulingConfig, WorkloadItem
 from berth.workload.errors import CauseType, FieldError, forbidden, invalid, too_many
 from berth.workload.models import CompositePodGroupSchedulingPolicy, PodGroupSchedulingPolicy
+from berth.workload.releases import NEWEST
 from berth.workload.validation.claims import MAX_CLAIMS
 from berth.workload.validation.formats import short_name
 from berth.workload.validation.shapes import unique
 from berth.workload.validation.templates import MAX_TEMPLATES
-from berth.workload.validation.tree import MAX_COMPOSITE_LEVELS
+from berth.workload.validation.tree import too_deep
 
 
 class ItemAt(NamedTuple):
@@ -76,8 +77,8 @@ def limits(item: WorkloadItem, level: int, config: SchedulingConfig) -> Iterator
     )
     yield from _children(item, [child for child in item.children if not child.is_composite], "leaves")
     yield from _children(item, [child for child in item.children if child.is_composite], "composites")
-    if item.is_composite and level == MAX_COMPOSITE_LEVELS + 1:
-        yield invalid(item.path, item.name, "templates may be at most 4 levels deep, leaves included")
+    if item.is_composite and level == NEWEST.max_tree_depth:
+        yield invalid(item.path, item.name, too_deep(NEWEST.max_tree_depth))
     yield from _claims(item, config)
 
 

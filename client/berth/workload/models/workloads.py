@@ -1,4 +1,4 @@
-"""Workload: the templates from which a controller makes groups, flat or as trees of at most four levels."""
+"""Workload: the templates from which a controller makes groups, flat or as trees of at most five levels."""
 
 from typing import ClassVar
 

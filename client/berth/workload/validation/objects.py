@@ -30,7 +30,7 @@ def workload(new: Workload, old: Workload | None, case: Case) -> Errors:
     was = old.spec if old else WorkloadSpec()
     if not case.same(new.spec, was):
         yield from _workload_spec(new.spec, was, case)
-    yield from template_tree(new.spec, "spec")
+    yield from template_tree(new.spec, "spec", case.release.max_tree_depth)
     yield from one_priority(new.spec, "spec", case)
     yield from consistent_templates(new.spec, "spec", case)
 

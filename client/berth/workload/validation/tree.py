@@ -9,20 +9,17 @@ from berth.workload.errors import duplicate, invalid
 from berth.workload.models import CompositePodGroupTemplate, PodGroupTemplate, WorkloadSpec
 from berth.workload.validation.case import Errors
 
-# WorkloadMaxTreeDepth is 4, the leaves included: a composite may stand on the levels 1 to 3.
-MAX_COMPOSITE_LEVELS = 3
-
 Composites = Sequence[CompositePodGroupTemplate]
 
 
-def template_tree(spec: WorkloadSpec, path: str) -> Errors:
-    """All rules of the tree."""
+def template_tree(spec: WorkloadSpec, path: str, max_depth: int) -> Errors:
+    """All rules of the tree. `max_depth` counts the leaves."""
     composites = f"{path}.compositePodGroupTemplates"
     names = {leaf.name for leaf in spec.pod_group_templates}
     yield from _names_across_lists(spec.composite_pod_group_templates, composites, names)
     for index, item in enumerate(spec.composite_pod_group_templates):
-        if not _fits(item, level=1):
-            yield invalid(f"{composites}[{index}]", None, "templates may be at most 4 levels deep, leaves included")
+        if not _fits(item, max_depth):
+            yield invalid(f"{composites}[{index}]", None, too_deep(max_depth))
     yield from _childless(spec.composite_pod_group_templates, composites)
 
 
@@ -46,10 +43,14 @@ def _names_across_lists(items: Composites, path: str, names: set[str]) -> Errors
         yield from _names_across_lists(item.composite_pod_group_templates, nested, names)
 
 
-def _fits(item: CompositePodGroupTemplate, level: int) -> bool:
-    if level > MAX_COMPOSITE_LEVELS:
-        return False
-    return all(_fits(child, level + 1) for child in item.composite_pod_group_templates)
+def too_deep(max_depth: int) -> str:
+    """The detail of the error about a tree with too many levels."""
+    return f"templates may be at most {max_depth} levels deep, leaves included"
+
+
+def _fits(item: CompositePodGroupTemplate, levels: int) -> bool:
+    """A composite needs one level for itself and at least one for its children."""
+    return levels > 1 and all(_fits(child, levels - 1) for child in item.composite_pod_group_templates)
 
 
 def priorities(spec: WorkloadSpec) -> Iterator[tuple[str, int | None, str | None]]:

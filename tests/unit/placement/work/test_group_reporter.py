@@ -207,7 +207,7 @@ async def test_a_circle_of_parents() -> None:
     """It has no root, and its groups say so all the same."""
     harness = await stage(composite("c", 1, parent="c"), pod_group("g", 1, parent="c"), member_run("a"))
     await quiet(harness)
-    message = "its tree has more than 4 levels, or a cycle of parents"
+    message = "its tree has more than 5 levels, or a cycle of parents"
     assert conditions(harness) == {LEAF: ("False", "PodGroupError", message)}
     want = {"CompositePodGroupInitiallyScheduled": ("False", "CompositePodGroupError", message)}
     assert conditions(harness, "c", "CompositePodGroup") == want
