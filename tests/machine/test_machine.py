@@ -6,7 +6,7 @@ import pytest
 
 from tests.machine.process import CI_HISTORIES, run_machine, span
 
-SHARD = 250
+SAMPLE, SHARD = 50, 250
 WANT_EVENTS = (
     "Runs assigned",
     "Pods assigned",
@@ -17,6 +17,13 @@ WANT_EVENTS = (
     "UNCONFIRMED ended: fenced",
     "UNCONFIRMED ended: handed_over",
 )
+
+
+def test_the_first_histories_violate_no_invariant() -> None:
+    """The sample of `make test`."""
+    ran = run_machine(span(CI_HISTORIES[:SAMPLE]))
+    assert ran.returncode == 0, ran.stderr
+    assert int(ran.stdout.split()[0].replace(",", "")) >= 50 * SAMPLE
 
 
 @pytest.mark.slow

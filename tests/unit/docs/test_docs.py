@@ -205,8 +205,8 @@ def test_a_decision_has_its_parts(record: Path) -> None:
 @pytest.mark.parametrize("document", ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md"])
 def test_every_target_named_is_there(document: str) -> None:
     """`make ...` in the documents that tell how to work names targets of the Makefile."""
-    targets = set(re.findall(r"^([a-z-]+):", _read(ROOT / "Makefile"), re.MULTILINE))
-    named = set(re.findall(r"(?:^|`)make ([a-z-]+)", _read(ROOT / document), re.MULTILINE))
+    targets = set(re.findall(r"^([a-z0-9.-]+):", _read(ROOT / "Makefile"), re.MULTILINE))
+    named = set(re.findall(r"(?:^|`)make ([a-z0-9.-]+)", _read(ROOT / document), re.MULTILINE))
     assert named <= targets
 
 
