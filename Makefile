@@ -146,14 +146,22 @@ sizing: apiserver ## Measure memory and CPU of a replica at 1,000, 10,000 and 10
 # --- checks ------------------------------------------------------------------------------------------------------
 
 .PHONY: lint
-lint: venv ## Format, lint, types, layers, spelling, generated code, lock
+lint: venv ## Format, lint, types, layers, spelling, generated code, lock, compatibility
 	@$(BIN)/ruff format --check --quiet . || { echo "run make format" >&2; exit 1; }
 	@$(BIN)/ruff check --quiet .
 	@said=$$($(BIN)/lint-imports --no-logo 2>&1) || { echo "$$said"; exit 1; }
 	@$(BIN)/mypy --no-error-summary
 	@$(BIN)/codespell
-	@$(MAKE) --no-print-directory proto-check lock-check
+	@$(MAKE) --no-print-directory proto-check lock-check compat
 	@echo "lint: ok"
+
+.PHONY: compat
+compat: venv ## Fail when something released was removed or changed, or an addition is not in the snapshots
+	@$(BIN)/python -m tools.compat
+
+.PHONY: compat-update
+compat-update: venv ## Record additions to the public surface in the snapshots; refuses removals
+	@$(BIN)/python -m tools.compat --update
 
 .PHONY: format
 format: venv ## Format the code

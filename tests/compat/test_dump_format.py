@@ -22,7 +22,8 @@ from berth_server.placement.history.encoding import Encoder, decode
 from berth_server.placement.history.registry import Record, Registry
 from tests.unit.cli.asking import berth
 from tests.unit.docs.markdown import ROOT
-from tools.compat import dumps, snapshot
+from tools.compat import snapshot
+from tools.compat.dump import surface as schema
 
 DUMPS = Path(__file__).with_name("dumps")
 NAMES = ["dump-1-group-reserved", "dump-1-quickstart-redacted", "dump-1-pod-features"]
@@ -75,7 +76,7 @@ async def test_format_2_has_no_module_paths(name):
 
 def test_the_schema_is_the_committed_one():
     """A rename or a changed default breaks stored dumps. For an addition, run `make compat-update`."""
-    committed, current = snapshot.load("dump"), dumps.surface()
+    committed, current = snapshot.load("dump"), schema()
     assert list(snapshot.breaking_changes(committed, current)) == []
     assert current == committed, "run make compat-update"
 
@@ -124,7 +125,7 @@ def test_the_schema_check_fails_exactly_when_a_stored_record_breaks(fields, name
     """A change that passes the check reads the stored record."""
     after = make_dataclass("After", fields)
     old, new = Registry(Record("Disk", BEFORE)), Registry(Record(name, after, renamed=renamed))
-    assert list(snapshot.breaking_changes(dumps.surface(old), dumps.surface(new))) == breaks
+    assert list(snapshot.breaking_changes(schema(old), schema(new))) == breaks
     if not breaks:
         assert decode(Encoder(old, redact=False).encode(BEFORE(7, "c")), new) == after(7, "c")
 

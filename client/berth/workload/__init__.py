@@ -74,13 +74,14 @@ from berth.workload.models import (
     topology,
     whole,
 )
-from berth.workload.releases import NEWEST, RELEASES, Release
+from berth.workload.releases import ALL, NEWEST, RELEASES, Release
 from berth.workload.review import review
 from berth.workload.rules import DOCUMENTED, SERVER, Rules, rules_of
 from berth.workload.v1alpha2 import NotExpressibleError
 from berth.workload.versions import UnknownFieldsError, normalise, read_part, stored_version, write, write_part
 
 __all__ = [
+    "ALL",
     "COMPOSITE_FINALIZER",
     "DOCUMENTED",
     "FINALIZER",

@@ -77,6 +77,8 @@ _V1_38 = Release(
 RELEASES: Mapping[str, Release] = {each.name: each for each in (_V1_37, _V1_38)}
 """By name, the oldest first."""
 NEWEST = _V1_38
+ALL = NEWEST.all_gates
+"""The gates for groups in the newest release. As `gates=ALL`, it opens those of whichever release is reviewed for."""
 
 
 def release_of(kubernetes: str | Release) -> Release:
@@ -99,7 +101,7 @@ def successor(release: Release) -> Release | None:
 
 
 def open_gates(names: Collection[str] | None, release: Release = NEWEST) -> frozenset[Gate]:
-    """Check a set of gates as a component of the release does when it starts; None is all that concern groups.
+    """Check a set of gates as a component of the release does when it starts; None and ALL open every gate for groups.
 
     Returns:
         What is open, with the graduated gates.
@@ -107,7 +109,7 @@ def open_gates(names: Collection[str] | None, release: Release = NEWEST) -> froz
     Raises:
         ValueError: the release has no gate of that name, or one is open whose prerequisite is closed.
     """
-    return _opened(names if names is None else frozenset(names), release)
+    return _opened(None if names is None or names is ALL else frozenset(names), release)
 
 
 @lru_cache(maxsize=64)

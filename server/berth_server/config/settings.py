@@ -197,7 +197,7 @@ def _truth(raw: Any) -> bool:
 
 def _switch(raw: Any) -> bool:
     """Like a truth; `on` and `off` are what people write, and what YAML makes of them is a boolean."""
-    return raw == "on" if raw in {"on", _OFF} else _truth(raw)
+    return raw == "on" if raw in ("on", _OFF) else _truth(raw)
 
 
 def _listen(raw: Any) -> tuple[ListenAddress, ...]:

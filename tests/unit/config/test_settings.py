@@ -8,6 +8,7 @@ import pytest
 
 from berth_server.config.addresses import TcpAddress, UnixAddress
 from berth_server.config.faults import ConfigError
+from berth_server.config.file import FILE_SETTINGS
 from berth_server.config.settings import Settings, resolve
 
 FILE = "cluster.yaml"
@@ -24,6 +25,16 @@ def test_defaults() -> None:
         role="scheduler",
     )
     assert [profile.name for profile in config.profiles] == ["default"]
+
+
+@pytest.mark.parametrize("value", ["{a: 1}", "[[1]]"])
+@pytest.mark.parametrize("key", FILE_SETTINGS)
+def test_a_collection_in_place_of_a_setting_is_an_error(tmp_path: Path, key: str, value: str) -> None:
+    """It names the key."""
+    path = tmp_path / "config.yaml"
+    path.write_text(f"{key}: {value}")
+    with pytest.raises(ConfigError, match=f"config.yaml: {key}: must be"):
+        resolve({"config": str(path)}, {})
 
 
 def test_a_flag_that_was_not_given_is_not_a_value() -> None:

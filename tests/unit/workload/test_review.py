@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from berth.workload import ObjectMeta, PodGroup, PodGroupSpec, PriorityClass, gang, review
+from berth.workload import ALL, RELEASES, Gate, ObjectMeta, PodGroup, PodGroupSpec, PriorityClass, gang, review
 from tests.unit.workload.builders import condition, leaf, node, pod_group, stored_pod_group, tree, workload
 
 GENERIC = ("GenericWorkload",)
@@ -35,6 +35,16 @@ def test_senseless_arguments_raise(argument: str, value: Any) -> None:
     arguments: dict[str, Any] = {"operation": "create", "version": "v1beta1", argument: value}
     with pytest.raises(ValueError, match=r"\w"):
         review(object=workload(), **arguments)
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_all_opens_every_gate_of_the_release(release: str) -> None:
+    """Also the gate of preemptionPolicy, which only 1.37 has. A gate can be subtracted from it."""
+    group = pod_group()
+    group["spec"]["preemptionPolicy"] = "PreemptLowerPriority"
+    answer = review("create", group, version="v1beta1", gates=ALL, kubernetes=release)
+    assert answer.object["spec"]["preemptionPolicy"] == "PreemptLowerPriority"
+    assert review("create", group, version="v1beta1", gates=ALL - {Gate.COMPOSITE}, kubernetes=release).code == 201
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,77 @@
+"""Calls every RPC through the released SDK, which `test_released_sdk.py` puts on the path. Takes a server address."""
+
+import asyncio
+import json
+import sys
+from contextlib import aclosing
+
+import pytest
+
+import berth
+
+
+def read(client):
+    """Lists and questions."""
+    assert client.server_info().synced
+    assert len(list(client.each(berth.listing.runs, namespace="ns"))) == 6
+    assert "web" in [each.key.name for each in client.list_pods().pods]
+    assert [each.key.name for each in client.list_groups().groups] == ["g"]
+    assert [each.candidate.name for each in client.list_candidates(namespace="ns").candidates] == ["p1"]
+    assert client.list_pending().items
+    assert client.filter("ns/a").diagnosis.feasible == 1
+    assert client.score(berth.pod("web", namespace="ns")).chosen.name == "n1"
+    assert client.explain("ns/waits").reason == "NoRuntimePods"
+    assert client.simulate(berth.whatif.step("ns/a")).fits
+    assert isinstance(berth.outcome(client.plan("ns/waits", dry_run=True)), berth.Unschedulable)
+    with pytest.raises(berth.errors.NotFoundError) as failure:
+        client.explain("ns/no-such-run")
+    assert failure.value.metadata["name"] == "no-such-run"
+
+
+def place(client):
+    """Reserve, release and bind a Run."""
+    (listed,) = client.list_runs(namespace="ns", names=["a"]).runs
+    run = berth.run("a", namespace="ns", uid=listed.key.uid)
+    assert isinstance(berth.outcome(client.plan(run)), berth.Reserved)
+    (held,) = client.list_reservations().reservations
+    assert client.release(held.id)
+    client.bind(client.reserve(run, held.candidate).reservation.id)
+    assert isinstance(berth.outcome(client.plan(run)), berth.AlreadyAssigned)
+    request = berth.v1.placement_service_pb2.PlanRequest(item=berth.run("b", namespace="ns"), dry_run=True)
+    (result,) = berth.batch_results(client.plan_batch([request]))
+    assert isinstance(berth.outcome(result), berth.Fits)
+
+
+def place_group(client):
+    """The same for a gang."""
+    (group,) = client.list_groups().groups
+    assert client.plan_group(group).root.placed == 2
+    client.reserve_group(group)
+    assert client.release_group(group) == 2
+    client.reserve_group(group)
+    client.bind_group(group)
+    assert [each.assigned.name for each in client.list_runs(namespace="ns", names=["g1", "g2"]).runs] == ["p1", "p1"]
+
+
+async def stream(target):
+    """Drive one item over a stream, and read the other streams."""
+    async with berth.StreamClient(target) as client:
+        (popped,) = await client.pop()
+        assert isinstance(berth.outcome(await client.plan(popped.item, attempt_id=popped.attempt_id)), berth.Reserved)
+        await client.done(popped.attempt_id)
+    async with berth.Client(target) as client:
+        (popped,) = await client.pop()
+        await client.done(popped.attempt_id)
+        async with aclosing(client.watch_queue_stats()) as stats:
+            assert (await anext(stats)).ByteSize()
+        assert "a" in [each.key.name async for batch in client.watch_decisions(once=True) for each in batch.decisions]
+        assert json.loads("".join([each.chunk async for each in client.dump()]))["items"]
+
+
+if __name__ == "__main__":
+    with berth.SyncClient(sys.argv[1]) as opened:
+        read(opened)
+        place(opened)
+        place_group(opened)
+    asyncio.run(stream(sys.argv[1]))
+    sys.stdout.write(berth.__file__)

@@ -1,0 +1,35 @@
+"""Runs `buf breaking` against a committed image of the proto files, so that it needs no git history."""
+
+import subprocess
+import sys
+from pathlib import Path
+from typing import Final
+
+from tools.compat.snapshot import ROOT, SNAPSHOTS
+
+_IMAGE: Final = str(SNAPSHOTS / "proto.binpb")
+_FOUND_VIOLATIONS: Final = 100
+"""The exit code of buf."""
+
+
+def breaking_changes() -> list[str]:
+    """Return the changes that break clients of the image."""
+    return _buf("breaking", ".", "--against", _IMAGE)
+
+
+def is_recorded() -> bool:
+    """Whether the image has every addition. In the reverse direction, an addition is a removal."""
+    return not _buf("breaking", _IMAGE, "--against", ".")
+
+
+def save() -> None:
+    """Write the image."""
+    _buf("build", "--exclude-source-info", "--output", _IMAGE)
+
+
+def _buf(*arguments: str) -> list[str]:
+    command = [str(Path(sys.executable).with_name("buf")), *arguments]
+    result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)  # noqa: S603 - fixed
+    if result.returncode and not (result.returncode == _FOUND_VIOLATIONS and result.stdout):
+        raise SystemExit(f"compat: buf {arguments[0]} failed: {result.stderr}")
+    return result.stdout.splitlines()
