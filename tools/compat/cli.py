@@ -32,7 +32,8 @@ def _command(path: str, command: click.Command) -> Iterator[tuple[str, str]]:
 
 def _parameter(path: str, parameter: click.Parameter) -> Iterator[tuple[str, str]]:
     info = parameter.to_info_dict()
-    yield path, REQUIRED if info["required"] else describe(info["default"])
+    default = None if info["default"] == "" else info["default"]  # both mean that the flag is not given
+    yield path, REQUIRED if info["required"] else describe(default)
     yield f"{path} (value)", "none" if info.get("is_flag") else "takes one"
     if info["multiple"] or info["nargs"] == -1:
         yield f"{path} (repeatable)", "yes"
