@@ -10,6 +10,8 @@ BIN := $(VENV)/bin
 UV := $(BIN)/uv
 # A company's own certificate authority is in the system's store, if anywhere.
 export UV_SYSTEM_CERTS ?= true
+# uv installs no bytecode. Without a cache, every process that a test starts compiles all its imports again.
+unexport PYTHONDONTWRITEBYTECODE
 LISTEN ?= 127.0.0.1:50051
 CLUSTER ?= examples/quickstart.yaml
 
