@@ -142,9 +142,13 @@ class Informer:
                     yield event
                 # One that lived out its time and moved on was on the same store to its end.
                 sure = version > before and self._monotonic() - opened >= _FULL_SECONDS
-            except (GoneError, NotFoundError) as error:
-                self._ended("gone", error, opened)
+            except NotFoundError as error:
+                # The list that follows logs why the resource is missing.
+                self._ended("gone", None, opened)
                 raise GoneError(str(error)) from None
+            except GoneError as error:
+                self._ended("gone", error, opened)
+                raise
             except KubeError as error:
                 self._ended("error", error, opened)
             else:
@@ -191,7 +195,7 @@ class Informer:
         """
         newest = await self._probe()
         if isinstance(newest, Absence):
-            raise GoneError(f"{self._followed.api.resource} can no longer be listed")
+            raise NotFoundError(f"{self._followed.api.resource} can no longer be listed")
         if newest < version:
             raise GoneError(f"the API server is at version {newest}, older than {version}, which was seen")
 
