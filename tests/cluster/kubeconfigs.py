@@ -13,14 +13,14 @@ from berth_server.kube.credentials import Source
 from tests.cluster.api import JSON, Api
 from tests.cluster.processes import Cluster
 
-_SELF: Final = "/apis/authentication.k8s.io/v1/selfsubjectreviews"
+SELF_REVIEWS: Final = "/apis/authentication.k8s.io/v1/selfsubjectreviews"
 _VERSION: Final = "client.authentication.k8s.io/v1"
 
 
 async def user_of(connection: Connection) -> str:
     """Return the user that the API server takes us for."""
     review = {"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"}
-    name: str = (await Api(connection).send("POST", _SELF, review))["status"]["userInfo"]["username"]
+    name: str = (await Api(connection).send("POST", SELF_REVIEWS, review))["status"]["userInfo"]["username"]
     return name
 
 

@@ -24,6 +24,8 @@ from berth_server.placement.ports import FencedError, RefusedError
 
 CONNECTIONS: Final = 256
 """Watches, 64 binds, messages and Events together stay well below."""
+RESERVED_CONNECTIONS: Final = 4
+"""A separate pool for the Lease, so that a renewal never waits for a connection behind other requests."""
 CONNECT_SECONDS: Final = 5.0
 WRITE_CONNECT_SECONDS: Final = 2.0
 """Of a write that only a leader may send, from its being allowed to its being on its way. What an election counts with
@@ -70,6 +72,7 @@ class _Request:
     limits: aiohttp.ClientTimeout
     body: bytes | None = None
     fenced: bool = False
+    reserved: bool = False
 
 
 @dataclass(slots=True, eq=False)
@@ -78,19 +81,28 @@ class _Session:
 
     credentials: Credentials
     http: aiohttp.ClientSession
+    reserved: aiohttp.ClientSession
     running: int = 0
+
+    async def close(self) -> None:
+        await self.http.close()
+        await self.reserved.close()
 
 
 def _session(credentials: Credentials) -> _Session:
     """Raises TlsError."""
-    # Not the library's own session: it looks for a netrc file and a proxy anew for every request, in a thread, which
-    # costs more than the request; and credentials of a netrc file would make every request with a token fail.
-    http = aiohttp.ClientSession(
-        connector=aiohttp.TCPConnector(limit=CONNECTIONS, ssl=credentials.tls.context(), socket_factory=_socket),
-        cookie_jar=aiohttp.DummyCookieJar(),
-        read_bufsize=READ_BUFFER_BYTES,
-    )
-    return _Session(credentials, http)
+    tls = credentials.tls.context()
+
+    def pool(limit: int) -> aiohttp.ClientSession:
+        # Not the library's own session: it looks for a netrc file and a proxy anew for every request, in a thread,
+        # which costs more than the request; and credentials of a netrc file would make every request with a token fail.
+        return aiohttp.ClientSession(
+            connector=aiohttp.TCPConnector(limit=limit, ssl=tls, socket_factory=_socket),
+            cookie_jar=aiohttp.DummyCookieJar(),
+            read_bufsize=READ_BUFFER_BYTES,
+        )
+
+    return _Session(credentials, pool(CONNECTIONS), pool(RESERVED_CONNECTIONS))
 
 
 def _socket(address: tuple[Any, ...]) -> socket.socket:
@@ -146,7 +158,7 @@ class Connection:
 
     async def __aexit__(self, *_: object) -> None:
         for session in (self._current, *self._retired):
-            await session.http.close()
+            await session.close()
 
     @property
     def server(self) -> str:
@@ -169,18 +181,21 @@ class Connection:
         accept: str = JSON_TYPE,
         seconds: float = READ_TIMEOUT_SECONDS,
         fenced: bool = True,
+        reserved: bool = False,
     ) -> Answer:
         """Send one request and return its answer, whatever its code; one that was not authenticated is sent once more.
 
-        `fenced` False: a write that is no leader's alone. Raises RefusedError (code 0) if no connection came about, so
-        nothing was sent, or (401) if newer credentials can't be had; FencedError if this process may not write;
-        UnavailableError if what happened is not known: a time-out, a connection lost.
+        `fenced` False: a write that is no leader's alone. `reserved`: use the pool that is reserved for the Lease.
+
+        Raises RefusedError (code 0) if no connection came about, so nothing was sent, or (401) if newer credentials
+        can't be had; FencedError if this process may not write; UnavailableError if what happened is not known: a
+        time-out, a connection lost.
         """
         fenced = fenced and method != "GET"
         connect = WRITE_CONNECT_SECONDS if fenced else None
         limits = aiohttp.ClientTimeout(total=seconds, connect=connect, sock_connect=CONNECT_SECONDS)
         headers = {"Content-Type": content_type, "Accept": accept}
-        async with self._exchange(_Request(method, path, params, headers, limits, body, fenced)) as response:
+        async with self._exchange(_Request(method, path, params, headers, limits, body, fenced, reserved)) as response:
             body = await response.read()
             return Answer(response.status, body, response.headers.get("Retry-After"), response.headers.get("Date"))
 
@@ -233,12 +248,12 @@ class Connection:
             body = request.body and FencedBody(request.body, self._may_write)
         session.running += 1
         try:
-            async with session.http.request(
+            async with (session.reserved if request.reserved else session.http).request(
                 request.method,
                 # Names of Kubernetes need no quoting, which would be tried on every part of each new URL.
                 URL(f"{url}?{urlencode(request.params)}" if request.params else url, encoded=True),
                 data=body,
-                headers=sent,
+                headers=[*sent.items(), *credentials.impersonation],
                 timeout=request.limits,
                 allow_redirects=False,
                 proxy=credentials.proxy,
@@ -294,4 +309,4 @@ class Connection:
     async def _close_unused(self) -> None:
         while (unused := next((each for each in self._retired if not each.running), None)) is not None:
             self._retired.remove(unused)
-            await unused.http.close()
+            await unused.close()

@@ -1,95 +1,181 @@
-"""Reads kubeconfig files by kubernetes-asyncio, and does itself what the library gets wrong.
+"""Reads and merges kubeconfig files by the rules of kubectl.
 
-Importing this module imports the library, which takes seconds and a hundred megabytes: only a server of a real cluster
-may pay for it.
+The first file that sets `current-context`, or that defines a cluster, user or context of some name, wins. Entries are
+never merged field by field. Relative paths are resolved against the file that defines the entry.
 """
 
-import asyncio
-import json
 import os
-from datetime import datetime
-from typing import Any, cast
+from collections.abc import Iterable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Literal, TypeVar
 
-from kubernetes_asyncio.config.config_exception import ConfigException
-from kubernetes_asyncio.config.dateutil import parse_rfc3339
-from kubernetes_asyncio.config.exec_provider import ExecProvider
-from kubernetes_asyncio.config.kube_config import KubeConfigLoader, KubeConfigMerger
-
-_OF_USERS = ("tokenFile", "client-certificate", "client-key")
-
-
-class _Plugin(ExecProvider):
-    """The library's, but that it reads both outputs at once, and ends a plugin that nobody waits for any more."""
-
-    async def status(self) -> dict[str, str]:
-        """Return what the plugin gives. Raises ConfigException."""
-        info = {"apiVersion": self.api_version, "kind": "ExecCredential", "spec": {"interactive": os.isatty(0)}}
-        process = await asyncio.create_subprocess_exec(
-            *self.args,
-            env={**self.env, "KUBERNETES_EXEC_INFO": json.dumps(info)},
-            stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.PIPE,
-        )
-        try:
-            output, errors = await process.communicate()
-        finally:
-            if process.returncode is None:
-                process.kill()
-        if process.returncode:
-            said = errors.decode(errors="replace").strip()
-            raise ConfigException(f"exec: {self.args[0]} ended with {process.returncode}: {said}")
-        try:
-            credential = json.loads(output)
-        except ValueError as error:
-            raise ConfigException(f"exec: {self.args[0]} did not print JSON: {error}") from None
-        if not isinstance(credential, dict) or credential.get("apiVersion") != self.api_version:
-            raise ConfigException(f"exec: {self.args[0]} did not print a credential of {self.api_version}")
-        status: dict[str, str] = credential.get("status") or {}
-        return status
+import msgspec
+import yaml
+from msgspec import Struct, field
 
 
-class Loader(KubeConfigLoader):
-    """One reading of the files, as far as a context needs them.
+class KubeconfigError(Exception):
+    """The files do not describe a usable context. The message never contains a secret."""
 
-    Of a plugin the library forgets when its certificate expires, ignores the certificate beside a token, and leaves two
-    open files for every certificate (ExecCredential of client.authentication.k8s.io/v1).
-    """
 
-    plugin_certificate: tuple[bytes, bytes] | tuple[()] = ()
-    """Certificate chain and key that a plugin gave, PEM."""
-    expires: datetime | None = None
-    """When the plugin wants to be asked again."""
+class Extension(Struct):
+    """Free-form data of a cluster, for example for an exec plugin."""
 
-    def __init__(self, files: str, context: str) -> None:
-        super().__init__(KubeConfigMerger(files).config, active_context=context or None, config_base_path=None)
+    name: str = ""
+    extension: Any = None
 
-    @property
-    def context(self) -> str:
-        """The name of the context that is read."""
-        assert self.current_context is not None
-        return str(self.current_context["name"])
 
-    @property
-    def reads_files(self) -> bool:
-        """Whether a file that is only named in the kubeconfig may have something newer at any time."""
-        user: Any = self._user if self._user is not None else ()
-        cluster: Any = self._cluster
-        # A plugin says itself when it wants to be asked again.
-        return "exec" not in user and ("certificate-authority" in cluster or any(key in user for key in _OF_USERS))
+class Cluster(Struct, rename="kebab"):
+    """An entry of `clusters`. The `_data` fields are base64."""
 
-    async def load_from_exec_plugin(self) -> bool:
-        """Run the plugin. Raises ConfigException."""
-        user = cast("Any", self._user)
-        plugin = _Plugin(user["exec"])
-        status = await plugin.status()
-        token, expires = status.get("token"), status.get("expirationTimestamp")
-        certificate, key = status.get("clientCertificateData"), status.get("clientKeyData")
-        if bool(certificate) != bool(key) or not (token or certificate):
-            raise ConfigException(f"exec: {plugin.args[0]} gave neither a token nor a client certificate with its key")
-        if token:
-            self.token = f"Bearer {token}"
-        if certificate and key:
-            self.plugin_certificate = certificate.encode(), key.encode()
-        if expires:
-            self.expires = parse_rfc3339(expires)
-        return True
+    server: str = ""
+    tls_server_name: str = ""
+    insecure_skip_tls_verify: bool = False
+    certificate_authority: str = ""
+    certificate_authority_data: str = ""
+    proxy_url: str = ""
+    disable_compression: bool = False
+    extensions: tuple[Extension, ...] = ()
+
+
+class Variable(Struct):
+    """An environment variable of an exec plugin."""
+
+    name: str
+    value: str = ""
+
+
+class Exec(Struct, rename="camel"):
+    """The command that prints a user's credentials."""
+
+    command: str = ""
+    api_version: str = ""
+    args: tuple[str, ...] = ()
+    env: tuple[Variable, ...] = ()
+    install_hint: str = ""
+    provide_cluster_info: bool = False
+    interactive_mode: Literal["", "Never", "IfAvailable", "Always"] = ""
+
+
+class User(Struct, rename="kebab"):
+    """An entry of `users`. The `_data` fields are base64."""
+
+    token: str = ""
+    token_file: str = field(default="", name="tokenFile")
+    client_certificate: str = ""
+    client_certificate_data: str = ""
+    client_key: str = ""
+    client_key_data: str = ""
+    username: str = ""
+    password: str = ""
+    as_user: str = field(default="", name="as")
+    as_uid: str = ""
+    as_groups: tuple[str, ...] = ()
+    as_user_extra: dict[str, tuple[str, ...]] = {}
+    auth_provider: dict[str, Any] = {}
+    exec: Exec | None = None
+
+
+class _Context(Struct):
+    cluster: str = ""
+    user: str = ""
+    namespace: str = ""
+
+
+class _NamedCluster(Struct):
+    name: str = ""
+    cluster: Cluster = field(default_factory=Cluster)
+
+
+class _NamedUser(Struct):
+    name: str = ""
+    user: User = field(default_factory=User)
+
+
+class _NamedContext(Struct):
+    name: str = ""
+    context: _Context = field(default_factory=_Context)
+
+
+class _File(Struct, rename="kebab"):
+    current_context: str = ""
+    clusters: tuple[_NamedCluster, ...] = ()
+    users: tuple[_NamedUser, ...] = ()
+    contexts: tuple[_NamedContext, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Context:
+    """A context with its cluster and user. All paths are absolute. `namespace` is empty if it sets none."""
+
+    name: str
+    namespace: str
+    cluster: Cluster
+    user: User
+
+
+_T = TypeVar("_T")
+
+
+def load_context(paths: Iterable[Path], name: str = "") -> Context:
+    """Return the context `name` of the merged files, or their current context. Raises KubeconfigError."""
+    files = [_read(path) for path in paths]
+    name = name or next((file.current_context for file in files if file.current_context), "")
+    contexts = _first_wins((each.name, each.context) for file in files for each in file.contexts)
+    if name not in contexts:
+        problem = f"there is no context {name!r}" if name else "current-context is not set"
+        fix = f"pass --context with one of {', '.join(map(repr, sorted(contexts)))}" if contexts else "add a context"
+        raise KubeconfigError(f"{problem}: {fix}")
+    context = contexts[name]
+    cluster = _first_wins((each.name, each.cluster) for file in files for each in file.clusters).get(context.cluster)
+    if cluster is None:
+        raise KubeconfigError(f"context {name!r} refers to cluster {context.cluster!r}: add it to clusters")
+    if not cluster.server.startswith(("https://", "http://")):
+        raise KubeconfigError(f"cluster {context.cluster!r}: set server to a URL such as https://example.com:6443")
+    # Without a user, requests are anonymous.
+    user = _first_wins((each.name, each.user) for file in files for each in file.users).get(context.user, User())
+    if not user.as_user and (user.as_uid or user.as_groups or user.as_user_extra):
+        raise KubeconfigError(f"user {context.user!r}: as-uid, as-groups and as-user-extra need a user name: set as")
+    if user.exec is not None and not (user.exec.command and user.exec.api_version):
+        raise KubeconfigError(f"user {context.user!r}: set exec.command and exec.apiVersion")
+    return Context(name, context.namespace, cluster, user)
+
+
+def _first_wins(entries: Iterable[tuple[str, _T]]) -> dict[str, _T]:
+    return dict(reversed(list(entries)))
+
+
+def _read(path: Path) -> _File:
+    try:
+        # Given a stream and not a string, PyYAML does not quote the faulty line, which may hold a token.
+        with path.open("rb") as stream:
+            file = msgspec.convert(_without_nulls(yaml.safe_load(stream) or {}), _File)
+    except (OSError, yaml.YAMLError, msgspec.ValidationError) as error:
+        raise KubeconfigError(f"cannot read {path}: {' '.join(str(error).split())}") from None
+    _resolve_paths(file, path.absolute().parent)
+    return file
+
+
+def _without_nulls(value: Any) -> Any:
+    """Drop null fields: kubectl writes `env: null` and the like, and reads them as unset."""
+    if isinstance(value, list):
+        return [_without_nulls(each) for each in value]
+    if isinstance(value, dict):
+        return {k: v if k == "extension" else _without_nulls(v) for k, v in value.items() if v is not None}
+    return value
+
+
+def _resolve_paths(file: _File, folder: Path) -> None:
+    def resolved(path: str) -> str:
+        return path and os.path.normpath(folder / path)
+
+    for cluster in (each.cluster for each in file.clusters):
+        cluster.certificate_authority = resolved(cluster.certificate_authority)
+    for user in (each.user for each in file.users):
+        user.token_file = resolved(user.token_file)
+        user.client_certificate = resolved(user.client_certificate)
+        user.client_key = resolved(user.client_key)
+        # A bare command name is looked up on the PATH.
+        if user.exec is not None and os.sep in user.exec.command:
+            user.exec.command = resolved(user.exec.command)

@@ -1,5 +1,6 @@
 """Where the credentials of a cluster come from, and what is said when there are none."""
 
+import base64
 import json
 from datetime import UTC, datetime, tzinfo
 from pathlib import Path
@@ -72,13 +73,21 @@ NEITHER = "exec: sh gave neither a token nor a client certificate with its key"
 @pytest.mark.parametrize(
     ("cluster", "user", "want"),
     [
-        pytest.param({"certificate-authority": "a"}, {}, "File does not exists", id="no authority"),
+        pytest.param({"certificate-authority": "a"}, {}, "certificate-authority: cannot read", id="no authority"),
         pytest.param({"certificate-authority-data": "abc"}, {}, "padding", id="no base64"),
         pytest.param({"certificate-authority-data": "Z2FyYmFnZQ=="}, {}, "authority is no certificate", id="no PEM"),
-        pytest.param({}, {"client-certificate": "a"}, "File does not exists", id="no certificate"),
+        pytest.param({}, {"client-certificate": "a"}, "client-certificate: cannot read", id="no certificate"),
         pytest.param({}, {"client-certificate-data": "Z2FyYmFnZQ=="}, "certificate and its key", id="no PEM of a user"),
         pytest.param({}, {"tokenFile": "a"}, "No such file", id="no token"),
         pytest.param({"proxy-url": PROXY.replace("http", "socks5")}, {}, "socks5://p is not", id="SOCKS"),
+        pytest.param({"server": "api.example"}, TOKEN, "cluster 'c': set server to a URL", id="no scheme"),
+        pytest.param({}, {"as-uid": "1"}, "user 'c': as-uid, .* need a user name: set as", id="no user to impersonate"),
+        pytest.param({}, {"token": ["secret"]}, r"got `array` - at `\$.users\[0\].user.token`", id="wrong type"),
+        pytest.param({}, {"exec": {"command": "sh"}}, "set exec.command and exec.apiVersion", id="incomplete exec"),
+        pytest.param(
+            {}, {"exec": {"apiVersion": "v1", "command": "/none", "installHint": "Get\nit"}}, "Get it", id="installHint"
+        ),
+        pytest.param({}, plugin(output=credential(token=1)), "printed an invalid status", id="a token that is no text"),
         pytest.param({}, plugin(code=1), "exec: sh ended with 1: log in first", id="a plugin that fails"),
         pytest.param({}, plugin(output="?"), "exec: sh did not print JSON", id="a plugin that prints something else"),
         pytest.param({}, plugin(output="[]"), "did not print a credential of client", id="a plugin that prints a list"),
@@ -152,3 +161,45 @@ async def test_what_is_secret(tmp_path: Path) -> None:
     read = await Source(kubeconfig(tmp_path, {"proxy-url": PROXY}, user)).read()
     assert (read.authorization, read.proxy, read.tls.key) == ("Bearer secret", PROXY, b"secret")
     assert "secret" not in repr(read)
+
+
+@pytest.mark.parametrize(
+    ("text", "want"),
+    [
+        pytest.param("", "current-context is not set: add a context", id="empty"),
+        pytest.param("contexts: [{name: a}, {name: b}]", "pass --context with one of 'a', 'b'", id="none is current"),
+        pytest.param("{current-context: b, contexts: [{name: a}]}", "there is no context 'b'", id="no such context"),
+        pytest.param(
+            "{current-context: a, contexts: [{name: a, context: {cluster: c}}]}",
+            "context 'a' refers to cluster 'c': add it",
+            id="no such cluster",
+        ),
+        pytest.param("users: [{user: {token: secret: x}}]", "cannot read .* line 1, column", id="not YAML"),
+    ],
+)
+async def test_a_file_without_a_usable_context(tmp_path, text, want):
+    """The error is one line, and does not quote the file."""
+    path = tmp_path / "config"
+    path.write_text(text)
+    with pytest.raises(CredentialsError, match=want) as raised:
+        await Source(str(path)).read()
+    assert "secret" not in str(raised.value)
+    assert "\n" not in str(raised.value)
+
+
+ID_TOKEN = f"a.{base64.b64encode(json.dumps({'exp': 2**33}).encode()).decode()}.c"
+
+
+@pytest.mark.parametrize(
+    ("user", "want"),
+    [
+        pytest.param({}, None, id="anonymous"),
+        pytest.param({"username": "a", "password": "b"}, "Basic YTpi", id="password"),
+        pytest.param(
+            {"auth-provider": {"name": "oidc", "config": {"id-token": ID_TOKEN}}}, f"Bearer {ID_TOKEN}", id="oidc"
+        ),
+        pytest.param({"auth-provider": {"name": "gcp", "config": {"access-token": "t"}}}, "Bearer t", id="gcp"),
+    ],
+)
+async def test_older_authentication_methods(tmp_path, user, want):
+    assert (await Source(kubeconfig(tmp_path, {}, user)).read()).authorization == want
