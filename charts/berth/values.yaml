@@ -1,5 +1,10 @@
 # values.schema.json refuses every key that is not here. `make chart-docs` copies the `# --` comments to README.md.
 
+# -- For `condition: berth.enabled` in a parent chart. This chart does not read it.
+enabled: true
+# -- Helm passes it to every subchart. This chart does not read it.
+global: {}
+
 # -- Replaces the chart's name in object names.
 nameOverride: ""
 # -- Replaces the whole prefix of object names.
@@ -37,11 +42,16 @@ leaderElection:
   leaseName: berth
   # -- Namespace of the Lease; the release's if empty. If set, `helm uninstall` keeps the Lease.
   leaseNamespace: ""
+  # -- With `rbac.create`, create a FlowSchema that gives Lease requests the priority level `leader-election`.
+  flowSchema: true
 
 kinds:
+  run:
+    # -- `auto` (schedule Runs whenever kruntimes is installed), `schedule` (also stay unready until it is) or `off`.
+    mode: auto
   pod:
-    # -- `off`, `read` (answer questions about Pods) or `schedule` (also bind them).
-    mode: "off"
+    # -- `off`, `read` (answer questions about Pods) or `schedule` (also bind them). `auto` is `off` if Runs are on and the cluster serves them, else `read`.
+    mode: auto
     # -- Berth schedules the Pods whose `schedulerName` is listed here.
     schedulerNames: [berth]
     # -- Also schedule the Runtime Pods of kruntimes.
@@ -165,6 +175,8 @@ networkPolicy:
 podAnnotations: {}
 # -- Labels of the Pods.
 podLabels: {}
+# -- Omit the default user, group and fsGroup, so that OpenShift assigns them: `true`, `false` or `auto` (detect it).
+openshift: auto
 # -- Security context of the Pods. The default meets the Pod Security Standard `restricted`.
 podSecurityContext:
   runAsNonRoot: true

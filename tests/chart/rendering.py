@@ -66,10 +66,13 @@ class Chart:
     def __init__(self, helm: Path) -> None:
         self._helm = helm
 
-    def render(self, values: Json | None = None, namespace: str = "placing", *, operator: bool = True) -> Rendered:
-        """Render as release `berth`, for a cluster with or without the Prometheus `operator`. Raises RefusedError."""
-        command = ["template", "berth", str(CHART), "--namespace", namespace, "--values", "-"]
-        command += ["--api-versions", "monitoring.coreos.com/v1"] if operator else []
+    def render(self, values=None, namespace="placing", *, operator=True, apis=(), flags=(), folder=CHART) -> Rendered:
+        """Render as release `berth`, for a cluster that serves `apis` and maybe the Prometheus `operator`.
+
+        Raises RefusedError.
+        """
+        command = ["template", "berth", str(folder), "--namespace", namespace, "--values", "-", *flags]
+        command += [f"--api-versions={api}" for api in (*apis, *(["monitoring.coreos.com/v1"] if operator else []))]
         return Rendered(self.run(command, json.dumps(values or {})))
 
     def run(self, command: list[str], given: str = "") -> str:

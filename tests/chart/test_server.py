@@ -42,7 +42,9 @@ def understood(rendered: Rendered, folder: Path, pod_ip: str = "10.0.0.7") -> tu
     "values",
     [
         pytest.param({}, id="defaults"),
-        pytest.param({"kinds": {"pod": {"mode": "read"}}}, id="Pods read"),
+        pytest.param({"kinds": {"pod": {"mode": "off"}}}, id="Runs only"),
+        pytest.param({"kinds": {"run": {"mode": "off"}}}, id="Pods only, read"),
+        pytest.param({"kinds": {"run": {"mode": "off"}, "pod": {"mode": "schedule"}}}, id="Pods only, scheduled"),
         pytest.param(SCHEDULES, id="Pods scheduled"),
         pytest.param(GROUPS, id="groups of Runs"),
         pytest.param(SCHEDULES | GROUPS, id="groups of both"),
@@ -60,7 +62,8 @@ def test_the_rights_are_those_that_the_server_uses(chart: Chart, values: Json, t
     kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
     needed: dict[str, set[tuple[str, str, str]]] = {}
     for right in needed_rights(settings, config, kinds, settings.lease_namespace):
-        needed.setdefault(right.namespace, set()).add((right.api.group, right.resource, right.verb))
+        verbs = filter(None, (right.verb, right.fallback))
+        needed.setdefault(right.namespace, set()).update((right.api.group, right.resource, verb) for verb in verbs)
     assert needed == {
         "": rendered.rights("ClusterRole", "berth"),
         rendered["Role"]["metadata"]["namespace"]: rendered.rights("Role", "berth-lease"),
@@ -79,7 +82,7 @@ def test_the_server_listens_where_the_objects_say(chart: Chart, tmp_path: Path) 
     anywhere = "0.0.0.0"  # noqa: S104 -- in a container
     assert settings.listen == (TcpAddress(anywhere, ports["grpc"]),)
     assert settings.health_listen == TcpAddress(anywhere, ports["health"])
-    assert settings.metrics_listen == TcpAddress(anywhere, ports["metrics"])
+    assert settings.metrics_listen == TcpAddress("::", ports["metrics"])
     assert settings.advertise == TcpAddress("10.0.0.7", ports["grpc"])
     mounts = {each["mountPath"] for each in rendered.container["volumeMounts"]}
     files = (settings.tls_cert_file, settings.tls_key_file, settings.tls_client_ca_file, settings.metrics_token_file)

@@ -37,6 +37,7 @@ USUAL: Final = {
     "PodDisruptionBudget",
     "Pod",
     "Lease",
+    "FlowSchema",
 }
 
 
@@ -45,13 +46,14 @@ USUAL: Final = {
     [
         pytest.param({}, set(), set(), id="defaults"),
         pytest.param(ALL, {"ServiceMonitor", "PrometheusRule", "NetworkPolicy"}, set(), id="everything"),
-        pytest.param({"role": "reader"}, set(), {"Lease"}, id="readers delete no Lease"),
+        pytest.param({"role": "reader"}, set(), {"Lease", "FlowSchema"}, id="readers write no Lease"),
+        pytest.param({"leaderElection": {"flowSchema": False}}, set(), {"FlowSchema"}, id="no FlowSchema"),
         pytest.param({"leaderElection": {"leaseName": "theirs"}}, set(), {"Lease"}, id="a shared Lease stays"),
         pytest.param({"replicaCount": 1}, set(), {"PodDisruptionBudget"}, id="one replica"),
         pytest.param(
             {"rbac": {"create": False}, "serviceAccount": {"create": False, "name": "theirs"}},
             set(),
-            {"ServiceAccount", "ClusterRole", "ClusterRoleBinding", "Role", "RoleBinding"},
+            {"ServiceAccount", "ClusterRole", "ClusterRoleBinding", "Role", "RoleBinding", "FlowSchema"},
             id="rights of their own",
         ),
         pytest.param({"tls": {"mode": "secret", "secretName": "ours"}}, set(), {"Secret"}, id="a Secret that is there"),
@@ -78,7 +80,7 @@ def test_what_is_rendered(chart: Chart, values: Json, want_more: set[str], want_
         if each["metadata"]["name"] == "berth-more":
             continue
         assert each["metadata"]["labels"]["helm.sh/chart"] == "berth-0.1.0"
-        assert ("namespace" in each["metadata"]) == (not each["kind"].startswith("ClusterRole"))
+        assert ("namespace" in each["metadata"]) == (not each["kind"].startswith(("ClusterRole", "FlowSchema")))
 
 
 def test_every_template_is_covered(chart: Chart) -> None:
@@ -213,6 +215,11 @@ def test_the_monitor_scrapes_as_the_server_asks(chart: Chart) -> None:
         pytest.param({"replicaCount": 0}, "at '/replicaCount': minimum: got 0, want 1", id="too few"),
         pytest.param({"image": {"digest": "sha256:1"}}, "at '/image/digest'", id="no digest"),
         pytest.param({"kinds": {"pod": {"mode": "on"}}}, "at '/kinds/pod/mode'", id="no such mode of Pods"),
+        pytest.param({"kinds": {"run": {"mode": "read"}}}, "at '/kinds/run/mode'", id="no such mode of Runs"),
+        pytest.param({"kinds": {"run": {"mode": "off"}, "pod": {"mode": "off"}}}, "are both off", id="no kind"),
+        pytest.param(
+            {"config": {"kinds": {"run": {"mode": "off"}}}}, "set the value kinds.run.mode", id="Runs in config"
+        ),
         pytest.param({"tls": {"mode": "secret"}}, "tls.secretName: name the Secret", id="no Secret"),
         pytest.param({"tls": {"mode": "certManager"}}, "tls.certManager.issuerRef: name the issuer", id="no issuer"),
         pytest.param({"livenessProbe": {"period": 1}}, "at '/livenessProbe': additional", id="unknown in a probe"),

@@ -1,17 +1,38 @@
 """What the chart renders, on a real API server: it takes every object, and the rights are enough for the server."""
 
 import asyncio
+import base64
 import json
+import os
+import subprocess
+from contextlib import asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
 
+import grpc
 import pytest
 import yaml
+from grpc_health.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
+from grpc_health.v1.health_pb2_grpc import HealthStub
 
+from berth.cli.findings import State
+from berth_server.app.doctor import examine
+from berth_server.config.file import Config
+from berth_server.config.settings import Settings
+from berth_server.kube.checkup import Checkup, NeededRight
+from berth_server.kube.connection import Connection
+from berth_server.kube.credentials import Source
+from berth_server.kube.election import LeaseRecord
+from berth_server.kube.lease import LEASES, LeaseClient
+from berth_server.placement.ports import ConflictError
 from tests.chart.binaries import Binaries
 from tests.chart.conftest import chart, tools
-from tests.chart.rendering import Chart
-from tests.cluster.api import admin
-from tests.cluster.processes import Cluster
+from tests.chart.rendering import CHART, Chart, Rendered
+from tests.cluster.api import Api, admin
+from tests.cluster.berth import until
+from tests.cluster.kubeconfigs import kubeconfig, unverified
+from tests.cluster.processes import Cluster, free_port
+from tests.e2e.process import ANY_PORT, COMMAND, environment, process
 
 __all__ = ["chart", "tools"]  # fixtures
 pytestmark = pytest.mark.cluster
@@ -45,3 +66,154 @@ async def test_the_api_server_takes_every_object(
     assert process.returncode == 0, wrong.decode()
     assert len(said.decode().splitlines()) == len(rendered.objects)
     assert yaml.safe_load(rendered.config)["leaseNamespace"] == namespace
+
+
+# --- helm install on a cluster without CRDs. No kubelet runs, so the tests start what the Pods would. ----------------
+
+NAMESPACE = "berth"
+LEASE = f"/apis/coordination.k8s.io/v1/namespaces/{NAMESPACE}/leases/berth"
+PODS = "/api/v1/namespaces/default/pods"
+FLOW_CONTROL = "/apis/flowcontrol.apiserver.k8s.io/v1"
+
+
+def install(chart, cluster, *settings):
+    """Install the chart, and return its objects and hooks."""
+    where = ["berth", "--namespace", NAMESPACE, "--kubeconfig", str(cluster.kubeconfig())]
+    chart.run(["install", *where, str(CHART), "--create-namespace", *(f"--set={each}" for each in settings)])
+    return Rendered("\n".join(chart.run(["get", part, *where]) for part in ("manifest", "hooks")))
+
+
+def token_of(cluster, account, *audiences):
+    path = f"/api/v1/namespaces/{NAMESPACE}/serviceaccounts/{account}/token"
+    return cluster.call("POST", path, {"spec": {"audiences": audiences}})["status"]["token"]
+
+
+def server_kubeconfig(cluster, folder):
+    return kubeconfig(folder, unverified(cluster), server={"token": token_of(cluster, "berth")})
+
+
+def add_pod(cluster, name, scheduler, cpu):
+    container = {"name": "main", "image": "main", "resources": {"requests": {"cpu": cpu}}}
+    cluster.call(
+        "POST", PODS, {"metadata": {"name": name}, "spec": {"schedulerName": scheduler, "containers": [container]}}
+    )
+
+
+@pytest.mark.parametrize("release", ["1.38", "1.34"])
+def test_a_default_install_explains_pods_and_binds_none(bare_cluster_of, release, chart, tmp_path):
+    """The server has the chart's configuration, certificate and account. The caller is the chart's viewer."""
+    cluster = bare_cluster_of(release)
+    rendered = install(chart, cluster)
+    resources = {"cpu": "4", "memory": "8Gi", "pods": "110"}
+    status = {"allocatable": resources, "conditions": [{"type": "Ready", "status": "True"}]}
+    node = cluster.call("POST", "/api/v1/nodes", {"metadata": {"name": "node"}, "status": status})
+    cluster.call("PUT", "/api/v1/nodes/node", node | {"spec": {}})  # removes the not-ready taint
+    add_pod(cluster, "large", "default-scheduler", "64")
+    add_pod(cluster, "ours", "berth", "1")
+
+    for name, data in rendered["Secret"]["data"].items():
+        (tmp_path / name).write_bytes(base64.b64decode(data))
+    (tmp_path / "berth.yaml").write_text(rendered.config.replace("/etc/berth/tls", str(tmp_path)))
+    (tmp_path / "token").write_text(token_of(cluster, rendered["Pod"]["spec"]["serviceAccountName"], "berth"))
+    flags = ("--config", str(tmp_path / "berth.yaml"), "--kubeconfig", server_kubeconfig(cluster, tmp_path))
+    health = f"127.0.0.1:{free_port()}"
+    with process(*flags, "--listen", ANY_PORT, "--health-listen", health, "--metrics-listen", "off") as server:
+        variables = environment() | {
+            "PATH": f"{Path(COMMAND).parent}{os.pathsep}{os.defpath}",
+            "BERTH_SERVER": server.until_serving(),
+            "BERTH_CA_FILE": str(tmp_path / "ca.crt"),
+            "BERTH_TOKEN_FILE": str(tmp_path / "token"),
+        }
+        server.until("leading")
+        with grpc.insecure_channel(health) as channel:
+            probe = HealthCheckRequest(service=rendered.container["readinessProbe"]["grpc"]["service"])
+            assert HealthStub(channel).Check(probe, timeout=60).status == HealthCheckResponse.SERVING
+
+        def run(*command):
+            done = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=60, check=False)
+            assert (done.returncode, done.stderr) == (0, ""), done.stdout
+            return done.stdout
+
+        assert "cpu" in run("berth", "why", "pod/large", "--namespace", "default")
+        assert "would fit on node" in run("berth", "why", "pod/ours", "--namespace", "default")
+        run(*rendered["Pod"]["spec"]["containers"][0]["command"])
+    assert [pod["spec"].get("nodeName") for pod in cluster.call("GET", PODS)["items"]] == [None, None]
+    assert not [line for line in server.said if "forbidden" in line]
+
+
+class RecordingConnection(Connection):
+    """Records the method, status code and priority level UID of each request."""
+
+    def __init__(self, path):
+        super().__init__(Source(path), "berth-tests")
+        self.sent = []
+
+    @asynccontextmanager
+    async def _send(self, request):
+        async with super()._send(request) as response:
+            self.sent.append((request.method, response.status, response.headers["X-Kubernetes-PF-PriorityLevel-UID"]))
+            yield response
+
+
+async def test_renewals_have_another_priority_level_than_binds(bare_cluster, chart, tmp_path):
+    """That holds with the chart's role, and with an older role that grants patch but not update."""
+    cluster = bare_cluster
+    install(chart, cluster, "kinds.pod.mode=schedule")
+    add_pod(cluster, "ours", "berth", "1")
+    levels = cluster.call("GET", f"{FLOW_CONTROL}/prioritylevelconfigurations")["items"]
+    level_of = {each["metadata"]["uid"]: each["metadata"]["name"] for each in levels}
+    await until(lambda: cluster.call("GET", f"{FLOW_CONTROL}/flowschemas/berth-lease")["status"], "it is in force")
+    path = server_kubeconfig(cluster, tmp_path)
+
+    async with RecordingConnection(path) as connection:
+
+        def take_requests():
+            sent, connection.sent = connection.sent, []
+            return [(method, code, level_of[uid]) for method, code, uid in sent]
+
+        async def grant(*verbs):
+            role_path = f"/apis/rbac.authorization.k8s.io/v1/namespaces/{NAMESPACE}/roles/berth-lease"
+            role = cluster.call("GET", role_path)
+            role["rules"][0]["verbs"] = ["get", *verbs]
+            cluster.call("PUT", role_path, role)
+            for verb in ("update", "patch"):
+                right = NeededRight(verb, LEASES, namespace=NAMESPACE, name="berth")
+                while await Checkup(connection).may(right) != (verb in verbs):
+                    await asyncio.sleep(0.02)
+            take_requests()
+
+        async def renewals():
+            """Renew twice, and return the requests. Each must be in the priority level of leader election."""
+            record = await lease.read(10)
+            for _ in range(2):
+                record = await lease.write(replace(record, transitions=record.transitions + 1), record.version, 10)
+            sent = take_requests()
+            assert {level for _, _, level in sent} == {"leader-election"}
+            return [f"{method} {code}" for method, code, _ in sent if method != "GET"]
+
+        binding = {"metadata": {"name": "ours"}, "target": {"name": "node"}}
+        await Api(connection).send("POST", f"{PODS}/ours/binding", binding)
+        assert take_requests() == [("POST", 201, "workload-low")]
+
+        lease, stamp = LeaseClient(connection, NAMESPACE, "berth"), "2026-01-01T00:00:00.000000Z"
+        await lease.write(LeaseRecord(holder="me", duration=15, renewed=stamp, acquired=stamp), "", 10)
+        stored = cluster.call("GET", LEASE)
+        theirs = {"labels": {"a": "b"}, "annotations": {"c": "d"}}
+        cluster.call("PUT", LEASE, stored | {"metadata": stored["metadata"] | theirs})
+        assert await renewals() == ["POST 201", "PUT 200", "PUT 200"]
+
+        await grant("patch")
+        assert await renewals() == ["PUT 403", "PATCH 200", "PATCH 200"]
+        settings = Settings(kubeconfig=path, lease_namespace=NAMESPACE)
+        found = [each.state async for each in examine(settings, Config()) if "may not update leases" in each.says]
+        assert found == [State.WARNING]
+
+        await grant("update")
+        assert await renewals() == ["PATCH 403", "PUT 200", "PUT 200"]
+        assert theirs.items() <= cluster.call("GET", LEASE)["metadata"].items()
+
+        record = await lease.read(10)
+        cluster.call("DELETE", LEASE)
+        with pytest.raises(ConflictError):
+            await lease.write(record, record.version, 10)
+        assert await lease.read(10) is None

@@ -59,7 +59,7 @@ async def test_what_is_well(shared_cluster: Cluster) -> None:
         "ok       served       runs.kruntimes.io v1alpha1 is served",
         "ok       rights       may patch runs/status of kruntimes.io everywhere",
         "ok       rights       may create tokenreviews of authentication.k8s.io everywhere",
-        f"ok       rights       may patch leases of coordination.k8s.io in namespace {namespace}",
+        f"ok       rights       may update leases of coordination.k8s.io in namespace {namespace}",
     ):
         assert line in lines
     assert f"{namespace}/berth is held by berth-0_uuid, renewed " in lines[-1]

@@ -1,8 +1,12 @@
 {{- $encrypted := ne .Values.tls.mode "disabled" -}}
+{{- $kinds := dict "pod" (set (deepCopy .Values.kinds.pod) "mode" (include "berth.podMode" .)) -}}
+{{- if ne (include "berth.runMode" .) "auto" -}}
+{{- $_ := set $kinds "run" (deepCopy .Values.kinds.run) -}}
+{{- end -}}
 {{- $own := dict
   "listen" (list (ternary "0.0.0.0:50051" "127.0.0.1:50051" $encrypted))
   "healthListen" "0.0.0.0:50052"
-  "metricsListen" (ternary (printf "0.0.0.0:%d" (int .Values.metrics.port)) "off" .Values.metrics.enabled)
+  "metricsListen" (ternary (printf "[::]:%d" (int .Values.metrics.port)) "off" .Values.metrics.enabled)
   "role" .Values.role
   "driver" (ternary "off" .Values.driver (eq .Values.role "reader"))
   "events" .Values.events
@@ -10,7 +14,7 @@
   "leaseName" .Values.leaderElection.leaseName
   "leaseNamespace" (include "berth.leaseNamespace" .)
   "auth" (ternary .Values.auth "none" $encrypted)
-  "kinds" .Values.kinds
+  "kinds" $kinds
   "groups" .Values.groups
 -}}
 {{- if .Values.socket.enabled -}}

@@ -1,4 +1,6 @@
 {{- $encrypted := ne .Values.tls.mode "disabled" -}}
+{{- /* Secret files belong to root and to the fsGroup. Without one, the server can read them only as "other". */ -}}
+{{- $secretMode := hasKey (include "berth.podSecurityContext" . | fromYaml) "fsGroup" | ternary "0440" "0444" -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -30,7 +32,7 @@ spec:
       # They would be named BERTH_*, like the server's own variables.
       enableServiceLinks: false
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
-      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
+      securityContext: {{- include "berth.podSecurityContext" . | nindent 8 }}
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -115,11 +117,11 @@ spec:
           configMap: {name: {{ include "berth.fullname" . }}}
         {{- if $encrypted }}
         - name: tls
-          secret: {secretName: {{ include "berth.tlsSecret" . }}, defaultMode: 0440}
+          secret: {secretName: {{ include "berth.tlsSecret" . }}, defaultMode: {{ $secretMode }}}
         {{- end }}
         {{- with .Values.metrics.tokenSecretName }}
         - name: metrics-token
-          secret: {secretName: {{ . }}, defaultMode: 0440}
+          secret: {secretName: {{ . }}, defaultMode: {{ $secretMode }}}
         {{- end }}
         {{- if .Values.socket.enabled }}
         - {name: socket, emptyDir: {}}

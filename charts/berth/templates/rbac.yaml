@@ -1,6 +1,7 @@
 {{- if .Values.rbac.create -}}
 {{- $writes := eq .Values.role "scheduler" -}}
-{{- $pods := .Values.kinds.pod.mode -}}
+{{- $pods := include "berth.podMode" . -}}
+{{- $runs := ne (include "berth.runMode" .) "off" -}}
 {{- $item := ternary (list "get" "list" "watch") (list "list" "watch") $writes -}}
 {{- $asks := and (eq .Values.auth "kubernetes") (ne .Values.tls.mode "disabled") -}}
 apiVersion: rbac.authorization.k8s.io/v1
@@ -9,12 +10,14 @@ metadata:
   name: {{ include "berth.fullname" . }}
   labels: {{- include "berth.labels" . | nindent 4 }}
 rules:
+  {{- if $runs }}
   - apiGroups: [kruntimes.io]
     resources: [runs]
     verbs: {{ toJson $item }}
   - apiGroups: [kruntimes.io]
     resources: [persistentworkspaces]
     verbs: [list, watch]
+  {{- end }}
   - apiGroups: [""]
     resources: [pods]
     verbs: {{ toJson (ternary $item (list "list" "watch") (ne $pods "off")) }}
@@ -40,9 +43,11 @@ rules:
     verbs: [list, watch]
   {{- end }}
   {{- if $writes }}
+  {{- if $runs }}
   - apiGroups: [kruntimes.io]
     resources: [runs/status]
     verbs: [patch]
+  {{- end }}
   {{- if eq $pods "schedule" }}
   - apiGroups: [""]
     resources: [pods/status]
@@ -95,7 +100,8 @@ rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     resourceNames: [{{ .Values.leaderElection.leaseName | quote }}]
-    verbs: {{ toJson (ternary (list "get" "patch") (list "get") $writes) }}
+    {{- /* Replicas of an older version renew by patch, and still lead during an upgrade. */}}
+    verbs: {{ toJson (ternary (list "get" "update" "patch") (list "get") $writes) }}
   {{- if $writes }}
   # What is created has no name yet that a rule could hold it to.
   - apiGroups: [coordination.k8s.io]

@@ -11,7 +11,10 @@
 {{- if ge (int .Values.preStopSleepSeconds) (int .Values.terminationGracePeriodSeconds) -}}
 {{- fail "terminationGracePeriodSeconds: must exceed preStopSleepSeconds, or a leader is killed before it releases its Lease" -}}
 {{- end -}}
-{{- range $path := list "role" "events" "auth" "leaseName" "leaseNamespace" "kinds.pod.mode" "groups.podGroup" "groups.compositePodGroup" -}}
+{{- if and (eq (include "berth.runMode" .) "off") (eq (include "berth.podMode" .) "off") -}}
+{{- fail "kinds.run.mode and kinds.pod.mode are both off: set kinds.pod.mode to read or schedule" -}}
+{{- end -}}
+{{- range $path := list "role" "events" "auth" "leaseName" "leaseNamespace" "kinds.run.mode" "kinds.pod.mode" "groups.podGroup" "groups.compositePodGroup" -}}
 {{- $given := $.Values.config -}}
 {{- range splitList "." $path -}}
 {{- $given = get (kindIs "map" $given | ternary $given dict) . -}}

@@ -7,6 +7,7 @@ remedy below what is wrong.
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Iterator
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
@@ -86,6 +87,8 @@ async def _cluster(
                 unlisted.add(right.api)
             # An optional resource that can be listed but not watched would go stale, which is a failure.
             limitation = kinds.followed[right.api.name].limitation if right.api in unlisted else ""
+            if not granted and right.fallback and await checkup.may(replace(right, verb=right.fallback)):
+                limitation = f"Berth uses {right.fallback}, which no built-in FlowSchema prioritizes"
             yield _right(right, limitation, granted=granted, served=right.api not in unserved)
         async for finding in _leases(settings, checkup, namespace, here if there is None else there):
             yield finding

@@ -33,10 +33,11 @@ def needed_rights(settings: Settings, config: Config, kinds: Kinds, lease_namesp
         if settings.events:
             yield from (NeededRight(verb, EVENTS) for verb in ("create", "patch"))
     if settings.leader_elect:
-        for verb in ("get", "create", "patch") if writes else ("get",):
+        for verb in ("get", "create", "update") if writes else ("get",):
             # RBAC cannot limit create to a name.
             name = "" if verb == "create" else settings.lease_name
-            yield NeededRight(verb, LEASES, namespace=lease_namespace, name=name)
+            fallback = "patch" if verb == "update" else ""
+            yield NeededRight(verb, LEASES, namespace=lease_namespace, name=name, fallback=fallback)
     if settings.reviews_callers:
         yield NeededRight("create", TOKEN_REVIEWS)
         yield NeededRight("create", ACCESS_REVIEWS)

@@ -31,6 +31,8 @@ class NeededRight:
     subresource: str = ""
     namespace: str = ""
     name: str = ""
+    fallback: str = ""
+    """A verb that the process uses if `verb` is forbidden."""
 
     @property
     def resource(self) -> str:

@@ -1,7 +1,8 @@
-"""The Lease on the API server: read it, create it, change it where it is as it was seen. It decides nothing.
+"""Reads, creates and updates the leader election Lease. Every update is conditional on the version that was seen.
 
-A change is a merge patch with the version that was seen, so labels and annotations of others stay, and an HTTP client
-does not send it a second time.
+Updates are PUT requests, because the API server's built-in FlowSchema for leader election does not match PATCH. With a
+role that grants `patch` but not `update`, they are merge patches. Both keep the fields that others have set. The HTTP
+client may resend a PUT after a lost connection; if the first one landed, the second gets a conflict.
 """
 
 from typing import Any, Final
@@ -10,6 +11,7 @@ import msgspec
 
 from berth_server.kube.connection import JSON_TYPE, MERGE_PATCH, Answer, Connection
 from berth_server.kube.election import LeaseRecord
+from berth_server.kube.mergepatch import merge_patch
 from berth_server.kube.verdicts import UnavailableError, read_failure, write_failure
 from berth_server.objects.followed import Api
 from berth_server.placement.ports import NotFoundError
@@ -17,6 +19,7 @@ from berth_server.placement.ports import NotFoundError
 LEASES: Final = Api("Lease", "coordination.k8s.io", plural="leases")
 ADDRESS_ANNOTATION: Final = "berth.dev/leader-address"
 _CREATED: Final = frozenset({200, 201})
+_FORBIDDEN: Final = 403
 
 
 class _Metadata(msgspec.Struct, rename="camel"):
@@ -47,15 +50,18 @@ class LeaseClient:
         self._connection = connection
         self._namespace = namespace
         self._name = name
+        self._path = LEASES.path(namespace, name)
+        self._seen = b"{}"
+        self._methods = ["PUT", "PATCH"]
 
     def __str__(self) -> str:
         return f"{self._namespace}/{self._name}"
 
     async def read(self, seconds: float) -> LeaseRecord | None:
         """Return the Lease as it is; None: there is none. The request may take `seconds`."""
-        answer = await self._connection.request("GET", LEASES.path(self._namespace, self._name), seconds=seconds)
+        answer = await self._connection.request("GET", self._path, seconds=seconds, reserved=True)
         if answer.code in _CREATED:
-            return _record(answer)
+            return self._remember(answer)
         failure = read_failure(answer.code, answer.body, answer.retry_after)
         if isinstance(failure, NotFoundError):
             return None
@@ -66,17 +72,44 @@ class LeaseClient:
         body = _body(record)
         if version:
             body["metadata"]["resourceVersion"] = version
-            method, path, content = "PATCH", LEASES.path(self._namespace, self._name), MERGE_PATCH
+            answer = await self._update(body, seconds)
         else:
             body |= {"apiVersion": f"{LEASES.group}/{LEASES.version}", "kind": LEASES.name}
             body["metadata"] |= {"namespace": self._namespace, "name": self._name}
-            method, path, content = "POST", LEASES.path(self._namespace), JSON_TYPE
-        answer = await self._connection.request(
-            method, path, body=msgspec.json.encode(body), content_type=content, seconds=seconds, fenced=False
-        )
+            answer = await self._send("POST", LEASES.path(self._namespace), body, seconds)
         if answer.code not in _CREATED:
             raise write_failure(answer.code, answer.body, answer.retry_after)
-        return _record(answer)
+        return self._remember(answer)
+
+    async def _update(self, changes: dict[str, Any], seconds: float) -> Answer:
+        """Send the changes by the method that was last allowed, and by the other one if that is forbidden."""
+        # The whole object has the UID, so a PUT conflicts and does not recreate a Lease that was deleted.
+        bodies = {"PUT": merge_patch(msgspec.json.decode(self._seen), changes), "PATCH": changes}
+        first, second = self._methods
+        answer = await self._send(first, self._path, bodies[first], seconds)
+        if answer.code != _FORBIDDEN:
+            return answer
+        other = await self._send(second, self._path, bodies[second], seconds)
+        if other.code == _FORBIDDEN:
+            return answer
+        self._methods = [second, first]
+        return other
+
+    async def _send(self, method: str, path: str, body: dict[str, Any], seconds: float) -> Answer:
+        return await self._connection.request(
+            method,
+            path,
+            body=msgspec.json.encode(body),
+            content_type=MERGE_PATCH if method == "PATCH" else JSON_TYPE,
+            seconds=seconds,
+            fenced=False,
+            reserved=True,
+        )
+
+    def _remember(self, answer: Answer) -> LeaseRecord:
+        record = _record(answer)
+        self._seen = answer.body
+        return record
 
 
 def _record(answer: Answer) -> LeaseRecord:

@@ -64,7 +64,11 @@ def serve_metrics(
 
     `token_file`: what a scrape must know; None: everybody may scrape. Files are read again when they are needed; what
     can't be used then lets nobody in, or leaves the certificate that was used before.
+
+    The host `::` means every IPv6 and IPv4 address, or every IPv4 address on a machine without IPv6.
     """
+    if host == "::" and not socket.has_dualstack_ipv6():
+        host = "0.0.0.0"  # noqa: S104 -- the caller asked for every address
     app: App = make_wsgi_app(registry)
     if token_file is not None:
         _token_in(token_file)
@@ -165,6 +169,12 @@ def _server_of(host: str, encryption: _Encryption | None) -> type[WSGIServer]:
         daemon_threads = True
         request_queue_size = socket.SOMAXCONN
         address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
+
+        def server_bind(self) -> None:
+            """Bind, and accept IPv4 on `::` whatever the system's default is."""
+            if host == "::":
+                self.socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+            super().server_bind()
 
         def get_request(self) -> tuple[Any, Any]:
             """Accept a connection."""

@@ -12,18 +12,22 @@ from aiohttp import web
 
 from berth_server.kube.connection import Connection
 from berth_server.kube.credentials import Source
+from berth_server.kube.election import LeaseRecord
+from berth_server.kube.lease import LeaseClient
 from berth_server.placement.ports import FencedError
 
 TRACEPARENT = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 
 
 @asynccontextmanager
-async def answering(seen: list[Mapping[str, str]], folder: Path) -> AsyncIterator[Source]:
-    """Answer every request, keep its headers, and give the way there."""
+async def answering(seen: list[Mapping[str, str]], folder: Path, binds_done=None) -> AsyncIterator[Source]:
+    """Answer every request, keep its headers, and give the way there. Binds wait for the event `binds_done`."""
 
     async def answer(request: web.BaseRequest) -> web.Response:
         seen.append(request.headers)
-        return web.Response(text="{}")
+        if request.path.endswith("/binding"):
+            await binds_done.wait()
+        return web.Response(text='{"metadata": {"resourceVersion": "1"}}')
 
     server = web.Server(answer)
     runner = web.ServerRunner(server)
@@ -138,3 +142,22 @@ async def test_writes_are_asked_for_where_they_are_sent(tmp_path: Path) -> None:
         allowed = True
         await connection.request("PATCH", "/", body=b"{}")
     assert len(seen) == 4
+
+
+async def test_the_lease_does_not_wait_behind_binds(tmp_path, monkeypatch):
+    """Binds that hang hold every connection of the pool, and the Lease is still created, read and renewed."""
+    monkeypatch.setattr("berth_server.kube.connection.CONNECTIONS", 2)
+    seen, binds_done = [], asyncio.Event()
+    async with answering(seen, tmp_path, binds_done) as source, Connection(source, "berth-tests") as connection:
+        binds = asyncio.gather(*(connection.request("POST", "/binding", body=b"{}") for _ in range(2)))
+        try:
+            while len(seen) < 2:  # noqa: ASYNC110 -- the server has no event for it
+                await asyncio.sleep(0.01)
+            lease = LeaseClient(connection, "default", "berth")
+            await lease.write(LeaseRecord(holder="me", duration=15.0, renewed=""), "", 10.0)
+            record = await lease.read(10.0)
+            await lease.write(record, record.version, 10.0)
+            assert len(seen) == 5
+        finally:
+            binds_done.set()
+            await binds

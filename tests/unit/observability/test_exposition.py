@@ -1,5 +1,6 @@
 """Metrics over HTTP and HTTPS, for everybody or for those who know the token."""
 
+import errno
 import socket
 import ssl
 import urllib.request
@@ -27,6 +28,28 @@ def test_serves_the_registry_and_gives_the_port_back() -> None:
     finally:
         exposition.close()
     serve_metrics(registry, "127.0.0.1", exposition.port).close()
+
+
+@pytest.mark.parametrize("ipv6", [pytest.param(True, id="dual stack"), pytest.param(False, id="IPv6 disabled")])
+def test_the_ipv6_wildcard_serves_every_family_of_the_machine(ipv6, monkeypatch):
+    class Ipv4Socket(socket.socket):
+        """Fails as a kernel that was booted with ipv6.disable=1."""
+
+        def __init__(self, family=-1, *args, **kwargs):
+            if family == socket.AF_INET6:
+                raise OSError(errno.EAFNOSUPPORT, "Address family not supported by protocol")
+            super().__init__(family, *args, **kwargs)
+
+    if not ipv6:
+        monkeypatch.setattr(socket, "socket", Ipv4Socket)
+    elif not Path("/proc/net/if_inet6").is_file() or " lo" not in Path("/proc/net/if_inet6").read_text():
+        pytest.skip("this machine has no IPv6 loopback address")
+    exposition = serve_metrics(CollectorRegistry(), "::", 0)
+    try:
+        for host in ("127.0.0.1", "[::1]") if ipv6 else ("127.0.0.1",):
+            assert scrape(f"http://{host}:{exposition.port}/metrics", "")[0] == 200
+    finally:
+        exposition.close()
 
 
 def test_idle_connections_give_way(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,6 +1,6 @@
 {{- if and (ne .Values.tls.mode "disabled") (not .Values.tls.clientCertificates) -}}
 {{- $viewer := include "berth.viewer" . -}}
-# `helm test`: a ready replica answers through the Service, over TLS and with a token, and simulates a Run.
+# `helm test`: a ready replica answers through the Service, over TLS and with a token, and simulates a Pod or a Run.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -21,7 +21,7 @@ spec:
   serviceAccountName: {{ $viewer | default (include "berth.serviceAccount" .) }}
   enableServiceLinks: false
   {{- pick .Values "imagePullSecrets" "nodeSelector" "tolerations" | toYaml | nindent 2 }}
-  securityContext: {{- toYaml .Values.podSecurityContext | nindent 4 }}
+  securityContext: {{- include "berth.podSecurityContext" . | nindent 4 }}
   containers:
     - name: ask
       image: {{ include "berth.image" . | quote }}
@@ -32,7 +32,11 @@ spec:
         - |
           berth version
           {{- if and $viewer (eq .Values.role "scheduler") }}
+          {{- if ne (include "berth.podMode" .) "off" }}
+          echo '{apiVersion: v1, kind: Pod, metadata: {name: test}, spec: {containers: [{name: test, image: test}]}}' | berth simulate -f -
+          {{- else }}
           echo '{apiVersion: kruntimes.io/v1alpha1, kind: Run, metadata: {name: test}, spec: {runtime: test}}' | berth simulate -f -
+          {{- end }}
           {{- end }}
       resources: {{- toYaml .Values.resources | nindent 8 }}
       env:

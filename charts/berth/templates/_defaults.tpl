@@ -1,0 +1,36 @@
+{{/*
+Values that depend on the cluster. `helm upgrade --reuse-values` does not add the keys of a newer chart, so each
+template here also has the default of its key.
+*/}}
+
+{{- define "berth.runMode" -}}
+{{- dig "run" "mode" "auto" .Values.kinds -}}
+{{- end -}}
+
+{{- define "berth.podMode" -}}
+{{- $mode := .Values.kinds.pod.mode | default "auto" -}}
+{{- $apis := .Capabilities.APIVersions -}}
+{{- /* `helm template --api-versions` takes either form. */ -}}
+{{- $served := or ($apis.Has "kruntimes.io/v1alpha1/Run") ($apis.Has "kruntimes.io/v1alpha1") -}}
+{{- if ne $mode "auto" -}}
+{{- $mode -}}
+{{- else if and $served (ne (include "berth.runMode" .) "off") -}}
+off
+{{- else -}}
+read
+{{- end -}}
+{{- end -}}
+
+{{/* OpenShift's restricted-v2 assigns IDs from the namespace's range, and refuses others. IDs that the user set stay. */}}
+{{- define "berth.podSecurityContext" -}}
+{{- $context := deepCopy (.Values.podSecurityContext | default dict) -}}
+{{- $openshift := hasKey .Values "openshift" | ternary .Values.openshift "auto" | toString -}}
+{{- if or (eq $openshift "true") (and (eq $openshift "auto") (.Capabilities.APIVersions.Has "security.openshift.io/v1")) -}}
+{{- range list "runAsUser" "runAsGroup" "fsGroup" -}}
+{{- if eq (int (get $context .)) 65532 -}}
+{{- $_ := unset $context . -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- toYaml $context -}}
+{{- end -}}

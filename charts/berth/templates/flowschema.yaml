@@ -1,0 +1,22 @@
+{{- if and .Values.rbac.create (eq .Values.role "scheduler") (dig "flowSchema" true .Values.leaderElection) -}}
+# Keeps Lease renewals out of the queues of Berth's own binds. The built-in FlowSchemas for leader election match only
+# the ServiceAccounts of kube-system, and not the verb patch.
+apiVersion: flowcontrol.apiserver.k8s.io/{{ semverCompare "<1.29.0-0" .Capabilities.KubeVersion.Version | ternary "v1beta3" "v1" }}
+kind: FlowSchema
+metadata:
+  name: {{ include "berth.fullname" . }}-lease
+  labels: {{- include "berth.labels" . | nindent 4 }}
+spec:
+  priorityLevelConfiguration: {name: leader-election}
+  matchingPrecedence: 200
+  distinguisherMethod: {type: ByUser}
+  rules:
+    - subjects:
+        - kind: ServiceAccount
+          serviceAccount: {name: {{ include "berth.serviceAccount" . }}, namespace: {{ include "berth.namespace" . }}}
+      resourceRules:
+        - apiGroups: [coordination.k8s.io]
+          resources: [leases]
+          namespaces: [{{ include "berth.leaseNamespace" . | quote }}]
+          verbs: [get, create, update, patch]
+{{- end }}
