@@ -1,9 +1,9 @@
 """The only way from the client to the server's code: a server inside this program, where its package is installed.
 
-For asking a cluster from files without a server, and for tests (`berth.testing`).
+For asking a cluster without a server, and for tests (`berth.testing`).
 """
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Collection
 from contextlib import AsyncExitStack, asynccontextmanager
 from importlib import import_module
 from typing import Any, Final
@@ -33,6 +33,48 @@ async def running(cluster: str, *, driver: bool) -> AsyncIterator[Any]:
     async with AsyncExitStack() as stack:
         try:
             served = await stack.enter_async_context(server.serving(cluster, driver=driver))
+        except server.StartError as error:
+            raise EmbeddedError(str(error)) from None
+        yield served
+
+
+def context_namespace(kubeconfig: str, context: str) -> str:
+    """Return the namespace of a kubeconfig context; empty if it has none. Raises EmbeddedError."""
+    server = _server_module("embedded_kubernetes")
+    try:
+        return str(server.namespace_of(kubeconfig, context))
+    except server.StartError as error:
+        raise EmbeddedError(str(error)) from None
+
+
+@asynccontextmanager
+async def snapshot(
+    kubeconfig: str,
+    context: str,
+    *,
+    namespace: str,
+    subjects: Collection[str],
+    seconds: float,
+    progress: Callable[[str], None],
+) -> AsyncIterator[tuple[str, list[str]]]:
+    """List a real cluster once and serve it read-only; give the target to call, and warnings for the user.
+
+    Args:
+        kubeconfig: The file; empty for the one that kubectl would use.
+        context: Its context; empty for the current one.
+        namespace: Where to list a resource that the user may not list in all namespaces; empty for no fallback.
+        subjects: What the caller asks about: the placement of a `Run`, a `Pod` or `members` of either kind, or the
+            list of `runs`, `pods` or `groups`. A missing right that one needs raises EmbeddedError.
+        seconds: The timeout of each list request.
+        progress: Called with a line that describes the current step; with an empty one if nothing may be shown.
+    """
+    server = _server_module("embedded_kubernetes")
+    opened = server.serving(
+        kubeconfig, context, namespace=namespace, subjects=subjects, seconds=seconds, progress=progress
+    )
+    async with AsyncExitStack() as stack:
+        try:
+            served = await stack.enter_async_context(opened)
         except server.StartError as error:
             raise EmbeddedError(str(error)) from None
         yield served

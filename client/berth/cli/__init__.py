@@ -39,6 +39,7 @@ Examples:
   berth score -f run.yaml               where it would go, before it exists
 \b
 The server: --server, BERTH_SERVER, or a context of ~/.config/berth/config.yaml;
+without one: --cluster kubernetes reads the cluster of your kubeconfig.
 `berth get --help` shows all options, docs/cli.md the file.
 """
 

@@ -38,12 +38,13 @@ _KINDS: Final = ("run", "pod", "group", "candidate", "node")
 def describe(session: Session, what: str) -> None:
     """Show everything about a Run, a Pod, a group, a candidate (Runtime Pod) or a node."""
     if named := options.group_name(what):
-        print_lines(session.call(lambda client: _group(client, session, named)))
+        print_lines(session.about("groups", "members").call(lambda client: _group(client, session, named)))
         return
     kind, slash, name = what.partition("/")
     if not slash or kind not in _KINDS or not name:
         raise click.UsageError(f"{what!r}: write {', '.join(f'{each}/NAME' for each in _KINDS)}")
     namespace = session.settings.namespace
+    session = session.about("Pod" if kind in ("pod", "node") else "Run")
     if kind in ("run", "pod"):
         print_lines(session.call(lambda client: _item(client, session, kind, name)))
     else:

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 _DUMP_EXAMPLES = """\b
 Examples:
   berth dump dump.json
+  berth dump dump.json --cluster kubernetes
   berth dump - | gzip > dump.json.gz
 """
 _REPLAY_EXAMPLES = """\b
@@ -38,7 +39,7 @@ _PARTIAL: Final = {"feasible": "checked by the filters only", "skipped": "skippe
 @click.command(epilog=_DUMP_EXAMPLES)
 @click.argument("path", metavar="FILE|-")
 @click.option("--no-redact", is_flag=True, help="Keep labels, selectors, images and messages readable.")
-@options.connected
+@options.reads
 def dump(session: Session, path: str, *, no_redact: bool) -> None:
     """Save the server's whole state and its recent decisions, for `berth replay` and --cluster."""
     progress = Progress("dumping")

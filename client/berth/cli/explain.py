@@ -9,7 +9,7 @@ from berth.cli import options
 from berth.cli.explain_page import page
 from berth.cli.failures import UNSCHEDULABLE
 from berth.cli.item_text import paragraph
-from berth.cli.manifests import one_item
+from berth.cli.manifests import one_item, subjects_of
 from berth.cli.matrices import left_out, matrices
 from berth.cli.printing import fields_of, print_data, print_lines
 from berth.cli.session import Session
@@ -51,7 +51,9 @@ def explain(
     if html and form != "table":
         raise click.UsageError("--html and -o both choose the output; give one of them")
     asked = one_item(session, item, filename)
-    told = session.call(lambda client: client.explain(asked, matrix_rows=limit, profile=profile))
+    told = session.about(*subjects_of(asked)).call(
+        lambda client: session.explain(client, asked, matrix_rows=limit, profile=profile)
+    )
     if html:
         click.echo(page(told, map(click.unstyle, paragraph(told))).encode())
     elif form in ("json", "yaml"):

@@ -35,7 +35,7 @@ async def explained(
     """Explain an item, a group of the cluster or an inline group."""
     if not isinstance(what, pb.Item):
         return await _of_group(client, session, what, profile)
-    told = await client.explain(what, profile=profile)
+    told = await session.explain(client, what, profile=profile)
     blocked = told.plan.HasField("unschedulable")
     alone = told.plan.unschedulable if blocked else told.plan.fits
     if alone.group and not alone.HasField("reservation") and not what.HasField("manifest"):
@@ -67,7 +67,7 @@ async def _of_group(
     first = next((each for each in group_text.members_of(plan) if not each.scheduled), None)
     if first is not None and isinstance(what, tuple):
         # All members wait under one key, so any of them tells the group's place in the queue.
-        lines[:0] = _waiting(await client.explain(session.item(first.kind, first.item.name), profile=profile))
+        lines[:0] = _waiting(await session.explain(client, session.item(first.kind, first.item.name), profile=profile))
     return Explanation(lines, fields_of(plan), group_text.is_blocked(plan))
 
 

@@ -41,16 +41,17 @@ class ServerError(CliError):
         click.echo(f"Error from server ({self.reason}): {self.message}", err=True)
 
 
-def failure_of(error: "BerthError", server: str) -> CliError:
+def failure_of(error: "BerthError", server: str, *, embedded: bool = False) -> CliError:
     """Translate the error of a call; what did not get to the server says how to name another."""
     message = " ".join(error.message.split())
     if error.reason:
         return ServerError(error.reason, message)
     code = error.code.name
+    direct = "" if embedded else ", or read without a server: --cluster kubernetes"
     if code == "UNAVAILABLE":
-        return CliError(f"no answer from {server} ({message}); name another with --server or BERTH_SERVER")
+        return CliError(f"no answer from {server} ({message}); name another with --server or BERTH_SERVER{direct}")
     if code == "DEADLINE_EXCEEDED":
-        return CliError(f"{server} did not answer in time; allow more with --timeout")
+        return CliError(f"{server} did not answer in time; allow more with --timeout{direct}")
     if code == "UNIMPLEMENTED":
         return CliError(f"{server} does not know this call ({message}): is it a Berth server, and as new as this?")
     return ServerError(code, message)

@@ -45,6 +45,8 @@ _THINGS: Final = {
     "reservations": _Thing(columns.RESERVATIONS, "reservations", "reservations", ("namespace", "label_selector")),
     "pending": _Thing(columns.PENDING, "items", "pending", ("namespace", "label_selector")),
 }
+_SUBJECTS: Final = {"runs": ["runs"], "pods": ["pods"], "groups": ["groups"], "candidates": ["Run"], "nodes": ["Pod"]}
+_SERVER_ONLY: Final = {"reservations": "reservations", "pending": "attempts, backoff and the real order of the queue"}
 _ALIASES: Final = {
     "run": "runs",
     "pod": "pods",
@@ -85,8 +87,11 @@ def get(
         raise click.UsageError(f"{what} can't be asked for by name; leave out {' '.join(names)}")
     if selector and names:
         raise click.UsageError("-l cannot be used with names")
+    if watch or what == "reservations":
+        session = session.without_fallback()
     if watch and session.cluster:
-        raise click.UsageError("-w needs a server: a cluster from files does not change")
+        raise click.UsageError("-w needs a server: --cluster reads the cluster once")
+    session = session.about(*_SUBJECTS.get(what, ()))
     namespace = "" if everywhere else session.settings.namespace
     selection = {"namespace": namespace, "names": names, "label_selector": selector}
     if watch:
@@ -94,6 +99,8 @@ def get(
         session.follow(lambda client: _watch(client, thing, selection, shown))
         return
     rows, moment = session.call(lambda client: _ask(client, thing, selection))
+    if what in _SERVER_ONLY:
+        session.note_server_only(_SERVER_ONLY[what])
     if names:  # a server that is older than the field answers with all
         rows = [row for row in rows if columns.NAMES[what](row).partition("/")[2] in names]
     found = {columns.NAMES[what](row).partition("/")[2] for row in rows}

@@ -1,7 +1,8 @@
 """What a command is about: a name of the cluster, or manifests from a file. Says what is wrong with either."""
 
 import sys
-from typing import TYPE_CHECKING, Any
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -12,6 +13,8 @@ from berth.cli.session import Session
 if TYPE_CHECKING:
     from berth.v1 import resources_pb2 as pb
     from berth.v1.group_service_pb2 import PlanGroupRequest
+
+_ITEMS: Final = ("Run", "Pod")
 
 
 def one_item(session: Session, item: tuple[str, str] | None, filename: str | None) -> "pb.Item":
@@ -25,6 +28,26 @@ def one_item_or_tree(
     """Do as `one_item`, but return a file that defines a group as an inline group."""
     found = _given(session, item, filename)
     return tree_of(found) or _only(found, filename)
+
+
+def subjects_of(*asked: "pb.Item | PlanGroupRequest | tuple[str, str] | Mapping[str, Any]") -> list[str]:
+    """Return the subjects for `Session.about` of items, manifests, and kinds with names."""
+    from berth.v1.resources_pb2 import Item  # noqa: PLC0415 - brings protobuf
+
+    found = []
+    for each in asked:
+        if isinstance(each, tuple):
+            found += [each[0]] if each[0] in _ITEMS else ["groups", "members"]
+        elif isinstance(each, Mapping):
+            # Jobs, Deployments and the like stand for their Pods.
+            found.append("members" if _defines_group(each) else "Run" if each.get("kind") == "Run" else "Pod")
+        elif not isinstance(each, Item):
+            found.append("members")
+        elif each.HasField("manifest"):
+            found += subjects_of(fields_of(each.manifest))
+        else:
+            found.append("Pod" if each.HasField("pod") else "Run")
+    return found
 
 
 def tree_of(items: "list[pb.Item]") -> "PlanGroupRequest | None":

@@ -8,14 +8,16 @@ from typing import Any, Final, TypeVar
 import click
 
 from berth.cli.durations import seconds_of
-from berth.cli.session import Session
-from berth.cli.settings import settings_from
+from berth.cli.target import Target
 
 F = TypeVar("F", bound=Callable[..., Any])
 KINDS: Final = {
     **dict.fromkeys(("run", "runs"), "Run"),
     **dict.fromkeys(("pod", "pods", "po"), "Pod"),
 }
+_PLUGIN: Final = "kubectl-berth"
+_CONTEXT: Final = "A context of Berth's configuration file."
+_CONTEXT_OF_READS: Final = "A context of Berth's configuration file; with --cluster kubernetes, of the kubeconfig."
 ANY_GROUP: Final = "group"
 GROUP_KINDS: Final = {
     prefix: kind
@@ -63,28 +65,47 @@ def is_group(named: tuple[str, str]) -> bool:
 
 
 def connected(command: F) -> F:
-    """Add what says which server is called, and hand the command a `session` in its place."""
-
-    @click.option(
-        "-s", "--server", metavar="HOST:PORT", help="The server; or unix:///PATH.  [default: 127.0.0.1:50051]"
-    )
-    @click.option("--context", metavar="NAME", help="A context of the configuration file.")
-    @click.option("--timeout", type=seconds, default="10s", metavar="TIME", help="For each call.  [default: 10s]")
-    @wraps(command)
-    def wrapped(
-        server: str | None, context: str | None, timeout: float, *args: Any, cluster: str | None = None, **kwargs: Any
-    ) -> Any:
-        given = {"server": server, "namespace": kwargs.pop("namespace", None)}
-        settings = settings_from(os.environ, given, context)
-        return command(Session(settings, timeout, cluster or ""), *args, **kwargs)
-
-    return wrapped  # type: ignore[return-value]  # click's decorators keep no signature
+    """Add the options that choose a server, and pass the command a `session` instead. --cluster is refused."""
+    return _with_session(command, is_read=False)
 
 
 def reads(command: F) -> F:
-    """Add what says who is asked, as `connected` does, or files in the place of a server."""
-    cluster = click.option("--cluster", metavar="FILE|DIR|-", help="Read manifests or a dump, not a server.")
-    return cluster(connected(command))
+    """Do as `connected`, for a read-only command: it may also read files or a real cluster without a server."""
+    return _with_session(command, is_read=True)
+
+
+def _with_session(command: F, *, is_read: bool) -> F:
+    @click.option(
+        "--cluster",
+        default="",
+        hidden=not is_read,
+        metavar="kubernetes|FILE|DIR|-",
+        help="Read your cluster, manifests or a dump, without a server.",
+    )
+    @click.option("--kubeconfig", default="", hidden=not is_read, metavar="FILE", help="Implies --cluster kubernetes.")
+    @click.option(
+        "-s", "--server", metavar="HOST:PORT", help="The server; or unix:///PATH.  [default: 127.0.0.1:50051]"
+    )
+    @click.option("--context", metavar="NAME", help=_CONTEXT_OF_READS if is_read else _CONTEXT)
+    @click.option("--timeout", type=seconds, default="10s", metavar="TIME", help="For each call.  [default: 10s]")
+    @wraps(command)
+    def wrapped(
+        cluster: str, kubeconfig: str, server: str | None, context: str | None, timeout: float, **kwargs: Any
+    ) -> Any:
+        invoked = click.get_current_context()
+        if not is_read and (cluster or kubeconfig):
+            flag = "--cluster" if cluster else "--kubeconfig"
+            raise click.UsageError(f"{invoked.info_name} needs a Berth server, and {flag} only reads: use --server")
+        # The verbs without a namespace, dump and version, are about the server unless --cluster is given.
+        is_plugin = (invoked.find_root().info_name or "").startswith(_PLUGIN)
+        may_fall_back = is_read and is_plugin and "namespace" in kwargs
+        target = Target(cluster, kubeconfig, server, context, kwargs.pop("namespace", None))
+        everywhere = kwargs.get("everywhere", False)
+        return command(
+            target.session(os.environ, timeout, may_fall_back=may_fall_back, everywhere=everywhere), **kwargs
+        )
+
+    return wrapped  # type: ignore[return-value]  # click's decorators keep no signature
 
 
 def namespaced(command: F) -> F:

@@ -8,7 +8,7 @@ from berth.cli import options
 from berth.cli.failures import UNSCHEDULABLE, CliError, ServerError
 from berth.cli.item_text import violation
 from berth.cli.lookup import with_uid
-from berth.cli.manifests import items_of, tree_of
+from berth.cli.manifests import items_of, subjects_of, tree_of
 from berth.cli.printing import fields_of, print_data
 from berth.cli.session import Session
 
@@ -55,12 +55,13 @@ def plan(
         raise click.UsageError("name items, or give manifests with -f")
     if filename is not None and not dry_run:
         raise click.UsageError("-f: a manifest is for --dry-run only; create the object and name it to reserve room")
-    if session.cluster and not dry_run:
-        raise click.UsageError("--cluster: files hold no room; ask with --dry-run")
+    if not dry_run and (session := session.without_fallback()).cluster:
+        raise click.UsageError("--cluster is read-only: add --dry-run, or reserve on a Berth server with --server")
     asked = [session.item(*each) for each in items] if filename is None else items_of(session, filename)
     named = next(filter(options.is_group, items), None)
     if named is not None and len(items) > 1:
         raise click.UsageError("a group is planned by itself: leave out the other names")
+    session = session.about(*subjects_of(*(items or asked)))
     if tree := named or tree_of(asked):
         from berth.cli import groups  # noqa: PLC0415 - brings gRPC
 

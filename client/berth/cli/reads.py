@@ -8,7 +8,7 @@ import click
 from berth.cli import options
 from berth.cli.failures import UNSCHEDULABLE
 from berth.cli.item_text import reasons_of
-from berth.cli.manifests import one_item
+from berth.cli.manifests import one_item, subjects_of
 from berth.cli.printing import fields_of, print_data, print_lines
 from berth.cli.session import Session
 from berth.cli.table import Table
@@ -54,6 +54,7 @@ def filter_(
 ) -> None:
     """Say for every candidate whether it could take the item, and if not, why. Changes nothing."""
     asked = one_item(session, item, filename)
+    session = session.about(*subjects_of(asked))
     answer = session.call(lambda client: _all_verdicts(client, asked, profile, all_plugins=all_plugins))
     if form in ("json", "yaml"):
         print_data(fields_of(answer), form)
@@ -111,6 +112,7 @@ def score(
     if filename is None and words:
         item, words = options.item_name(words[0]), words[1:]
     asked = one_item(session, item, filename)
+    session = session.about(*subjects_of(asked))
     answer = session.call(lambda client: client.score(asked, limit=limit, candidates=words, profile=profile))
     if form in ("json", "yaml"):
         print_data(fields_of(answer), form)

@@ -10,7 +10,7 @@ from berth import items, whatif
 from berth.cli.candidate_specs import CandidateSpec
 from berth.cli.failures import CliError
 from berth.cli.groups import Named, listed
-from berth.cli.manifests import items_of
+from berth.cli.manifests import items_of, subjects_of
 from berth.cli.options import ANY_GROUP
 from berth.cli.printing import fields_of
 from berth.cli.session import Session
@@ -59,7 +59,7 @@ class Scenario:
             steps = [whatif.step(each, self.count) for each in subjects]
             return await client.simulate(*steps, changes=await self._changes(client, namespace), profile=profile)
 
-        return self.session.call(ask)
+        return self.session.about(*subjects_of(*self.names, *(each for _, each in given))).call(ask)
 
     async def _changes(self, client: Client, pool_namespace: str) -> list[pb.ClusterChange]:
         def key(spec: CandidateSpec) -> pb.CandidateKey:

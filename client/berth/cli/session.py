@@ -5,36 +5,78 @@ gRPC is imported here, inside of functions, so that commands that fail before th
 
 import asyncio
 from contextlib import AsyncExitStack, aclosing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
+
+import click
 
 from berth.cli.failures import CliError, failure_of
 from berth.cli.settings import Settings
+from berth.cli.table import printable
 from berth.cli.terminal import Progress
-from berth.embedded import EmbeddedError, serving
+from berth.embedded import EmbeddedError, serving, snapshot
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 
     from berth.client import Client
     from berth.v1 import resources_pb2 as pb
+    from berth.v1.inspection_service_pb2 import ExplainResponse
 
 T = TypeVar("T")
+KUBERNETES: Final = "kubernetes"
+"""The value of --cluster that means the cluster of a kubeconfig."""
+
+
+@dataclass(frozen=True, slots=True)
+class Kubernetes:
+    """The real cluster that a command reads without a server.
+
+    Attributes:
+        kubeconfig: The file; empty for the one that kubectl would use.
+        context: Its context; empty for the current one.
+        everywhere: The command is about all namespaces, so the rights in one namespace are not enough.
+        is_fallback: The user did not ask for this; the kubectl plugin found no server.
+        subjects: See `berth.embedded.snapshot`.
+    """
+
+    kubeconfig: str = ""
+    context: str = ""
+    everywhere: bool = False
+    is_fallback: bool = False
+    subjects: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Session:
-    """Where to call, and for how many seconds. `cluster`: no server is called, these files are asked."""
+    """Where to call, and for how many seconds. `cluster`: files, or `kubernetes`, to read instead of a server."""
 
     settings: Settings
     timeout: float
     cluster: str = ""
+    kubernetes: Kubernetes | None = None
+
+    def about(self, *subjects: str) -> Self:
+        """Declare what the command asks about; see `berth.embedded.snapshot`. It decides which rights are needed."""
+        if self.kubernetes is None:
+            return self
+        return replace(self, kubernetes=replace(self.kubernetes, subjects=subjects))
+
+    def without_fallback(self) -> Self:
+        """Return the session for a command that needs a server: only an explicit --cluster stays."""
+        is_fallback = self.kubernetes is not None and self.kubernetes.is_fallback
+        return replace(self, cluster="", kubernetes=None) if is_fallback else self
+
+    def note_server_only(self, what: str) -> None:
+        """Tell the user of `--cluster kubernetes` that the answer lacks something that the cluster does not store."""
+        if self.kubernetes is not None:
+            click.echo(f"note: {what} exist only in a Berth server; see them with --server", err=True)
 
     def call(self, ask: "Callable[[Client], Awaitable[T]]", progress: Progress | None = None) -> T:
         """Return the result of `ask`, showing progress if it takes long. Raises CliError."""
-        with progress or self._progress():
-            return self._run(ask)
+        with progress or self._progress() as shown:
+            return self._run(ask, shown)
 
     def follow(self, show: "Callable[[Client], Awaitable[T]]") -> T | None:
         """Run a command that prints as it goes; None if Ctrl-C ended it. Raises CliError."""
@@ -45,7 +87,7 @@ class Session:
                 return await show(client)
 
             try:
-                return self._run(connected)
+                return self._run(connected, progress)
             except KeyboardInterrupt:
                 return None
 
@@ -71,25 +113,54 @@ class Session:
     def _progress(self) -> Progress:
         return Progress(f"reading {self.cluster}" if self.cluster else f"waiting for {self.settings.server}")
 
-    def _run(self, ask: "Callable[[Client], Awaitable[T]]") -> T:
+    def _run(self, ask: "Callable[[Client], Awaitable[T]]", progress: Progress) -> T:
         from berth.errors import BerthError  # noqa: PLC0415 - brings gRPC
 
         try:
-            return asyncio.run(self._call(ask))
+            return asyncio.run(self._call(ask, progress))
         except BerthError as error:
-            raise failure_of(error, self.settings.server) from None
+            server = "the built-in server" if self.cluster else self.settings.server
+            raise failure_of(error, server, embedded=bool(self.cluster)) from None
         except (EmbeddedError, ValueError) as error:
-            raise CliError(str(error)) from None
+            raise CliError(printable(str(error))) from None
 
-    async def _call(self, ask: "Callable[[Client], Awaitable[T]]") -> T:
+    async def _call(self, ask: "Callable[[Client], Awaitable[T]]", progress: Progress) -> T:
         from berth.client import Client  # noqa: PLC0415 - brings gRPC
 
         async with AsyncExitStack() as stack:
             target, credentials = self.settings.server, _credentials(self.settings)
-            if self.cluster:
+            if self.kubernetes is not None:
+                target = await self._snapshot(self.kubernetes, stack, progress)
+            elif self.cluster:
                 target, credentials = await stack.enter_async_context(serving(self.cluster)), None
             client = Client(target, deadline=self.timeout, credentials=credentials)
             return await ask(await stack.enter_async_context(client))
+
+    async def _snapshot(self, source: Kubernetes, stack: AsyncExitStack, progress: Progress) -> str:
+        def show(text: str) -> None:
+            progress.text = printable(text)
+
+        opened = snapshot(
+            source.kubeconfig,
+            source.context,
+            namespace="" if source.everywhere else self.settings.namespace,
+            subjects=source.subjects,
+            seconds=self.timeout,
+            progress=show,
+        )
+        target, warnings = await stack.enter_async_context(opened)
+        for line in warnings:
+            progress.warn(printable(line))
+        return target
+
+    async def explain(self, client: "Client", item: "pb.Item", **options: Any) -> "ExplainResponse":
+        """Call Explain. A snapshot does not know the queue of the real scheduler, so that is left out."""
+        told = await client.explain(item, **options)
+        if self.kubernetes is not None:
+            told.ClearField("queue")
+            if told.reason == "PendingEvaluation":
+                told.message = f"It fits on {told.plan.fits.candidate.name}. If it stays pending, check its scheduler."
+        return told
 
     def item(self, kind: str, name: str, uid: str = "") -> "pb.Item":
         """Name an item of the cluster."""

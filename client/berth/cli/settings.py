@@ -55,6 +55,23 @@ def settings_from(environment: Mapping[str, str], given: Mapping[str, str | None
     return found
 
 
+def names_server(environment: Mapping[str, str], context: str | None) -> bool:
+    """Whether the environment or the file chooses a server, or the file has `context`. Raises CliError."""
+    if environment.get("BERTH_SERVER") or environment.get("BERTH_CONTEXT"):
+        return True
+    path = config_path(environment)
+    if "BERTH_CONFIG" not in environment and not path.is_file():
+        return False
+    content = _read(path)
+    contexts = content.get("contexts") or {}
+    if not isinstance(contexts, dict) or context in contexts:
+        return True
+    current = content.get("current-context")
+    values = contexts.get(current) if isinstance(current, str) else None
+    # A malformed context counts as a choice, so that `settings_from` reports it.
+    return current is not None and (not isinstance(values, dict) or "server" in values)
+
+
 def config_path(environment: Mapping[str, str]) -> Path:
     """Return where the file of contexts is, if there is one."""
     if named := environment.get("BERTH_CONFIG"):

@@ -22,7 +22,7 @@ def coloured(text: str, colour: str) -> str:
 class Progress:
     """Shows `text` and the elapsed time inside `with`, and erases the line afterwards. `text` may be changed.
 
-    A thread draws it, because reading a large file blocks the event loop.
+    An empty text leaves the terminal alone. A thread draws it, because reading a large file blocks the event loop.
     """
 
     def __init__(self, text: str, delay: float = DELAY_SECONDS) -> None:
@@ -44,11 +44,19 @@ class Progress:
         if self._thread.is_alive():
             self._thread.join()
 
+    def warn(self, line: str) -> None:
+        """Print a warning on standard error, above the progress line."""
+        click.echo(f"{_CLEAR_LINE if self._thread.is_alive() else ''}warning: {line}", err=True)
+
     def _draw(self, delay: float) -> None:
         began = time.monotonic()
         if self._done.wait(delay):
             return
+        shown = ""
         while not self._done.is_set():
-            click.echo(f"{_CLEAR_LINE}{self.text} ({time.monotonic() - began:.0f}s)", err=True, nl=False)
+            line = self.text and f"{self.text} ({time.monotonic() - began:.0f}s)"
+            if line or shown:
+                click.echo(_CLEAR_LINE + line, err=True, nl=False)
+            shown = line
             self._done.wait(_REDRAW_SECONDS)
         click.echo(_CLEAR_LINE, err=True, nl=False)

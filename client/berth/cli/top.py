@@ -45,6 +45,7 @@ def top(session: Session, interval: float, *, everywhere: bool, once: bool) -> N
     sampler = _Sampler(session, "" if everywhere else session.settings.namespace)
     if once or session.cluster or not sys.stdout.isatty():
         print_lines(lines_of(session.call(sampler.frame)))
+        session.note_server_only("attempts, reservations and decisions")
     else:
         session.follow(lambda client: _live(session, client, sampler, interval))
 

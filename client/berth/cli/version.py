@@ -16,11 +16,14 @@ Examples:
 
 @click.command(epilog=_EXAMPLES)
 @click.option("--client", "alone", is_flag=True, help="Of this program alone; calls no server.")
-@options.connected
+@options.reads
 def version(session: Session, *, alone: bool) -> None:
     """Print the version of this program and of the server."""
     click.echo(f"client: {version_of('berth-scheduler')}")
     if alone:
+        return
+    if session.cluster:
+        click.echo("server: none, because --cluster answers in this process")
         return
     info = session.call(lambda client: client.server_info())
     role = "leads" if info.leader else "does not lead"

@@ -65,6 +65,7 @@ COLUMNS: Final = (
 @options.reads
 def watch(session: Session, since: str, form: str, *, everywhere: bool, once: bool, no_headers: bool) -> None:
     """Print the recent decisions, then each new one, until Ctrl-C."""
+    session = session.without_fallback()
     namespace, rolling = "" if everywhere else session.settings.namespace, RollingTable(headers=not no_headers)
 
     async def show(client: "Client") -> None:
@@ -85,6 +86,7 @@ def watch(session: Session, since: str, form: str, *, everywhere: bool, once: bo
                 print_lines(rolling.lines(table))
 
     session.follow(show)
+    session.note_server_only("decisions")
 
 
 async def _events(

@@ -4,16 +4,17 @@ import click
 
 from berth.cli import options
 from berth.cli.failures import UNSCHEDULABLE
-from berth.cli.manifests import one_item_or_tree
+from berth.cli.manifests import one_item_or_tree, subjects_of
 from berth.cli.printing import print_data, print_lines
 from berth.cli.session import Session
 
 _EXAMPLES = """\b
 Examples:
-  berth why train-7 -n team-a           a Run
-  berth why pod/web-1                   a Pod
-  berth why group/training              a PodGroup or a CompositePodGroup
-  berth why -f run.yaml --exit-code     one that does not exist; 3 if nothing fits
+  berth why train-7 -n team-a                a Run
+  berth why pod/web-1                        a Pod
+  berth why pod/web-1 --cluster kubernetes   without a server
+  berth why group/training                   a PodGroup or a CompositePodGroup
+  berth why -f run.yaml --exit-code          one that does not exist; 3 if nothing fits
 """
 
 
@@ -33,7 +34,7 @@ def why(
     asked = named or one_item_or_tree(session, item, filename)
     from berth.cli.explanation import explained  # noqa: PLC0415 - brings gRPC
 
-    answer = session.call(lambda client: explained(client, session, asked, profile))
+    answer = session.about(*subjects_of(asked)).call(lambda client: explained(client, session, asked, profile))
     if form == "text":
         print_lines(answer.lines)
     else:

@@ -1,7 +1,7 @@
 """A whole server inside another program, on a cluster of its own: for tests of callers, and for asking a dump.
 
 It is the server that `berth-server serve --cluster FILE` runs, without its process: no signals, no metrics port, no log
-but of failures. It must not be used on a real cluster.
+but of failures. `embedded_kubernetes` serves a snapshot of a real cluster.
 """
 
 import asyncio
@@ -21,12 +21,12 @@ from berth_server.config.settings import KUBERNETES, Settings
 from berth_server.driver.loop import Driver
 from berth_server.kube.documents import ManifestError
 from berth_server.rpc.deadlines import Deadlines
-from berth_server.rpc.server import build_server
+from berth_server.rpc.server import RpcServer, build_server
 
 _logger: Final = logging.getLogger(__name__)
 
 
-class _Log:
+class Log:
     """Passes failures on to the logging of the program around."""
 
     def info(self, event: str, **values: Any) -> None:
@@ -53,6 +53,35 @@ async def serving(cluster: str, *, driver: bool = False) -> AsyncIterator[Embedd
     what can't be read.
     """
     parts = _build(cluster, driver=driver)
+    tasks: list[asyncio.Task[None]] = []
+    placing = Driver(parts.service, Log()) if driver else None
+    driving = None
+    try:
+        async with listening(parts) as server:
+            tasks += [asyncio.create_task(begin(), name=name) for name, begin in parts.background.items()]
+            served = EmbeddedCluster(str(server.addresses[0]), parts.service, driver=driver)
+            if placing is not None:
+                driving = asyncio.create_task(placing.run(), name="driver")
+                await served.until_idle()
+            await server.set_synced(synced=True)
+            yield served
+    finally:
+        if placing is not None and driving is not None:
+            driving.cancel()
+            await placing.settle()
+        await parts.service.drain()
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+        await parts.service.stop()
+
+
+@asynccontextmanager
+async def listening(parts: Parts, *, grace: float = 0.0) -> AsyncIterator[RpcServer]:
+    """Start the service and serve it on a private socket until the block ends. The caller stops the service.
+
+    `grace`: seconds that clients get to disconnect. gRPC logs a line in a client whose connection is cut.
+    """
     with TemporaryDirectory(prefix="berth-") as folder:
         server = build_server(
             [UnixAddress(Path(folder) / "s")],
@@ -60,29 +89,14 @@ async def serving(cluster: str, *, driver: bool = False) -> AsyncIterator[Embedd
             parts.service.inspector,
             parts.metrics,
             deadlines=Deadlines(clock=parts.service.core.clock),
-            audit=_Log(),
+            audit=Log(),
         )
         await server.start()
-        await parts.service.start()
-        tasks = [asyncio.create_task(begin(), name=name) for name, begin in parts.background.items()]
-        served = EmbeddedCluster(str(server.addresses[0]), parts.service, driver=driver)
-        placing = Driver(parts.service, _Log()) if driver else None
-        if placing is not None:
-            tasks.append(asyncio.create_task(placing.run(), name="driver"))
-            await served.until_idle()
-        await server.set_synced(synced=True)
         try:
-            yield served
+            await parts.service.start()
+            yield server
         finally:
-            await server.stop(0)
-            if placing is not None:
-                tasks.pop().cancel()
-                await placing.settle()
-            await parts.service.drain()
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
-            await parts.service.stop()
+            await server.stop(grace)
 
 
 def _build(cluster: str, *, driver: bool) -> Parts:
@@ -91,8 +105,8 @@ def _build(cluster: str, *, driver: bool) -> Parts:
     if is_dump(cluster):
         if driver:
             raise StartError(f"{cluster}: a dump is read-only; serve it without a driver")
-        return restored_parts(cluster, _Log())
+        return restored_parts(cluster, Log())
     try:
-        return build_parts(Settings(cluster=cluster, metrics_listen=None, driver="off"), Config(), _Log())
+        return build_parts(Settings(cluster=cluster, metrics_listen=None, driver="off"), Config(), Log())
     except ManifestError as error:
         raise StartError(str(error)) from None

@@ -85,7 +85,7 @@ class Parts:
 
 
 @dataclass(frozen=True, slots=True)
-class _Cluster:
+class Cluster:
     """Where the objects are, and what comes with that."""
 
     store: Store
@@ -140,8 +140,13 @@ def metrics_of(registry: CollectorRegistry, kinds: Kinds, engines: Engines) -> M
     return Metrics(registry, rejections=sorted(rejections), resources=resources)
 
 
-def build_parts(settings: Settings, config: Config, log: Any, clock: Clock | None = None) -> Parts:
-    """Build everything but the gRPC server. Raises StartError, and ManifestError for a cluster that can't be read."""
+def build_parts(
+    settings: Settings, config: Config, log: Any, clock: Clock | None = None, *, cluster: Cluster | None = None
+) -> Parts:
+    """Build everything but the gRPC server. Raises StartError, and ManifestError for a cluster that can't be read.
+
+    `cluster`: used instead of the one that the settings name.
+    """
     tracer = _tracer(settings)
     kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
     engines = engines_of(config, kinds, tracer)
@@ -153,7 +158,7 @@ def build_parts(settings: Settings, config: Config, log: Any, clock: Clock | Non
     scheme = Scheme(kinds.followed, kinds.decoder)
     elects = settings.cluster == KUBERNETES and settings.leader_elect
     identity = Identity(instance, leader=settings.role == "scheduler" and not elects, elects=elects)
-    cluster = build_cluster(settings, scheme, metrics, clock, identity, log, tracer)
+    cluster = cluster or build_cluster(settings, scheme, metrics, clock, identity, log, tracer)
     service = PlacementService(
         Surroundings(
             store=cluster.store,
@@ -214,7 +219,7 @@ def _kubernetes(
     identity: Identity,
     log: Any,
     tracer: OtelTracer | None,
-) -> _Cluster:
+) -> Cluster:
     source = Source(settings.kubeconfig, settings.context)
     reads_only = settings.role == "reader"
     # The host's name is that of the Pod: people find the leader by it.
@@ -235,11 +240,11 @@ def _kubernetes(
         candidacy = Candidacy(Elector(lease, election, boot, log), identity, store.newest, boot, log)
     origin = f"the cluster of {source}"
     if not settings.events or reads_only:
-        return _Cluster(store, origin, connection=connection, candidacy=candidacy)
+        return Cluster(store, origin, connection=connection, candidacy=candidacy)
     recorder = EventRecorder(
         connection, scheme, metrics, identity.instance, lambda: datetime.now(UTC), clock.monotonic, store.busy
     )
-    return _Cluster(
+    return Cluster(
         store,
         origin,
         connection=connection,
@@ -257,7 +262,7 @@ def _from_files(
     _identity: Identity,
     _log: Any,
     _tracer: OtelTracer | None,
-) -> _Cluster:
+) -> Cluster:
     loaded = _load(settings, scheme)
     store = EmbeddedStore(scheme)
     store.load(loaded.objects)
@@ -266,7 +271,7 @@ def _from_files(
     if settings.play is not None:
         background["kubelet"] = Kubelet(store, clock, duration=settings.play).run
     standing_at = None if loaded.live else loaded.as_of
-    return _Cluster(store, _origin(settings, loaded), standing_at, play, background=background)
+    return Cluster(store, _origin(settings, loaded), standing_at, play, background=background)
 
 
 def _tracer(settings: Settings) -> OtelTracer | None:

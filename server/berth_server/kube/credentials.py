@@ -74,6 +74,16 @@ class Source:
         """The kubeconfig file or, as KUBECONFIG has it, files."""
         return self.kubeconfig or os.environ.get("KUBECONFIG") or str(Path.home() / ".kube" / "config")
 
+    def context_namespace(self) -> str:
+        """Return the namespace that kubectl would use; empty if none is set. Raises CredentialsError."""
+        if self.in_cluster:
+            return self.namespace if _POD_NAMESPACE.is_file() else ""
+        self.check_files()
+        try:
+            return load_context(self._existing_files(), self.context).namespace
+        except KubeconfigError as error:
+            raise CredentialsError(f"kubeconfig {self.files}: {error}") from None
+
     def check_files(self) -> None:
         """Raise CredentialsError if none of the kubeconfig files is there."""
         if not self._existing_files():

@@ -14,14 +14,17 @@ NO_FILE = {
     "BERTH_CONFIG": None,
     "BERTH_CONTEXT": None,
     "BERTH_SERVER": None,
+    "BERTH_NAMESPACE": None,
+    "KUBECONFIG": None,
+    "KUBERNETES_SERVICE_HOST": None,
     "HOME": "/nowhere",
     "XDG_CONFIG_HOME": None,
 }
 
 
-def berth(*arguments: str, text: str | None = None, **environment: Any) -> Result:
+def berth(*arguments: str, text: str | None = None, program: str = "berth", **environment: Any) -> Result:
     """Run the command as a terminal does; what the caller's own environment says is left out."""
-    return CliRunner(env={**NO_FILE, **environment}).invoke(main, arguments, input=text, prog_name="berth")
+    return CliRunner(env={**NO_FILE, **environment}).invoke(main, arguments, input=text, prog_name=program)
 
 
 class Cluster:

@@ -22,7 +22,9 @@ UNREACHABLE = "127.0.0.1:1"
         pytest.param(["get", "runs", "--timeout", "soon"], "'soon' is no span of time such as 90s", id="time"),
         pytest.param(["plan"], "name items, or give manifests with -f", id="plan-nothing"),
         pytest.param(["plan", "-f", "x.yaml"], "-f: a manifest is for --dry-run only", id="plan-a-manifest"),
-        pytest.param(["plan", "a", "--cluster", "x"], "--cluster: files hold no room", id="plan-without-a-server"),
+        pytest.param(
+            ["plan", "a", "--cluster", "x"], "--cluster is read-only: add --dry-run", id="plan-without-a-server"
+        ),
         pytest.param(["bind", "a"], "name an item and a candidate, or a --reservation", id="bind-half"),
         pytest.param(["nope"], "No such command 'nope'", id="verb"),
     ],
@@ -71,7 +73,7 @@ def test_no_server() -> None:
     result = berth("get", "runs", "-s", UNREACHABLE, "--timeout", "5")
     assert (result.exit_code, result.stderr.count("\n")) == (1, 1)
     assert result.stderr.startswith(f"error: no answer from {UNREACHABLE} (")
-    assert result.stderr.endswith("; name another with --server or BERTH_SERVER\n")
+    assert result.stderr.endswith("--server or BERTH_SERVER, or read without a server: --cluster kubernetes\n")
 
 
 def test_certificates_that_are_not_there(tmp_path: Path) -> None:

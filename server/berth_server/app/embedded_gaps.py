@@ -1,0 +1,103 @@
+"""What a snapshot of a cluster lacks, and what that means for a question: an error, a warning, or nothing. Pure."""
+
+from collections.abc import Collection, Iterator, Mapping
+from typing import Final
+
+from berth_server.framework.kinds import Kinds
+from berth_server.kube.snapshot import Listed
+from berth_server.objects.followed import Absence, Followed, Role
+from berth_server.objects.group import POD_GROUP
+
+_POD: Final = "Pod"
+_MEMBERS: Final = "members"
+_LISTS: Final = {"runs": "Run", "pods": _POD, "groups": POD_GROUP}
+"""Subjects that need one resource only."""
+_PURPOSES: Final = {
+    "Run": "to see where Runs fit, Berth needs the Runs and the Runtime Pods of their namespace",
+    _POD: "to compute the free resources of Nodes, Berth needs all Nodes and the Pods of all namespaces",
+}
+_EFFECTS: Final = {
+    "Namespace": "namespace selectors in affinity terms are not evaluated",
+    "Node": "groups of Runs with a topology constraint find no domain",
+    "CSINode": "the volumes of Pods are not evaluated",
+    "PersistentVolume": "the volumes of Pods are not evaluated",
+    "PersistentVolumeClaim": "the volumes of Pods are not evaluated",
+    "PersistentWorkspace": "Runs that use a workspace appear not to fit",
+    "PodGroup": "members of groups appear to wait for their group",
+    "CompositePodGroup": "members of groups appear to wait for their group",
+}
+_FIX: Final = "ask for the right to list them, or call a Berth server with --server"
+
+
+class GapError(Exception):
+    """The snapshot cannot answer the question. The message names what is missing and why it is needed."""
+
+
+class Gaps:
+    """Compares a snapshot with what a question needs."""
+
+    def __init__(self, kinds: Kinds, listed: Mapping[str, Listed]) -> None:
+        self._kinds = kinds
+        self._listed = listed
+
+    def warnings(self, subjects: Collection[str]) -> list[str]:
+        """Return one line for each limitation of the answer. Raises GapError if there is no useful answer.
+
+        A subject is a kind of item whose placement is asked about (`Run`, `Pod`), or a list (`runs`, `pods`, `groups`).
+        `members`, or no subject at all, stands for every kind of item that the cluster serves.
+        """
+        for subject in subjects:
+            if subject != _MEMBERS and (problem := self._problem(subject)):
+                raise GapError(problem)
+        if subjects and all(each in _LISTS for each in subjects):
+            followed = [self._kinds.followed[_LISTS[each]] for each in subjects]
+            return list(self._incomplete(followed + (self._groups() if "groups" in subjects else [])))
+        served = [each.NAME for each in self._kinds if self._listed[each.NAME].absent is not Absence.NOT_SERVED]
+        asked = served if not subjects or _MEMBERS in subjects else [each for each in served if each in subjects]
+        problems = {name: self._problem(name) for name in asked}
+        if all(problems.values()):
+            raise GapError(self._problem(_POD))
+        usable = [each for name, problem in problems.items() if not problem for each in self._kinds[name].follows]
+        wrong = [f"what is shown of {name}s may be wrong: {problem}" for name, problem in problems.items() if problem]
+        usable += self._groups()
+        return [*wrong, *self._incomplete(usable), *self._confined(usable)]
+
+    def _problem(self, subject: str) -> str:
+        """Return why a subject cannot be answered; empty if it can."""
+        kind = _LISTS.get(subject, subject)
+        resource = self._resource(kind)
+        if self._listed[kind].absent is Absence.NOT_SERVED:
+            hint = "; for a Pod, write pod/NAME" if subject == "Run" else ""
+            return f"this cluster has no {kind}s: it does not serve {resource}{hint}"
+        if subject in _LISTS:
+            return f"you may not list {resource}: {_FIX}" if self._listed[kind].absent else ""
+        missing = []
+        for each in self._kinds[kind].follows:
+            listed = self._listed[each.kind]
+            if each.role in (Role.ITEM, Role.CANDIDATE) and listed.absent:
+                missing.append(each.api.resource)
+            elif kind == each.kind == _POD and listed.namespace:
+                missing.append(f"{resource} outside namespace {listed.namespace}")
+        return f"you may not list {' or '.join(missing)}: {_PURPOSES[kind]}; {_FIX}" if missing else ""
+
+    def _incomplete(self, followed: list[Followed]) -> Iterator[str]:
+        forbidden: dict[str, list[str]] = {}
+        for kind in dict.fromkeys(each.kind for each in followed):
+            listed, resource = self._listed[kind], self._resource(kind)
+            if listed.absent is Absence.FORBIDDEN:
+                forbidden.setdefault(_EFFECTS.get(kind, "they count as absent"), []).append(resource)
+            if listed.undecodable:
+                yield f"{listed.undecodable} of the {resource} cannot be decoded, so the answer leaves them out"
+        for effect, resources in forbidden.items():
+            yield f"you may not list {' or '.join(resources)}, so {effect}"
+
+    def _confined(self, followed: list[Followed]) -> Iterator[str]:
+        found = {each.api.resource: where for each in followed if (where := self._listed[each.kind].namespace)}
+        for namespace in set(found.values()):
+            yield f"you may list {', '.join(found)} only in namespace {namespace}, so other namespaces appear empty"
+
+    def _groups(self) -> list[Followed]:
+        return [each for each in self._kinds.followed.values() if each.role is Role.GROUP]
+
+    def _resource(self, kind: str) -> str:
+        return self._kinds.followed[kind].api.resource

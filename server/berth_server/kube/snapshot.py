@@ -1,0 +1,160 @@
+"""A read-only store that lists each resource of a real cluster once. It sends only GET requests, and never waits."""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+from berth_server.kube.connection import JSON_TYPE, METADATA_LIST, Connection
+from berth_server.kube.discovery import serves
+from berth_server.kube.informer import MAX_EMPTY_PAGES, PAGE, listings_of
+from berth_server.kube.pages import Page, page_of
+from berth_server.kube.scheme import Scheme
+from berth_server.kube.verdicts import UnavailableError
+from berth_server.objects.followed import Absence, Followed
+from berth_server.objects.resources import Resource
+from berth_server.placement.ports import (
+    FencedError,
+    KubeError,
+    Listing,
+    NotFoundError,
+    ObjectRef,
+    RefusedError,
+    WatchEvent,
+)
+
+_RETRIES: Final = 3
+"""How often a page is requested again when the API server sends Retry-After, as it does under load."""
+_FORBIDDEN: Final = 403
+_READ_ONLY: Final = "a snapshot of a cluster is read-only"
+
+
+@dataclass(frozen=True, slots=True)
+class Listed:
+    """The list of one resource. `namespace`: the only one that the user may list; empty if the list is complete."""
+
+    parts: list[Listing]
+    namespace: str = ""
+
+    @property
+    def absent(self) -> Absence | None:
+        """Why there is no list; None if there is one."""
+        return self.parts[0].absent
+
+    @property
+    def undecodable(self) -> int:
+        """The number of objects that cannot be decoded."""
+        return sum(len(each.undecodable) for each in self.parts)
+
+
+class SnapshotStore:
+    """Implements `placement.ports.Store` on lists that are in memory. It has no connection, so it cannot write."""
+
+    def __init__(self, listed: Mapping[str, Listed]) -> None:
+        self.listed = listed
+
+    async def list(self, kind: str) -> AsyncIterator[Listing]:
+        """See Store."""
+        for part in self.listed[kind].parts:
+            yield part
+
+    async def watch(self, kind: str, since: int) -> AsyncIterator[WatchEvent]:  # noqa: ARG002 - see Store
+        """See Store. Nothing ever changes."""
+        yield await asyncio.Future[WatchEvent]()
+
+    def age(self, kind: str) -> float:  # noqa: ARG002 - see Store
+        """See Store."""
+        return 0.0
+
+    async def read(self, ref: ObjectRef) -> Resource:  # noqa: ARG002 - see Store
+        """Refuse: only a write needs this."""
+        raise FencedError(_READ_ONLY)
+
+    async def minor(self) -> int:
+        """Refuse: only a write needs this."""
+        raise FencedError(_READ_ONLY)
+
+    async def patch_status(self, ref: ObjectRef, status: Mapping[str, Any], *, version: int) -> Resource:  # noqa: ARG002 - see Store
+        """Refuse."""
+        raise FencedError(_READ_ONLY)
+
+    async def bind(self, ref: ObjectRef, target: str, *, version: int) -> None:  # noqa: ARG002 - see Store
+        """Refuse."""
+        raise FencedError(_READ_ONLY)
+
+
+@dataclass(frozen=True, slots=True)
+class Lister:
+    """Takes a snapshot.
+
+    Attributes:
+        namespace: Where a resource is listed if the user may not list it in all namespaces; empty for no fallback.
+        seconds: The timeout of each request.
+        progress: Called with the number of objects in each page.
+    """
+
+    connection: Connection
+    scheme: Scheme
+    namespace: str
+    seconds: float
+    progress: Callable[[int], None]
+
+    async def snapshot(self) -> SnapshotStore:
+        """List all resources concurrently, so that the lists are of nearly the same moment. Raises a KubeError."""
+        try:
+            async with asyncio.TaskGroup() as group:
+                tasks = {kind: group.create_task(self._listed(each)) for kind, each in self.scheme.followed.items()}
+        except* KubeError as errors:
+            raise errors.exceptions[0] from None
+        return SnapshotStore({kind: task.result() for kind, task in tasks.items()})
+
+    async def _listed(self, followed: Followed) -> Listed:
+        api, absence = followed.api, Absence.FORBIDDEN
+        try:
+            if (parts := await self._list(followed, "")) is not None:
+                return Listed(parts)
+            # Authorization comes before routing, so a resource that does not exist is forbidden to most users.
+            if api.group and not await serves(self.connection, api):
+                absence = Absence.NOT_SERVED
+            elif api.namespaced and self.namespace and (parts := await self._list(followed, self.namespace)):
+                return Listed(parts, self.namespace)
+        except NotFoundError:
+            absence = Absence.NOT_SERVED
+        except KubeError as error:
+            raise UnavailableError(f"cannot list {api.resource}: {error}") from None
+        return Listed([Listing(followed.kind, 0, (), absent=absence)])
+
+    async def _list(self, followed: Followed, namespace: str) -> list[Listing] | None:
+        """Return all pages, decoded; None if the user may not list them."""
+        parts: list[Listing] = []
+        token, given, empty = "", set[str](), 0
+        while True:
+            try:
+                page = await self._page(followed, namespace, token)
+            except RefusedError as error:
+                if error.code == _FORBIDDEN:
+                    return None
+                raise
+            parts += listings_of(page, followed.kind, self.scheme.decoder, first=not token)
+            self.progress(len(page.items or ()))
+            if not (token := page.metadata.continue_ or ""):
+                return parts
+            empty = 0 if page.items else empty + 1
+            if token in given or empty > MAX_EMPTY_PAGES:
+                raise UnavailableError("the API server never sends the last page")
+            given.add(token)
+
+    async def _page(self, followed: Followed, namespace: str, token: str) -> Page:
+        wanted = {"limit": str(PAGE), "labelSelector": followed.selector, "continue": token}
+        params = {name: value for name, value in wanted.items() if value}
+        path, accept = followed.api.path(namespace), METADATA_LIST if followed.metadata_only else JSON_TYPE
+        retries = _RETRIES
+        while True:
+            answer = await self.connection.request("GET", path, params=params, accept=accept, seconds=self.seconds)
+            try:
+                return page_of(answer)
+            except UnavailableError as error:
+                if not retries or not 0 < error.retry_after <= self.seconds:
+                    raise
+                retries -= 1
+                await asyncio.sleep(error.retry_after)

@@ -1,0 +1,271 @@
+"""`berth --cluster kubernetes` on real API servers, as users with different rights."""
+
+import asyncio
+import json
+import secrets
+import subprocess
+import sys
+import sysconfig
+from pathlib import Path
+
+import pytest
+import yaml
+
+from tests.cluster.api import admin
+from tests.cluster.conftest import CRDS
+from tests.cluster.gates import workload_flags
+from tests.cluster.kruntimes import add_pod, alive, run_manifest
+from tests.cluster.processes import running
+from tests.cluster.proxy import passing, proxying
+from tests.e2e.process import ROOT
+from tests.e2e.test_terminal import on_terminal
+from tests.unit.cli.asking import berth
+
+pytestmark = pytest.mark.cluster
+
+RBAC = "/apis/rbac.authorization.k8s.io/v1"
+PODS = "/api/v1/namespaces/{}/pods"
+NO_FIT = "1  InsufficientCPU  Insufficient cpu: cpu needs 2, free 1 (n1)"
+EVERYTHING = ["*"]
+
+
+def pod(name, cpu, **spec):
+    main = {"name": "main", "image": "main:1", "resources": {"requests": {"cpu": cpu}}}
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": {"containers": [main], **spec}}
+
+
+def populate(cluster):
+    """Pod shop/web does not fit, because a Pod of another namespace uses most of the only Node."""
+    for name in ("shop", "other"):
+        cluster.call("POST", "/api/v1/namespaces", {"metadata": {"name": name}})
+    status = {"allocatable": {"cpu": "4", "memory": "8Gi", "pods": "10"}}
+    node = cluster.call("POST", "/api/v1/nodes", {"metadata": {"name": "n1"}, "status": status})
+    cluster.call("PUT", "/api/v1/nodes/n1", {**node, "spec": {}})  # admission taints a new Node
+    cluster.call("POST", PODS.format("other"), pod("big", "3", nodeName="n1"))
+    cluster.call("POST", PODS.format("shop"), pod("web", "2"))
+
+
+def grant(cluster, subject, resources, namespace=""):
+    kind, where = ("Role", f"{RBAC}/namespaces/{namespace}") if namespace else ("ClusterRole", RBAC)
+    metadata = {"name": f"list-{secrets.token_hex(4)}"}
+    rule = {"apiGroups": ["*"], "resources": resources, "verbs": ["list"]}
+    cluster.call("POST", f"{where}/{kind.lower()}s", {"metadata": metadata, "rules": [rule]})
+    binding = {"metadata": metadata, "roleRef": {"kind": kind, **metadata}, "subjects": [subject]}
+    cluster.call("POST", f"{where}/{kind.lower()}bindings", binding)
+    attributes = {"verb": "list", "resource": resources[0], "namespace": namespace}
+    name = subject["name"] if subject["kind"] == "User" else f"system:serviceaccount:shop:{subject['name']}"
+    review = ("POST", "/apis/authorization.k8s.io/v1/subjectaccessreviews")
+    body = {"spec": {"user": name, "resourceAttributes": attributes}}
+    cluster.apiserver.wait_until(lambda: cluster.call(*review, body)["status"]["allowed"])
+
+
+def kubeconfig_of(cluster, everywhere=(), in_shop=()):
+    """Return the kubeconfig of a new user who may only list these resources. Its namespace is shop."""
+    name, accounts = f"u-{secrets.token_hex(4)}", "/api/v1/namespaces/shop/serviceaccounts"
+    cluster.call("POST", accounts, {"metadata": {"name": name}})
+    for resources, namespace in ((everywhere, ""), (in_shop, "shop")):
+        if resources:
+            grant(cluster, {"kind": "ServiceAccount", "namespace": "shop", "name": name}, resources, namespace)
+    path = cluster.kubeconfig()
+    content = yaml.safe_load(path.read_text())
+    content["users"][0]["user"] = {"token": cluster.call("POST", f"{accounts}/{name}/token", {})["status"]["token"]}
+    content["contexts"][0]["context"]["namespace"] = "shop"
+    path.write_text(yaml.safe_dump(content))
+    return str(path)
+
+
+def ask(line, kubeconfig):
+    return berth(*line.split(), "--cluster", "kubernetes", KUBECONFIG=str(kubeconfig))
+
+
+def audit_flags(folder):
+    policy = {
+        "apiVersion": "audit.k8s.io/v1",
+        "kind": "Policy",
+        "rules": [{"level": "Metadata", "userGroups": ["system:serviceaccounts:shop"]}],
+    }
+    (folder / "policy.yaml").write_text(yaml.safe_dump(policy))
+    return f"--audit-policy-file={folder / 'policy.yaml'}", f"--audit-log-path={folder / 'audit.log'}"
+
+
+def audited(folder):
+    return [json.loads(line) for line in (folder / "audit.log").read_text().splitlines()]
+
+
+@pytest.fixture(scope="module")
+def installed(tmp_path_factory):
+    """An environment outside the checkout with the built wheel. It borrows the dependencies, to need no index."""
+    home = tmp_path_factory.mktemp("wheel")
+    python = [sys.executable, "-m"]
+    subprocess.run([*python, "hatchling", "build", "-t", "wheel", "-d", home], cwd=ROOT, check=True)
+    subprocess.run([*python, "venv", "--without-pip", home], check=True)
+    install = ["uv", "pip", "install", "--offline", "--no-cache", "--no-deps", "--python", home / "bin" / "python"]
+    subprocess.run([*python, *install, *home.glob("*.whl")], cwd=home, check=True)
+    (packages,) = home.glob("lib/*/site-packages")
+    (packages / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
+    where = [home / "bin" / "python", "-c", "import berth, berth_server; print(berth.__file__, berth_server.__file__)"]
+    files = subprocess.check_output(where, cwd=home, env={}, text=True).split()
+    assert [Path(each).parents[1] for each in files] == [packages, packages]
+    return home
+
+
+@pytest.mark.parametrize("release", ["1.38", "1.34"])
+def test_the_wheel_explains_a_pod_and_writes_nothing(bare_cluster_of, release, installed, tmp_path):
+    cluster = bare_cluster_of(release, flags=audit_flags(tmp_path))
+    populate(cluster)
+    variables = {"HOME": str(tmp_path), "KUBECONFIG": kubeconfig_of(cluster, EVERYTHING)}
+    for line in ("berth why pod/web --cluster kubernetes", "kubectl-berth why pod/web --context test"):
+        done = subprocess.run(
+            f"bin/{line}".split(), cwd=installed, env=variables, capture_output=True, text=True, check=False
+        )
+        assert (done.returncode, done.stderr) == (0, "")
+        assert "default-scheduler" in done.stdout
+        assert NO_FIT in done.stdout
+    events = [each for each in audited(tmp_path) if each["stage"] == "RequestReceived"]
+    assert {each["verb"] for each in events} == {"get", "list"}
+    assert [each for each in events if each["verb"] == "get" and "objectRef" in each] == []
+    assert sum(each["requestURI"].startswith("/api/v1/pods?") for each in events) == 2, "each command lists once"
+
+    # RBAC answers 403 for an API that does not exist, which must not be reported as a missing right.
+    narrow = kubeconfig_of(cluster, ["pods", "nodes", "namespaces", "csinodes", "persistentvolumes"], EVERYTHING)
+    assert "kruntimes" not in ask("top", narrow).stderr
+    no_runs = "error: this cluster has no Runs: it does not serve runs.kruntimes.io; for a Pod, write pod/NAME\n"
+    assert ask("why web", narrow).stderr == no_runs
+    assert "does not serve podgroups.scheduling.k8s.io" in ask("why group/g", narrow).stderr
+
+
+@pytest.fixture(scope="module")
+def full(binaries, tmp_path_factory):
+    """A cluster with kruntimes, and with groups in an older version only."""
+    folder = tmp_path_factory.mktemp("full")
+    flags = ("--runtime-config=scheduling.k8s.io/v1alpha3=true", workload_flags()[1], *audit_flags(folder))
+    with running(binaries, folder, CRDS, flags=flags) as cluster:
+        populate(cluster)
+        group = {"metadata": {"name": "g"}, "spec": {"schedulingPolicy": {"gang": {"minCount": 2}}}}
+        cluster.call("POST", "/apis/scheduling.k8s.io/v1alpha3/namespaces/shop/podgroups", group)
+        for name in ("g-1", "g-2"):
+            member = pod(name, "1", schedulerName="berth", schedulingGroup={"podGroupName": "g"})
+            cluster.call("POST", PODS.format("shop"), member)
+        cluster.call("POST", PODS.format("shop"), pod("ours", "1", schedulerName="berth"))
+
+        async def add_runs():
+            async with admin(cluster) as api:
+                await add_pod(api, "shop", "runtime-1", {"runs": 1})
+                await api.create(run_manifest("shop", "job"))
+
+        asyncio.run(add_runs())
+        yield cluster
+
+
+@pytest.fixture
+def cluster(full):
+    """`full`, with a fresh heartbeat of its Runtime Pod."""
+    path = f"{PODS.format('shop')}/runtime-1"
+    stored = full.call("GET", path)
+    full.call("PUT", f"{path}/status", {**stored, "status": {**stored["status"], **alive()}})
+    return full
+
+
+VERBS = {
+    "why pod/web": NO_FIT,
+    "why pod/ours": "fits on n1",
+    "why job": "fits on runtime-1",
+    "why group/g": "lacks 1 member",
+    "explain pod/web": "InsufficientCPU",
+    "describe node/n1": "big",
+    "describe group/g": "gang of 2",
+    "get pods -A": "big",
+    "get groups": "PodGroup",
+    "get pending": "pod/ours",
+    "filter pod/web": "InsufficientCPU",
+    "score job": "runtime-1",
+    "plan job pod/ours --dry-run": "pod/ours: fits on n1",
+    "simulate pod/web --add node/n1=1": "on n1-new-1",
+    "top": "nodes",
+    "version": "server: none",
+    "dump - --no-redact": "web",
+    "watch decisions": "",
+}
+
+
+@pytest.mark.parametrize(("line", "want"), VERBS.items(), ids=list(VERBS))
+def test_every_read_only_verb_answers_without_a_write(cluster, line, want):
+    result = ask(line, kubeconfig_of(cluster, EVERYTHING))
+    assert result.exit_code == 0, result.stderr
+    assert want in result.stdout
+    assert "warning" not in result.stderr
+    assert "not tried yet" not in result.stdout, "a snapshot does not know the real queue"
+    assert {each["verb"] for each in audited(cluster.folder)} <= {"get", "list"}
+
+
+FOR_PODS = ["pods", "nodes", "namespaces", "csinodes", "persistentvolumes", "persistentvolumeclaims"]
+GROUPS = ["podgroups", "compositepodgroups"]
+RIGHTS = {
+    "runs-do-not-matter-to-a-pod": (FOR_PODS + GROUPS, [], "why pod/web", NO_FIT, ""),
+    "no-runs": (FOR_PODS, [], "why job", None, "error: you may not list runs.kruntimes.io"),
+    "no-runs-in-an-overview": (FOR_PODS, [], "top", "nodes", "warning: what is shown of Runs may be wrong"),
+    "no-groups": (FOR_PODS, [], "why group/g", None, "error: you may not list podgroups.scheduling.k8s.io"),
+    "no-volumes": (["pods", "nodes"], [], "why pod/web", NO_FIT, "so the volumes of Pods are not evaluated"),
+    "no-nodes": (["pods"], [], "why pod/web", None, "error: you may not list nodes: to compute the free resources"),
+    "pods-of-one-namespace": (["nodes"], ["pods"], "why pod/web", None, "may not list pods outside namespace shop"),
+    "namespace-is-enough-for-a-run": ([], EVERYTHING, "why job", "fits on runtime-1", "only in namespace shop"),
+    "namespace-is-enough-for-a-list": ([], ["pods"], "get pods", "web", ""),
+    "namespace-is-not-all": ([], ["pods"], "get pods -A", None, "error: you may not list pods"),
+    "nothing": ([], [], "top", None, "error: you may not list nodes or pods"),
+}
+
+
+@pytest.mark.parametrize(("everywhere", "in_shop", "line", "answer", "said"), RIGHTS.values(), ids=RIGHTS)
+def test_missing_rights_are_named(cluster, everywhere, in_shop, line, answer, said):
+    result = ask(line, kubeconfig_of(cluster, everywhere, in_shop))
+    assert said in result.stderr if said else result.stderr == ""
+    if answer is None:
+        assert (result.exit_code, result.stdout, result.stderr.count("\n")) == (1, "", 1)
+    else:
+        assert result.exit_code == 0
+        assert answer in result.stdout
+
+
+def test_all_pages_are_read(cluster, monkeypatch):
+    monkeypatch.setattr("berth_server.kube.snapshot.PAGE", 2)
+    assert len(ask("get pods -A -o name", cluster.kubeconfig()).stdout.split()) == 6
+
+
+def test_bad_credentials_are_one_error(cluster):
+    path = cluster.kubeconfig()
+    path.write_text(path.read_text().replace(cluster.tokens["admin"], "expired"))
+    result = ask("get pods", path)
+    assert (result.exit_code, result.stderr.count("\n")) == (1, 1)
+    assert "401 Unauthorized" in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("code", "retry_after", "times", "exit_code"),
+    [(429, "1", 1, 0), (429, "1", 4, 1), (500, "", 1, 1)],
+    ids=["throttled-once", "throttled-always", "failure"],
+)
+async def test_only_throttling_is_retried(cluster, code, retry_after, times, exit_code):
+    async def refuse(exchange):
+        await exchange.reply(code, {"message": "busy"}, retry_after=retry_after)
+
+    async with proxying(cluster) as proxy:
+        proxy.on(lambda request: request.is_list_of("pods"), refuse, times=times)
+        result = await asyncio.to_thread(ask, "get pods", cluster.kubeconfig(server=proxy.url))
+    assert result.exit_code == exit_code
+    assert (f"cannot list pods: busy ({code})" in result.stderr) == bool(exit_code)
+
+
+async def test_a_terminal_shows_progress(cluster):
+    shown = asyncio.Event()
+
+    async def hold(exchange):
+        await shown.wait()
+        await passing(exchange)
+
+    async with proxying(cluster) as proxy:
+        proxy.on(lambda request: request.is_list_of("pods"), hold)
+        line = f"why pod/web -n shop --timeout 60s --kubeconfig {cluster.kubeconfig(server=proxy.url)}"
+        with on_terminal(line, server="") as screen:
+            await asyncio.to_thread(screen.until, b"listing the cluster: ")
+            shown.set()
+            await asyncio.to_thread(screen.until, b"\r\x1b[KPending")

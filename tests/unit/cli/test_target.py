@@ -1,0 +1,139 @@
+"""What a command talks to: a server, or the cluster of a kubeconfig."""
+
+import socket
+
+import pytest
+import yaml
+
+from berth.cli.session import Session
+from tests.unit.cli.asking import berth
+
+KUBECONFIG = {
+    "current-context": "dev",
+    "clusters": [{"name": "c", "cluster": {"server": "https://unused.invalid"}}],
+    "contexts": [
+        {"name": "dev", "context": {"cluster": "c", "namespace": "of-dev"}},
+        {"name": "prod", "context": {"cluster": "c", "namespace": "of-prod"}},
+        {"name": "plain", "context": {"cluster": "c"}},
+    ],
+}
+PLUGIN = "kubectl-berth"
+PROD = "contexts: {prod: {server: 'prod:1', namespace: ours}}\n"
+
+
+@pytest.fixture
+def default_address(monkeypatch):
+    """Move the default address to a port of this test, which refuses connections until `listen` is called."""
+    with socket.socket() as ours:
+        ours.bind(("127.0.0.1", 0))
+        monkeypatch.setattr("berth.cli.settings.DEFAULT_SERVER", f"127.0.0.1:{ours.getsockname()[1]}")
+        yield ours
+
+
+@pytest.fixture
+def chosen(tmp_path, monkeypatch, default_address):
+    """Run a command up to its first call; return (the server or kubeconfig context, the namespace), or the error."""
+    sessions = []
+
+    def record(session, *_):
+        sessions.append(session)
+        raise SystemExit(0)
+
+    monkeypatch.setattr(Session, "_run", record)
+    (tmp_path / "kube").write_text(yaml.safe_dump(KUBECONFIG))
+
+    def run(line, config="", **environment):
+        environment.setdefault("KUBECONFIG", str(tmp_path / "kube"))
+        if config:
+            (tmp_path / "berth").write_text(config)
+            environment["BERTH_CONFIG"] = str(tmp_path / "berth")
+        program, *words = line.format(kube=tmp_path / "kube").split()
+        result = berth(*words, program=program, **environment)
+        if not sessions:
+            return result.exit_code, result.stderr
+        source, settings = sessions[0].kubernetes, sessions[0].settings
+        server = "default server" if settings.server.startswith("127.") else settings.server
+        return sessions[0].cluster or server if source is None else f"kube {source.context}".strip(), settings.namespace
+
+    return run
+
+
+CHOICES = {
+    "berth-never-falls-back": ("berth why a", {}, ("default server", "default")),
+    "explicit": ("berth why a --cluster kubernetes", {}, ("kube", "of-dev")),
+    "kubeconfig-implies-it": ("berth why a --kubeconfig {kube}", {"KUBECONFIG": None}, ("kube", "of-dev")),
+    "explicit-over-variable": ("berth why a --cluster kubernetes", {"BERTH_SERVER": "s:1"}, ("kube", "of-dev")),
+    "kube-context": ("berth why a --cluster kubernetes --context prod", {"config": PROD}, ("kube prod", "of-prod")),
+    "berth-context": ("berth why a --context prod", {"config": PROD}, ("prod:1", "ours")),
+    "no-namespace": ("berth why a --cluster kubernetes --context plain", {}, ("kube plain", "default")),
+    "namespace-option": ("berth why a --cluster kubernetes -n x", {"BERTH_NAMESPACE": "y"}, ("kube", "x")),
+    "namespace-variable": ("berth why a --cluster kubernetes", {"BERTH_NAMESPACE": "y"}, ("kube", "y")),
+    "plugin": (f"{PLUGIN} why a", {}, ("kube", "of-dev")),
+    "plugin-kube-context": (f"{PLUGIN} why a --context prod", {}, ("kube prod", "of-prod")),
+    "plugin-berth-context": (f"{PLUGIN} why a --context prod", {"config": PROD}, ("prod:1", "ours")),
+    "plugin-unused-context": (f"{PLUGIN} why a", {"config": PROD}, ("kube", "of-dev")),
+    "plugin-current-context": (f"{PLUGIN} why a", {"config": PROD + "current-context: prod"}, ("prod:1", "ours")),
+    "plugin-context-variable": (f"{PLUGIN} why a", {"config": PROD, "BERTH_CONTEXT": "prod"}, ("prod:1", "ours")),
+    "plugin-server-option": (f"{PLUGIN} why a -s s:1", {}, ("s:1", "default")),
+    "plugin-server-variable": (f"{PLUGIN} why a", {"BERTH_SERVER": "s:1"}, ("s:1", "default")),
+    "plugin-files": (f"{PLUGIN} why a --cluster x.yaml", {}, ("x.yaml", "default")),
+    "plugin-dump": (f"{PLUGIN} dump -", {}, ("default server", "default")),
+    "plugin-bind": (f"{PLUGIN} bind a b", {}, ("default server", "default")),
+    "plugin-reserving-plan": (f"{PLUGIN} plan a", {}, ("default server", "of-dev")),
+    "plugin-dry-run": (f"{PLUGIN} plan a --dry-run", {}, ("kube", "of-dev")),
+    "plugin-watch": (f"{PLUGIN} get pods -w", {}, ("default server", "of-dev")),
+}
+
+
+@pytest.mark.parametrize(("line", "given", "want"), CHOICES.values(), ids=CHOICES)
+def test_choice(chosen, line, given, want):
+    assert chosen(line, **given) == want
+
+
+@pytest.mark.parametrize(
+    ("flags", "want"), [("", ("default server", "default")), ("--context prod", ("kube prod", "of-prod"))]
+)
+def test_plugin_prefers_a_server_at_the_default_address(chosen, default_address, flags, want):
+    default_address.listen()
+    assert chosen(f"{PLUGIN} why a {flags}") == want
+
+
+REFUSALS = {
+    "bind": ("berth bind a b --cluster kubernetes", 2, "bind needs a Berth server, and --cluster only reads"),
+    "reserve": ("berth reserve a b --cluster kubernetes", 2, "reserve needs a Berth server"),
+    "release": ("berth release a --kubeconfig {kube}", 2, "release needs a Berth server"),
+    "plan": ("berth plan a --cluster kubernetes", 2, "--cluster is read-only: add --dry-run"),
+    "watch": ("berth get pods -w --cluster kubernetes", 2, "-w needs a server"),
+    "with-server": ("berth why a --cluster kubernetes -s s:1", 2, "leave out --server"),
+    "with-files": ("berth why a --cluster x.yaml --kubeconfig {kube}", 2, "goes with --cluster kubernetes"),
+    "no-file": ("berth why a --kubeconfig {kube}.gone", 1, "there is no kubeconfig file"),
+    "no-context": ("berth why a --cluster kubernetes --context x", 1, "there is no context 'x'"),
+    "plugin-no-context": (f"{PLUGIN} why a --context x", 1, "found no Berth server, and cannot read the cluster"),
+}
+
+
+@pytest.mark.parametrize(("line", "code", "want"), REFUSALS.values(), ids=REFUSALS)
+def test_refusal(chosen, line, code, want):
+    got, message = chosen(line)
+    assert (got, message.count("\n")) == (code, 1)
+    assert want in message
+
+
+@pytest.mark.parametrize("line", ["berth why a --cluster kubernetes", f"{PLUGIN} why a"])
+def test_without_the_server_extra(chosen, monkeypatch, line):
+    def missing(name):
+        raise ImportError(name)
+
+    monkeypatch.setattr("berth.embedded.import_module", missing)
+    code, message = chosen(line)
+    assert code == 1
+    assert message.endswith("pip install 'berth-scheduler[server]'\n")
+
+
+def test_an_unreachable_api_server_is_one_error(tmp_path, default_address):
+    url = f"https://127.0.0.1:{default_address.getsockname()[1]}"
+    path = tmp_path / "kube"
+    path.write_text(yaml.safe_dump({**KUBECONFIG, "clusters": [{"name": "c", "cluster": {"server": url}}]}))
+    result = berth("why", "pod/a", "--kubeconfig", str(path))
+    assert (result.exit_code, result.stdout, result.stderr.count("\n")) == (1, "", 1)
+    assert result.stderr.startswith(f"error: cannot read the cluster of {path}: no connection to {url}")
