@@ -5,6 +5,8 @@ import multiprocessing
 import os
 from concurrent.futures import ProcessPoolExecutor
 
+import pytest
+
 import berth
 from tests.e2e.process import resident_bytes, serving
 
@@ -48,6 +50,7 @@ def growth(address: str, server: int) -> dict[str, int]:
     return asyncio.run(measure())
 
 
+@pytest.mark.slow
 def test_ten_thousand_cancelled_calls_leak_nothing() -> None:
     """The client is a fresh process, because memory that other tests have freed would hide a leak."""
     with (

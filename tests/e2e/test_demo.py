@@ -39,6 +39,7 @@ def test_the_outcome_is_the_golden_one(examples: Path) -> None:
     assert done.stdout.endswith("demo: ok, the outcome is byte for byte quickstart.golden\n")
 
 
+@pytest.mark.slow
 def test_a_difference_fails_until_it_is_accepted(examples: Path) -> None:
     """A diff and exit code 1; `--golden update` writes what was done."""
     golden = examples / "quickstart.golden"

@@ -75,6 +75,7 @@ async def everything(client: berth.Client) -> AsyncIterator[RunSummary]:
 
 
 @pytest.mark.timeout(120 + 10 * KILLS)
+@pytest.mark.slow
 async def test_killed_drivers(tmp_path: Path) -> None:
     """Two drive at once and die, between Plan and Bind and between Bind and Done; each Run is placed exactly once."""
     rng = random.Random(base_seed())

@@ -11,6 +11,7 @@ INPUTS = 3000
 GROWTH = 64 * 2**20
 
 
+@pytest.mark.slow
 def test_nothing_breaks_the_server(seed: int) -> None:
     """No bug is answered or logged, both ports live on, and the memory is what it was."""
     with with_two_ports() as server:

@@ -62,6 +62,7 @@ def flags(**given: str) -> list[str]:
         pytest.param({"cluster": "/no/such.yaml"}, "/no/such.yaml: No such file or directory", id="no-manifest"),
     ],
 )
+@pytest.mark.slow
 def test_a_wrong_value_is_named(given: dict[str, str], want_sentence: str) -> None:
     """Which flag or file, and what it must be."""
     with process(*flags(**given)) as server:
@@ -91,6 +92,7 @@ def test_a_wrong_command_line_is_a_usage_error() -> None:
         assert server.stderr().splitlines()[-1].startswith("Error: No such option")
 
 
+@pytest.mark.slow
 def test_two_servers_do_not_share_a_port() -> None:
     """The second one says so; the first one lives on."""
     with serving() as (_, address):
@@ -116,6 +118,7 @@ def test_a_socket_that_nobody_listens_on_is_replaced(sockets: Path) -> None:
         assert check_health(channel) == "SERVING"
 
 
+@pytest.mark.slow
 def test_a_socket_in_use_is_left_to_its_owner(sockets: Path) -> None:
     """The second server says so; the first one can still be reached there."""
     address = f"unix://{sockets / 'berth.sock'}"

@@ -3,12 +3,15 @@
 import json
 from pathlib import Path
 
+import pytest
+
 from berth import SyncClient
 from tests.e2e.load import write_cluster
 from tests.e2e.process import serving
 from tests.unit.cli.asking import berth
 
 
+@pytest.mark.slow
 def test_live_dumps_replay_identically(tmp_path: Path) -> None:
     """Runs are placed, start and finish while the dumps are taken; the second one is of a ring that has wrapped."""
     cluster, dumps = tmp_path / "cluster.json", {300: tmp_path / "early.json", 2200: tmp_path / "late.json"}

@@ -41,6 +41,7 @@ def test_same_seed_same_world() -> None:
     assert random_world(7) != random_world(8)
 
 
+@pytest.mark.slow
 def test_worlds_are_well_formed(sample: list[tuple[World, list[Verdict]]]) -> None:
     """Objects are JSON with unique names and UIDs, and what is judged or reserved exists."""
     for world, _ in sample:

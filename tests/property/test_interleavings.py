@@ -7,12 +7,13 @@ import pytest
 
 from tests.conftest import base_seed
 from tests.property.interleavings import CHANGES, ONE_RUN, TWO_RUNS, Search
+from tests.sampling import sampled
 
 DRIVER = ("driver",)
 BOTH = ("driver", "client")
 LEAST_STATES = 80
 PAIRS = 8
-"""Of the 45 pairs of changes, new ones with every seed."""
+"""Of the 45 pairs of changes, drawn with the seed."""
 
 
 def pairs() -> list[tuple[str, str]]:
@@ -20,7 +21,7 @@ def pairs() -> list[tuple[str, str]]:
     return Random(base_seed()).sample(list(combinations(CHANGES, 2)), PAIRS)
 
 
-@pytest.mark.parametrize("change", [pytest.param(change, id=change) for change in CHANGES])
+@pytest.mark.parametrize("change", sampled(CHANGES))
 async def test_one_run_and_one_change(change: str) -> None:
     """The driver binds one Run, and somebody changes the API once, at any moment."""
     search = Search(ONE_RUN, DRIVER, [change], most=8)
@@ -28,6 +29,7 @@ async def test_one_run_and_one_change(change: str) -> None:
     assert search.states >= LEAST_STATES
 
 
+@pytest.mark.slow
 async def test_one_run_and_two_owners() -> None:
     """The driver and a client want the same Run."""
     search = Search(ONE_RUN, BOTH, [], most=8)
@@ -35,6 +37,7 @@ async def test_one_run_and_two_owners() -> None:
     assert search.states >= LEAST_STATES
 
 
+@pytest.mark.slow
 async def test_two_runs_and_one_slot() -> None:
     """The driver and a client want the slot, each for any of two Runs."""
     search = Search(TWO_RUNS, BOTH, [], most=5)

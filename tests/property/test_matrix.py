@@ -3,6 +3,8 @@
 from collections import Counter
 from random import Random
 
+import pytest
+
 from berth_server.placement.advice import ExplainQuestion
 from berth_server.placement.advise.matrix import matrix
 from berth_server.placement.questions import ExistingItem
@@ -21,6 +23,7 @@ WORLDS = 250
 ALL = 1000
 
 
+@pytest.mark.slow
 def test_the_matrix_agrees_with_the_oracle() -> None:
     """Every rejection of every filter, every score of what no filter rejects, the best first."""
     rejected_twice = 0

@@ -16,10 +16,10 @@ from tests.oracle.rules import Verdict, judge
 from tests.oracle.scores import PodScore
 from tests.oracle.worlds import REQUIRED_FEATURES, World, features, random_world
 from tests.property.engine_worlds import micros, reader_of
+from tests.sampling import sampled
 
 CHUNKS = int(os.environ.get("BERTH_ORACLE_CHUNKS", "20"))
 WORLDS_A_CHUNK = 260
-FAST_CHUNKS = 2
 LEAST_SHARE = 0.05
 
 
@@ -83,10 +83,7 @@ def oracle_verdict(world: World, key: tuple[str, str]) -> Verdict:
     return judge(world.objects, world.as_of, key, reserved=world.reserved, unbound=world.unbound)
 
 
-@pytest.mark.parametrize(
-    "chunk",
-    [pytest.param(chunk, marks=[pytest.mark.slow] if chunk >= FAST_CHUNKS else []) for chunk in range(CHUNKS)],
-)
+@pytest.mark.parametrize("chunk", sampled(range(CHUNKS)))
 def test_engine_agrees_with_the_oracle(chunk: int) -> None:
     """On every random world the engine and the oracle give one answer, whatever the order in which kinds are listed."""
     first = base_seed() + chunk * WORLDS_A_CHUNK
@@ -101,6 +98,7 @@ def test_engine_agrees_with_the_oracle(chunk: int) -> None:
             assert engine_verdict(reader, world, key) == want, f"world {seed}, Run {key}"
 
 
+@pytest.mark.slow
 def test_the_worlds_cover_what_they_promise() -> None:
     """Each situation that the rules speak of occurs in at least 5 % of the worlds of this run."""
     seen: dict[str, int] = dict.fromkeys(REQUIRED_FEATURES, 0)

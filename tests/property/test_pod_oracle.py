@@ -10,13 +10,14 @@ from tests.oracle.pods.random_pods import pod
 from tests.oracle.pods.rules import WEIGHTS, judge
 from tests.oracle.pods.worlds import nominate, world
 from tests.property.pod_service import PodService, objects_of
+from tests.sampling import sampled
 
 CHUNKS, WORLDS_A_CHUNK = 8, 50
 NEVER_ON_AN_API_SERVER = {"OtherNode", "InvalidNode", "ClaimNotFound"}
 """Reasons of Pods that name their Node, of manifests that no API server takes, and of claims that are gone."""
 
 
-@pytest.mark.parametrize("chunk", range(CHUNKS))
+@pytest.mark.parametrize("chunk", sampled(range(CHUNKS), 2))
 async def test_the_service_agrees_with_the_oracle(chunk: int) -> None:
     """Pods that are placed one after another, some of one class, each where the oracle has its best Nodes."""
     for number in range(chunk * WORLDS_A_CHUNK, (chunk + 1) * WORLDS_A_CHUNK):

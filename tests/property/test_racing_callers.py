@@ -34,7 +34,7 @@ from tests.unit.rpc.rig import details_of, socket_in
 
 CHUNK = 25
 CROWD = 1
-CHUNKS = 2
+CHUNKS = 1
 SLOW_CHUNKS = 20
 Json = dict[str, Any]
 METRICS = new_metrics()

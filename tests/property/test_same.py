@@ -17,9 +17,10 @@ from berth_server.state.pool import NOT_ADVERTISED, Pool
 from tests.builders import DEFAULT_PROFILE, avoids, item, joins, selector, term
 from tests.conftest import base_seed
 from tests.property.same_world import LABELS, NAMESPACES, POD_NAMES, ChangingCluster
+from tests.sampling import sampled
 
 STEPS = 250
-WORLDS, FAST_WORLDS = 3, 1
+WORLDS = 3
 SELECTORS = (
     EVERYTHING,
     selector(app="web"),
@@ -157,10 +158,7 @@ def live(cluster: ChangingCluster, steps: int, name: str) -> None:
             assert followed[part] == want, f"{name}, step {step}: {part}"
 
 
-@pytest.mark.parametrize(
-    "world",
-    [pytest.param(world, marks=[pytest.mark.slow] if world >= FAST_WORLDS else []) for world in range(WORLDS)],
-)
+@pytest.mark.parametrize("world", sampled(range(WORLDS)))
 def test_following_events_is_the_same_as_starting_anew(world: int) -> None:
     """After every single step all that the state shows and decides equals a rebuild from the objects it was told."""
     seed = base_seed() + world

@@ -368,7 +368,7 @@ async def test_own_message_wakes_nobody() -> None:
 # --- random worlds -------------------------------------------------------------------------------------------------
 
 WORLDS = 15
-CHUNKS = 4
+CHUNKS = 2
 SLOW_CHUNKS = 16
 EVENTS = 25
 METRICS = new_metrics()
