@@ -116,7 +116,7 @@ def counted(pod: Json, one: Json, others: list[Json]) -> int:
     """Count the Pods that a constraint counts."""
     selector = one.get("labelSelector")
     keys = [key for key in one.get("matchLabelKeys", []) if key in labels(pod)]
-    if selector is None or (not selector.get("matchLabels") and not selector.get("matchExpressions") and not keys):
+    if selector is None:
         return 0
     return sum(
         other["metadata"]["namespace"] == pod["metadata"]["namespace"]

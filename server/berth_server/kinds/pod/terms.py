@@ -10,7 +10,7 @@ from enum import Enum
 from typing import Any, Final
 
 from berth_server.objects.faults import INVALID_AFFINITY, Faults
-from berth_server.objects.selectors import EVERYTHING, NOTHING, Operator, Requirement, Selector, compile_selector
+from berth_server.objects.selectors import NOTHING, Operator, Requirement, Selector, compile_selector
 
 INVALID_SPREAD: Final = "InvalidTopologySpread"
 HOSTNAME: Final = "kubernetes.io/hostname"
@@ -66,11 +66,6 @@ class Spread:
     min_domains: int = 1
     honors_affinity: bool = True
     honors_taints: bool = False
-
-    @property
-    def counted(self) -> Selector:
-        """The Pods of the namespace that are counted. An empty selector counts none (kube-scheduler's rule)."""
-        return NOTHING if self.selector == EVERYTHING else self.selector
 
 
 @dataclass(frozen=True, slots=True)

@@ -138,6 +138,8 @@ CASES: Final = [
         changed("PersistentVolume", "v1", {"metadata": {"labels": {"topology.kubernetes.io/zone": "a"}}}),
     ),
     ("MissingTopologyLabel", [node_json()], {"topologySpreadConstraints": [SPREAD]}, labels(zone="a")),
+    # An empty selector counts all Pods of the namespace.
+    ("TopologySpread", [ZONED, EMPTY_ZONE, WEB], {"topologySpreadConstraints": [SPREAD]}, gone()),
     (
         "TopologySpread",
         [ZONED, EMPTY_ZONE, WEB],

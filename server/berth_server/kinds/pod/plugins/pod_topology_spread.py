@@ -120,7 +120,7 @@ def _judge(needs: PodNeeds, item: Item, view: View) -> Codes:
 
 
 def _count(spread: Spread, item: Item, view: View) -> Int64s:
-    return view.counts(spread.counted, item.namespace, leaving=False)
+    return view.counts(spread.selector, item.namespace, leaving=False)
 
 
 def _labelled(spreads: Sequence[Spread], view: View) -> Mask:
