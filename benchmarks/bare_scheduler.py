@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 import uvloop
 
-from berth_server.kube.connection import JSON_TYPE
+from berth_server.kube.client.connection import JSON_TYPE
 from tests.cluster.api import JSON, Api, connected, path_of
 from tests.cluster.berth import PATIENCE
 from tests.cluster.rate import assign

@@ -40,7 +40,7 @@ def reserved(engine: Engine, state: ClusterState, asked: Item, takers: Iterator[
         taker = next(takers)
         state.unhold(taker.uid)
         state.hold(taker, view.columns.uids[row])
-        state.take_facts()
+        state.take_events()
         return row
 
     return work

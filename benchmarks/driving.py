@@ -9,21 +9,21 @@ from prometheus_client import CollectorRegistry
 
 from benchmarks.measure import Figure
 from benchmarks.worlds import KINDS, POOL, SCHEME, STAMP, pods, runs
+from berth_server.api.ports import ObjectRef, Outgoing
 from berth_server.app.dump_records import RECORDS
 from berth_server.app.wiring import engines_of, metrics_of
 from berth_server.config.file import Config
 from berth_server.driver.loop import Driver
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.run.kind import RunKind
-from berth_server.kube.embedded import EmbeddedStore
+from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.writer import StatusWriter
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.clock import SystemClock
 from berth_server.objects.decode import version_of
 from berth_server.objects.timestamps import micros
-from berth_server.placement.decide.read import Identity
-from berth_server.placement.ports import ObjectRef, Outgoing
-from berth_server.placement.service import PlacementService, Surroundings
+from berth_server.placement.context.reader import Replica
+from berth_server.placement.service import Dependencies, PlacementService
 
 PODS, RUNS = 100, 5_000
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
@@ -50,7 +50,7 @@ def service_of(store: EmbeddedStore, kinds: Kinds = KINDS, *, standing: bool = T
     """Return placement over `store`, as the server wires it; `standing`: heartbeats do not expire."""
     engines = engines_of(Config(), kinds)
     return PlacementService(
-        Surroundings(
+        Dependencies(
             store=store,
             writer=StatusWriter(store, lambda: NOW),
             kinds=kinds,
@@ -59,7 +59,7 @@ def service_of(store: EmbeddedStore, kinds: Kinds = KINDS, *, standing: bool = T
             metrics=metrics_of(CollectorRegistry(), kinds, engines),
             log=Silent(),
             jitter=lambda: 0.0,
-            identity=Identity("bench"),
+            identity=Replica("bench"),
             dump_records=RECORDS,
             standing_at=micros(STAMP) if standing else None,
         )

@@ -9,10 +9,10 @@ from collections.abc import Iterator
 from benchmarks.driving import Silent, service_of
 from benchmarks.measure import Figure
 from benchmarks.worlds import SCHEME, pods, runs
+from berth_server.api.ports import ObjectRef
 from berth_server.driver.loop import Driver
-from berth_server.kube.embedded import EmbeddedStore
+from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.objects.item import Item
-from berth_server.placement.ports import ObjectRef
 from berth_server.placement.service import PlacementService
 
 WAITING = (10, 1_000, 100_000)

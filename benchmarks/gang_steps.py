@@ -17,7 +17,7 @@ from benchmarks.worlds import Json
 from berth_server.driver.loop import Driver
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.kind import PodKind
-from berth_server.kube.embedded import EmbeddedStore
+from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from berth_server.observability.collector import Collector, reading_much
 from berth_server.placement.service import PlacementService
@@ -59,7 +59,7 @@ async def _measure(things: list[Json]) -> float:
         await service.start()
         state = service.core.state
         # Laying out a pool is a cost of the start, whoever asks first.
-        service.core.reader.look(next(iter(state.items.values()))).choose()
+        service.core.reader.new_cycle(next(iter(state.items.values()))).choose()
     collecting = asyncio.create_task(Collector(time.monotonic, Silent()).run())
     _, longest = await timed(_place(service))
     collecting.cancel()

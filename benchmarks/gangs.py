@@ -10,10 +10,10 @@ from benchmarks.node_decisions import node_state, pod_item
 from benchmarks.worlds import KINDS, POOL, item, state_of
 from berth_server.framework.engine import Engine
 from berth_server.framework.profile import build
-from berth_server.groups.evaluation import evaluate
-from berth_server.groups.ground import Ground
-from berth_server.groups.outcome import Outcome
-from berth_server.groups.tree import Leaf
+from berth_server.groups.algorithm.context import PlacementContext
+from berth_server.groups.algorithm.evaluation import evaluate
+from berth_server.groups.model.outcome import Outcome
+from berth_server.groups.model.tree import Leaf
 from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
@@ -58,7 +58,7 @@ def _in_racks(state: ClusterState) -> ClusterState:
     for number, candidate in enumerate(list(state.candidates.values())):
         labels = {**(candidate.labels or {}), RACK: f"rack-{number * RACKS // CANDIDATES:02}"}
         state.put_candidate(replace(candidate, labels=labels), monotonic=0.0, wall=0)
-    state.take_facts()
+    state.take_events()
     return state
 
 
@@ -68,7 +68,7 @@ def _figure(name: str, state: ClusterState, members: Sequence[Item], *, fits: bo
     engines = {kind.NAME: Engine(build("default", (), kind.PLUGINS)) for kind in kinds}
 
     def work() -> None:
-        outcome = _at_once(evaluate(Ground(state, engines, kinds, Trial(state)), gang))
+        outcome = _at_once(evaluate(PlacementContext(state, engines, kinds, Trial(state)), gang))
         assert (outcome.fits, len(outcome.tried)) == (fits, RACKS)
 
     value = rate(work)

@@ -11,10 +11,10 @@ from benchmarks.measure import Figure, timed
 from benchmarks.memory import RUNS, RUNTIME_PODS
 from benchmarks.worlds import SCHEME, pods, runs
 from berth_server.driver.loop import Driver
-from berth_server.kube.embedded import EmbeddedStore
+from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.observability.collector import reading_much
-from berth_server.placement.decide.diagnosis import NOTHING_TO_JUDGE
-from berth_server.placement.history import results
+from berth_server.placement.context import decision_results
+from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.service import PlacementService
 from berth_server.state import journal
 
@@ -49,10 +49,10 @@ async def _place_all(service: PlacementService) -> None:
 async def _recording() -> list[Figure]:
     service = await _started(100, PLACED)
     core, (seconds, _) = service.core, await timed(_place_all(service))
-    cycle = core.reader.look(next(iter(core.state.items.values())))
+    cycle = core.reader.new_cycle(next(iter(core.state.items.values())))
 
     def record() -> None:
-        core.decisions.record(cycle.item, results.of_cycle(cycle, 0, NOTHING_TO_JUDGE), "driver", "default")
+        core.decisions.record(cycle.item, decision_results.of_cycle(cycle, 0, EMPTY_DIAGNOSIS), "driver", "default")
         for _ in range(3):
             core.state.journal.append((core.state.generation, journal.Table.ITEMS, cycle.item.uid, cycle.item))
 

@@ -10,8 +10,8 @@ import uvloop
 from benchmarks.driving import service_of
 from benchmarks.measure import Figure
 from benchmarks.worlds import SCHEME, pods, runs
-from berth_server.kube.embedded import EmbeddedStore
-from berth_server.placement import paging
+from berth_server.api import paging
+from berth_server.kube.memory.store import EmbeddedStore
 
 RUNS, PODS = 100_000, 10
 

@@ -26,15 +26,15 @@ from benchmarks import node_worlds, worlds
 from benchmarks.driving import service_of
 from benchmarks.measure import Figure, timed
 from benchmarks.worlds import Json, runs
+from berth_server.api.ports import Listing, WatchEvent
 from berth_server.framework.kinds import Kinds
-from berth_server.kube.connection import Answer
-from berth_server.kube.embedded import EmbeddedStore
-from berth_server.kube.informer import PAGE, listings_of
-from berth_server.kube.pages import page_of
+from berth_server.kube.client.connection import Response
+from berth_server.kube.informer.informer import PAGE, listings_of
+from berth_server.kube.informer.pages import page_of
+from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from berth_server.observability.collector import PERIOD_SECONDS, Collector, reading_much
-from berth_server.placement.events.ingest import Ingest
-from berth_server.placement.ports import Listing, WatchEvent
+from berth_server.placement.context.ingest import Ingest
 
 RUNS, RUNTIME_PODS = 100_000, 10_000
 PODS, NODES = 150_000, 5_000
@@ -87,7 +87,7 @@ class _Paged(EmbeddedStore):
         file.seek(0)
         first = True
         while line := file.readline():
-            for listing in listings_of(page_of(Answer(200, line)), kind, self._decoder, first=first):
+            for listing in listings_of(page_of(Response(200, line)), kind, self._decoder, first=first):
                 yield listing
             first = False
 

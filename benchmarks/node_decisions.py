@@ -61,12 +61,14 @@ def node_state() -> ClusterState:
         # As in a StatefulSet, no two have the same labels: the worst case for counting matches.
         running["metadata"]["labels"]["apps.kubernetes.io/pod-index"] = str(number)
         state.put_item(_seen_as(Item, "Pod", running))
-    state.take_facts()
+    state.take_events()
     return state
 
 
 def _seen_as(what: type[T], resource: str, raw: Json) -> T:
-    found = KINDS["Pod"].see(SCHEME.decoder.decode(resource, json.dumps(raw).encode()), monotonic=0.0, before=None)
+    found = KINDS["Pod"].translate(
+        SCHEME.decoder.decode(resource, json.dumps(raw).encode()), monotonic=0.0, before=None
+    )
     assert isinstance(found, what)
     return found
 

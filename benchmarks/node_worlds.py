@@ -5,11 +5,11 @@ from typing import Any, Final
 
 from benchmarks.worlds import MANAGED_FIELDS, STAMP, Json
 from berth_server.framework.kinds import Kinds
-from berth_server.kinds.pod.eligibility import Claims
+from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import PodKind
 from berth_server.kube.scheme import Scheme
 
-KINDS: Final = Kinds([PodKind(Claims(frozenset({"berth"})))])
+KINDS: Final = Kinds([PodKind(Ownership(frozenset({"berth"})))])
 SCHEME: Final = Scheme(KINDS.followed, KINDS.decoder)
 HOST, ZONE = "kubernetes.io/hostname", "topology.kubernetes.io/zone"
 IMAGES: Final = 50

@@ -13,7 +13,7 @@ import uvloop
 from benchmarks.measure import Figure
 from benchmarks.worlds import Json
 from berth_server.observability.collector import reading_much
-from berth_server.placement.work.sweep import PERIOD_SECONDS
+from berth_server.placement.recovery.sweep import PERIOD_SECONDS
 from tests.group_objects import RACK, member_pod, pod_group, stage
 from tests.harness import Harness
 from tests.pods import node_json, pod_json

@@ -22,8 +22,8 @@ from benchmarks import node_worlds
 from benchmarks.driving import service_of
 from benchmarks.measure import Figure
 from benchmarks.worlds import MANAGED_FIELDS, SCHEME, Json, pods
-from berth_server.kube.embedded import EmbeddedStore
-from berth_server.kube.watchlines import LineSplitter, event_of
+from berth_server.kube.informer.watchlines import LineSplitter, event_of
+from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.objects.decode import Decoder
 from berth_server.objects.timestamps import format_time
 from berth_server.placement.service import PlacementService
@@ -121,7 +121,7 @@ def _feed(service: PlacementService, decoder: Decoder, kind: str, stream: list[b
     for chunk in stream:
         for line in splitter.feed(chunk):
             ingest.apply(event_of(kind, line, decoder))
-        service.core.reader.let_time_pass()
+        service.core.reader.run_due_timers()
 
 
 def _stream(event: str, objects: Iterator[Json]) -> list[bytes]:

@@ -76,7 +76,7 @@ def state_of(candidates: int, *, odd: bool = False, seed: int = 1) -> ClusterSta
         )
         use = {"runs": rng.randrange(1, 48), "gpu": rng.randrange(0, 6), "memory": rng.randrange(2**32, 2**33)}
         state.put_item(item(f"busy-{number}", use, assigned_uid=uid))
-    state.take_facts()
+    state.take_events()
     return state
 
 

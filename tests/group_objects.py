@@ -3,8 +3,8 @@
 from typing import Any
 
 from berth_server.framework.kinds import Kinds
-from berth_server.groups.objects import follows
-from berth_server.kinds.pod.eligibility import Claims
+from berth_server.groups.model.objects import follows
+from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import PodKind
 from berth_server.kinds.run.kind import RunKind
 from berth_server.kinds.run.objects import GROUP_ANNOTATION
@@ -84,7 +84,7 @@ def member_pod(name: str, group: str = "g", **more: Any) -> Json:
     return pod_json(name, schedulingGroup={"podGroupName": group}, **more)
 
 
-async def stage(*things: Json, claims: Claims = SCHEDULING, followed: bool = True, held: bool = False) -> Harness:
+async def stage(*things: Json, claims: Ownership = SCHEDULING, followed: bool = True, held: bool = False) -> Harness:
     """Start a service with Runs, Pods and their groups."""
     kinds = Kinds([RunKind(), PodKind(claims)], FOLLOWED if followed else ())
     return await Harness(

@@ -11,6 +11,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from prometheus_client import CollectorRegistry
 
+from berth_server.api import results
+from berth_server.api.ports import EventType, ObjectRef, WatchEvent
+from berth_server.api.requests import BindRequest, ExistingItem, PlanRequest, ReserveRequest
 from berth_server.app.dump_records import RECORDS
 from berth_server.driver.loop import OWNER, Driver
 from berth_server.framework.engine import Engine
@@ -18,8 +21,8 @@ from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import Profile, build
 from berth_server.kinds.run.objects import RUNTIMED_READY
 from berth_server.kinds.run.plugins import PLUGINS
-from berth_server.kube.embedded import EmbeddedStore
-from berth_server.kube.mergepatch import merge_patch
+from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from berth_server.kube.writer import StatusWriter
 from berth_server.objects.candidate import CandidateRef
@@ -27,11 +30,8 @@ from berth_server.objects.item import Item
 from berth_server.objects.timestamps import instant
 from berth_server.observability.metrics import Metrics
 from berth_server.observability.tracing import NoTracer, Tracer
-from berth_server.placement import answers
-from berth_server.placement.decide.read import Identity
-from berth_server.placement.ports import EventType, ObjectRef, WatchEvent
-from berth_server.placement.questions import BindQuestion, ExistingItem, PlanQuestion, ReserveQuestion
-from berth_server.placement.service import PlacementService, Surroundings
+from berth_server.placement.context.reader import Replica
+from berth_server.placement.service import Dependencies, PlacementService
 from berth_server.state.reservations import Reservation
 from tests.builders import KINDS, NOW
 from tests.fakes.clock import FakeClock, rest
@@ -92,7 +92,7 @@ class Harness:
         self.standing_at = standing_at if standing else None
         self.writer = StatusWriter(self.store, lambda: instant(self.clock.wall()))
         self.service = PlacementService(
-            Surroundings(
+            Dependencies(
                 store=self.store,
                 writer=self.writer,
                 kinds=kinds,
@@ -101,7 +101,7 @@ class Harness:
                 metrics=self.metrics,
                 log=self.log,
                 jitter=lambda: 0.0,
-                identity=Identity("test", leader=leader),
+                identity=Replica("test", leader=leader),
                 dump_records=RECORDS,
                 standing_at=self.standing_at,
                 tracer=tracer or NoTracer(),
@@ -268,17 +268,17 @@ class Harness:
 
     # --- questions ---------------------------------------------------------------------------------------------
 
-    async def plan(self, name: str, *, owner: str = OWNER, namespace: str = "ns", **more: Any) -> answers.PlanResult:
+    async def plan(self, name: str, *, owner: str = OWNER, namespace: str = "ns", **more: Any) -> results.PlanOutcome:
         """Plan a Run and return the result."""
-        return (await self.service.plan(PlanQuestion(self.run(name, namespace), owner, **more))).result
+        return (await self.service.plan(PlanRequest(self.run(name, namespace), owner, **more))).result
 
     async def reserve(
         self, name: str, pod: str = "p1", *, owner: str = OWNER, namespace: str = "ns", **more: Any
-    ) -> answers.ReservationInfo:
+    ) -> results.ReservationInfo:
         """Reserve room for a Run on a Pod."""
-        question = ReserveQuestion(self.run(name, namespace), self.pod(pod, namespace), owner, **more)
+        question = ReserveRequest(self.run(name, namespace), self.pod(pod, namespace), owner, **more)
         return (await self.service.reserve(question)).reservation
 
-    async def bind(self, reservation_id: str, *, owner: str = OWNER, **more: Any) -> answers.BindAnswer:
+    async def bind(self, reservation_id: str, *, owner: str = OWNER, **more: Any) -> results.BindResult:
         """Bind a reservation."""
-        return await self.service.bind(BindQuestion(reservation_id, owner, **more))
+        return await self.service.bind(BindRequest(reservation_id, owner, **more))

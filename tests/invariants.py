@@ -81,7 +81,7 @@ def check_judged(harness: Harness) -> None:
 def check_same(harness: Harness) -> None:
     """SAME: the state that grew event by event equals one that is told everything at once, in another order."""
     everything = (
-        kind.see(resource, monotonic=harness.clock.monotonic(), before=None)
+        kind.translate(resource, monotonic=harness.clock.monotonic(), before=None)
         for resources in reversed(harness.seen.values())
         for resource in reversed(resources.values())
         for kind, _ in harness.kinds.followers(resource.kind)
@@ -169,7 +169,7 @@ def misses(harness: Harness) -> list[str]:
         if core.reservations.of_item(item.uid) is not None or not _eligible(harness, item):
             continue
         state = core.queue.state_of(item.uid)
-        cycle = core.reader.look(item)
+        cycle = core.reader.new_cycle(item)
         if (cycle.filter() == 0).any() and (state is None or state.name == "UNSCHEDULABLE"):
             found.append(f"{item.name} ({state}) at {now}")
     return found
@@ -177,7 +177,7 @@ def misses(harness: Harness) -> list[str]:
 
 def _eligible(harness: Harness, item: Item) -> bool:
     core = harness.core
-    return core.standing(item) is None and not core.kind(item).caveats(item, core.state.view(item))
+    return core.ineligibility(item) is None and not core.kind(item).caveats(item, core.state.view(item))
 
 
 def _active(harness: Harness) -> Amounts:

@@ -1,6 +1,6 @@
 """A listing whole, for tests that do not care in how many pages it comes."""
 
-from berth_server.placement.ports import Listing, Store
+from berth_server.api.ports import Listing, Store
 
 
 async def listed(store: Store, kind: str) -> Listing:

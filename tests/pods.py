@@ -3,20 +3,20 @@
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+from berth_server.api.requests import ExistingItem
 from berth_server.framework.engine import Engine
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import build
-from berth_server.kinds.pod.eligibility import Claims
+from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import PodKind
 from berth_server.kinds.run.kind import RunKind
-from berth_server.placement.questions import ExistingItem
 from tests.builders import Json, ago, metadata
 from tests.harness import PROFILE, Harness, new_metrics
 
 OURS: Final = "berth"
 POD_PROFILE: Final = build("default", (), PodKind.PLUGINS)
 ENGINES: Final = {"Run": Engine(PROFILE), "Pod": Engine(POD_PROFILE)}
-SCHEDULING: Final = Claims(frozenset({OURS}))
+SCHEDULING: Final = Ownership(frozenset({OURS}))
 
 
 def pod_json(
@@ -78,7 +78,7 @@ def claim_json(name: str, volume: str = "", namespace: str = "ns") -> Json:
     return {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": meta, "spec": spec}
 
 
-async def stage(*things: Json, claims: Claims = SCHEDULING, held: bool = False) -> Harness:
+async def stage(*things: Json, claims: Ownership = SCHEDULING, held: bool = False) -> Harness:
     """Start a service with Runs and Pods."""
     kinds = Kinds([RunKind(), PodKind(claims)])
     metrics = new_metrics(kinds, POD_PROFILE)

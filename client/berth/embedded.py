@@ -29,7 +29,7 @@ async def serving(cluster: str, *, driver: bool = False) -> AsyncIterator[str]:
 @asynccontextmanager
 async def running(cluster: str, *, driver: bool) -> AsyncIterator[Any]:
     """Do the same, but give the server's `EmbeddedCluster`, through which `berth.testing` changes objects."""
-    server = _server_module("embedded")
+    server = _server_module("server")
     async with AsyncExitStack() as stack:
         try:
             served = await stack.enter_async_context(server.serving(cluster, driver=driver))
@@ -40,7 +40,7 @@ async def running(cluster: str, *, driver: bool) -> AsyncIterator[Any]:
 
 def context_namespace(kubeconfig: str, context: str) -> str:
     """Return the namespace of a kubeconfig context; empty if it has none. Raises EmbeddedError."""
-    server = _server_module("embedded_kubernetes")
+    server = _server_module("kubernetes")
     try:
         return str(server.namespace_of(kubeconfig, context))
     except server.StartError as error:
@@ -68,7 +68,7 @@ async def snapshot(
         seconds: The timeout of each list request.
         progress: Called with a line that describes the current step; with an empty one if nothing may be shown.
     """
-    server = _server_module("embedded_kubernetes")
+    server = _server_module("kubernetes")
     opened = server.serving(
         kubeconfig, context, namespace=namespace, subjects=subjects, seconds=seconds, progress=progress
     )
@@ -101,6 +101,6 @@ async def replay(
 
 def _server_module(name: str) -> Any:
     try:
-        return import_module(f"berth_server.app.{name}")
+        return import_module(f"berth_server.app.embedded.{name}")
     except ImportError as error:
         raise EmbeddedError(MISSING) from error

@@ -99,7 +99,7 @@ class Agreement:
         said = await self._said(shape["metadata"]["namespace"], look)
         objects = await self._objects()
         service = PodService()
-        service.see(objects)
+        service.translate(objects)
         got, chosen = await service.judge(shape["metadata"]["namespace"], look)
         asked = next(each for each in objects if each["kind"] == "Pod" and each["metadata"]["name"] == look)
         want = judge(_world_of(objects), asked)

@@ -9,12 +9,12 @@ from typing import Any
 
 import msgspec
 
+from berth_server.api.ports import ObjectRef
+from berth_server.kube.client.api_errors import write_failure
+from berth_server.kube.client.connection import MERGE_PATCH, Connection
+from berth_server.kube.client.credentials import Source
 from berth_server.kube.cluster import KubernetesStore
-from berth_server.kube.connection import MERGE_PATCH, Connection
-from berth_server.kube.credentials import Source
-from berth_server.kube.verdicts import write_failure
 from berth_server.objects.clock import SystemClock
-from berth_server.placement.ports import ObjectRef
 from tests.builders import SCHEME
 from tests.cluster.processes import Cluster
 from tests.fakes.log import NullLog

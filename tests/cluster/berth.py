@@ -11,8 +11,8 @@ from berth_server.app.wiring import Parts, build_parts
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
 from berth_server.driver.loop import Driver
+from berth_server.inspection import gauges
 from berth_server.observability.collector import reading_much
-from berth_server.placement.show import gauges
 from tests.fakes.log import NullLog
 
 PATIENCE = 60.0

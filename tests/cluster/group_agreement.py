@@ -12,9 +12,10 @@ from typing import Final
 import pytest
 
 from berth_server.framework.cycle import Ranked
-from berth_server.groups import assembly, evaluation
-from berth_server.groups.conditions import INITIALLY_SCHEDULED
-from berth_server.kinds.pod.eligibility import Claims
+from berth_server.groups.algorithm import evaluation
+from berth_server.groups.model import assembly
+from berth_server.groups.status.conditions import INITIALLY_SCHEDULED
+from berth_server.kinds.pod.eligibility import Ownership
 from tests.cluster.api import JSON
 from tests.group_objects import stage
 from tests.property.group_worlds import no_shapes
@@ -26,7 +27,7 @@ EARLY: Final = "invalid before it is ready"
 UNDECIDED: Final = "too many ties to tell"
 DIFFERENT: Final = "different"
 MAX_RUNS: Final = 64
-_CLAIMS: Final = Claims(frozenset({"default-scheduler"}))
+_CLAIMS: Final = Ownership(frozenset({"default-scheduler"}))
 
 
 @dataclass(frozen=True)

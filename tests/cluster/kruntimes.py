@@ -13,9 +13,9 @@ from typing import Any
 
 import msgspec
 
+from berth_server.api.ports import ConflictError, NotFoundError
 from berth_server.objects.conditions import OwnCondition, with_own
 from berth_server.objects.timestamps import format_time
-from berth_server.placement.ports import ConflictError, NotFoundError
 from tests.cluster.api import JSON, Api
 
 HEARTBEAT_SECONDS = 4.0

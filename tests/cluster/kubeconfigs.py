@@ -8,8 +8,8 @@ from typing import Final
 
 import yaml
 
-from berth_server.kube.connection import Connection
-from berth_server.kube.credentials import Source
+from berth_server.kube.client.connection import Connection
+from berth_server.kube.client.credentials import Source
 from tests.cluster.api import JSON, Api
 from tests.cluster.processes import Cluster
 

@@ -8,8 +8,9 @@ from contextlib import asynccontextmanager
 
 import msgspec
 
+from berth_server.api.ports import EventType, GoneError, WatchEvent
 from berth_server.framework.kinds import Kinds
-from berth_server.kinds.pod.eligibility import Claims
+from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import PodKind
 from berth_server.kinds.run.item import item_of
 from berth_server.kinds.run.kind import RunKind
@@ -17,7 +18,6 @@ from berth_server.kinds.run.objects import Run
 from berth_server.kube.cluster import KubernetesStore
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.resources import Pod, Resource
-from berth_server.placement.ports import EventType, GoneError, WatchEvent
 from tests.cluster.api import JSON, connected
 from tests.cluster.berth import until
 from tests.cluster.processes import Cluster
@@ -25,7 +25,7 @@ from tests.fakes.log import NullLog
 from tests.harness import new_metrics
 
 Amounts = Mapping[str, int]
-KINDS = Kinds([RunKind(), PodKind(Claims())])
+KINDS = Kinds([RunKind(), PodKind(Ownership())])
 SCHEME = Scheme(KINDS.followed, KINDS.decoder)
 JSON_STORAGE = ("--storage-media-type=application/json",)
 
@@ -43,7 +43,7 @@ class Ledger:
         self._holds: dict[str, tuple[str, Amounts]] = {}
         self._placed: dict[str, dict[int, str]] = {}
 
-    def see(self, event: WatchEvent) -> tuple[str, int] | None:
+    def translate(self, event: WatchEvent) -> tuple[str, int] | None:
         """Assert ONE, and return (UID, attempt) if the event is a new assignment."""
         assert event.resource is not None
         uid, (attempt, candidate, amounts) = event.resource.metadata.uid, _assignment(event.resource)
@@ -119,7 +119,7 @@ class Observer:
         """Replay: use never exceeds capacity, no (UID, attempt) is assigned twice. Return what was assigned."""
         ledger, assigned = Ledger(self.capacity), Counter[tuple[str, int]]()
         for event in self.events:
-            if key := ledger.see(event):
+            if key := ledger.translate(event):
                 assigned[key] += 1
         assert not ledger.overcommits, f"CAP: {ledger.overcommits}"
         return assigned

@@ -16,8 +16,8 @@ from typing import Self
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from berth_server.kube.connection import UNACKNOWLEDGED_SECONDS, WRITE_CONNECT_SECONDS
-from berth_server.kube.election import Timing
+from berth_server.kube.client.connection import UNACKNOWLEDGED_SECONDS, WRITE_CONNECT_SECONDS
+from berth_server.kube.election.election import Timing
 from tests.cluster.berth import until
 from tests.cluster.processes import Cluster, free_port
 from tests.cluster.proxy import Exchange, Fault, Proxy, Request, passing, pooling, proxying

@@ -16,8 +16,8 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from berth_server.kube.connection import CONNECTIONS
-from berth_server.kube.election import Timing
+from berth_server.kube.client.connection import CONNECTIONS
+from berth_server.kube.election.election import Timing
 from tests.cluster.berth import until
 from tests.cluster.binaries import Binaries
 from tests.cluster.faults import failing, hanging

@@ -26,13 +26,13 @@ async def soak(binaries: Binaries, folder: Path, faults: list[str], load: float,
     """Play the faults and print the report, also after a violation; return whether work always went on in time."""
     async with scene_on(binaries, folder, load=load, seed=seed) as scene:
         scene.random.shuffle(faults)
-        began, arrivals = time.monotonic(), load * sum(RATES.values())
+        began, handlers = time.monotonic(), load * sum(RATES.values())
         try:
             for place, fault in enumerate(faults, 1):
                 outcome = await scene.play(fault)
                 print(f"{place}/{len(faults)} after {time.monotonic() - began:.0f} s: {outcome}", flush=True)
                 await asyncio.sleep(scene.random.uniform(0, 2))
-                await until(lambda: len(scene.tenant.waiting) <= 2 * arrivals, "the backlog is placed", patience=300)
+                await until(lambda: len(scene.tenant.waiting) <= 2 * handlers, "the backlog is placed", patience=300)
         finally:
             print(report(scene, time.monotonic() - began))
         assert len(scene.tenant.ledger.overcommits) == sum(each.overcommits for each in scene.outcomes)

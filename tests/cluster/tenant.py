@@ -12,9 +12,9 @@ from itertools import count
 from math import inf
 from typing import Any, Final
 
+from berth_server.api.ports import EventType, KubeError, NotFoundError, ObjectRef
 from berth_server.config.file import Config
 from berth_server.config.kinds import PodsConfig
-from berth_server.placement.ports import EventType, KubeError, NotFoundError, ObjectRef
 from tests.cluster.api import JSON, Api, admin, path_of
 from tests.cluster.berth import PATIENCE, until
 from tests.cluster.kruntimes import add_pod, beating, run_manifest
@@ -73,12 +73,12 @@ class Tenant:
         None arrives while `backlog` items of its kind are unassigned, so that a slow machine is not swamped.
         """
         over = asyncio.Event()
-        arrivals = [self.begin(self._arrive(kind, rate, backlog, over)) for kind, rate in rates.items()]
+        handlers = [self.begin(self._arrive(kind, rate, backlog, over)) for kind, rate in rates.items()]
         try:
             yield
         finally:
             over.set()
-            await asyncio.wait(arrivals)
+            await asyncio.wait(handlers)
 
     async def next_bind(self, kind: str = "") -> float:
         """Wait for the next assignment of a kind (default: of any); return when it was seen."""
@@ -118,7 +118,7 @@ class Tenant:
                     continue
                 if event.type is EventType.ADDED:
                     self.waiting.add(metadata.uid)
-                if self.ledger.see(event):
+                if self.ledger.translate(event):
                     self.assigned[kind] += 1
                     self.waiting.discard(metadata.uid)
                     if metadata.name.startswith("load-"):

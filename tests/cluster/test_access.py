@@ -14,14 +14,14 @@ from google.protobuf.json_format import ParseDict
 from berth.v1.group_service_pb2_grpc import GroupServiceStub
 from berth.v1.inspection_service_pb2_grpc import InspectionServiceStub
 from berth.v1.placement_service_pb2_grpc import PlacementServiceStub
+from berth_server.auth import rights as named
+from berth_server.auth.doorman import RIGHT_SECONDS, TOKEN_SECONDS
 from berth_server.objects.access import Right
-from berth_server.rpc.access import rights as named
-from berth_server.rpc.access.doorman import RIGHT_SECONDS, TOKEN_SECONDS
 from tests.cluster.api import Api, admin
 from tests.cluster.identities import add_account, grant, signed, token_of
 from tests.cluster.processes import Cluster
 from tests.e2e.process import Process, process
-from tests.unit.rpc.access.test_checked import method_of
+from tests.unit.auth.test_authorizing import method_of
 
 pytestmark = pytest.mark.cluster
 OK, DENIED, UNKNOWN = "allowed", "PERMISSION_DENIED", "UNAUTHENTICATED"

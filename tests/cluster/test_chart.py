@@ -16,15 +16,15 @@ from grpc_health.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
 from grpc_health.v1.health_pb2_grpc import HealthStub
 
 from berth.cli.findings import State
+from berth_server.api.ports import ConflictError
 from berth_server.app.doctor import examine
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
 from berth_server.kube.checkup import Checkup, NeededRight
-from berth_server.kube.connection import Connection
-from berth_server.kube.credentials import Source
-from berth_server.kube.election import LeaseRecord
-from berth_server.kube.lease import LEASES, LeaseClient
-from berth_server.placement.ports import ConflictError
+from berth_server.kube.client.connection import Connection
+from berth_server.kube.client.credentials import Source
+from berth_server.kube.election.election import LeaseRecord
+from berth_server.kube.election.lease import LEASES, LeaseClient
 from tests.chart.binaries import Binaries
 from tests.chart.conftest import chart, tools
 from tests.chart.rendering import CHART, Chart, Rendered

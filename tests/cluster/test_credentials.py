@@ -14,11 +14,11 @@ from urllib.parse import urlsplit
 import pytest
 import trustme
 
-from berth_server.kube import connection as connections
-from berth_server.kube import credentials
-from berth_server.kube.connection import JSON_TYPE, Connection
-from berth_server.kube.credentials import CredentialsError, Source
-from berth_server.placement.ports import RefusedError
+from berth_server.api.ports import RefusedError
+from berth_server.kube.client import connection as connections
+from berth_server.kube.client import credentials
+from berth_server.kube.client.connection import JSON_TYPE, Connection
+from berth_server.kube.client.credentials import CredentialsError, Source
 from tests.cluster.api import JSON, Api
 from tests.cluster.berth import until
 from tests.cluster.kubeconfigs import Plugin, kubeconfig, unverified, user_of, whoami

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from berth_server.placement.bind import brakes
+from berth_server.placement.context import breaker
 from tests.cluster.api import Api
 from tests.cluster.berth import Berth, serving, until
 from tests.cluster.faults import WRITE_FAULTS, Shuffled, answering, listing_as_of
@@ -122,7 +122,7 @@ async def test_a_right_is_taken_away(shared_cluster: Cluster, kind: str, lost: s
         async with tenant.loaded({kind: 15, other: 5}, backlog=9):
             await tenant.next_bind(kind)
             await tenant.api.send("PUT", f"{RBAC}/clusterroles/{name}", role(name, kept))
-            await until(lambda: bool(berth.core.brakes.reason()), "the brake engages")
+            await until(lambda: bool(berth.core.breaker.reason()), "the brake engages")
             brake = (await berth.service.inspector.server_info()).brake
             assert "refused 20 binds" in brake
             assert f"check the rights on {lost}" in brake
@@ -134,7 +134,7 @@ async def test_a_right_is_taken_away(shared_cluster: Cluster, kind: str, lost: s
             given_back, refused = berth.core.clock.monotonic(), refusals(berth)
             print(f"first {kind} bound {await tenant.next_bind(kind) - given_back:.1f} s after the right came back")
             # Counted in probes, so that a busy machine changes nothing. One may race with the authorizer's cache.
-            assert (refusals(berth) - refused + 1) * brakes.PROBE_SECONDS <= 10
+            assert (refusals(berth) - refused + 1) * breaker.PROBE_SECONDS <= 10
         await check_drained(tenant, berth)
         assert not (await berth.service.inspector.server_info()).brake
         assert [said["reason"] for line, said in berth.log.lines if line == "the driver stops taking keys"] == [brake]

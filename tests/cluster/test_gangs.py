@@ -4,10 +4,10 @@ import time
 
 import pytest
 
+from berth_server.api.ports import ObjectRef
 from berth_server.config.file import Config
 from berth_server.config.groups import GroupsConfig
 from berth_server.kinds.run.objects import GROUP_ANNOTATION
-from berth_server.placement.ports import ObjectRef
 from tests.cluster.api import JSON, Api, admin
 from tests.cluster.berth import serving, until
 from tests.cluster.kruntimes import alive, beating, in_parallel, run_manifest

@@ -9,7 +9,7 @@ import pytest
 
 import berth
 from berth.v1 import inspection_service_pb2 as pb
-from berth_server.placement.ports import ObjectRef
+from berth_server.api.ports import ObjectRef
 from tests.cluster.api import admin
 from tests.cluster.kruntimes import beating
 from tests.cluster.observer import observing, until_phase

@@ -4,13 +4,13 @@ from typing import Any
 
 import pytest
 
+from berth_server.api.group_results import GroupOutcome, PlanGroupResult
+from berth_server.api.ports import ObjectRef
+from berth_server.api.requests import GroupRef, PlanGroupRequest
 from berth_server.config.file import Config
 from berth_server.config.groups import GroupsConfig
 from berth_server.config.kinds import PodsConfig
 from berth_server.objects.conditions import read_conditions
-from berth_server.placement.group_answers import GroupOutcome, PlanGroupAnswer
-from berth_server.placement.ports import ObjectRef
-from berth_server.placement.questions import GroupRef, PlanGroupQuestion
 from tests.cluster.api import Api, admin
 from tests.cluster.berth import Berth, serving, until
 from tests.cluster.processes import Cluster
@@ -53,10 +53,10 @@ async def create_member(api: Api, namespace: str, name: str, group: str) -> int:
     return int(made["metadata"]["resourceVersion"])
 
 
-async def ask(berth: Berth, namespace: str, version: int = 0) -> PlanGroupAnswer:
+async def ask(berth: Berth, namespace: str, version: int = 0) -> PlanGroupResult:
     """Ask about the root, once the Pod of that version is seen."""
     assert await berth.core.ingest.wait_for("Pod", version, berth.core.clock.monotonic() + 30)
-    return await berth.service.plan_group(PlanGroupQuestion(GroupRef("CompositePodGroup", namespace, "training")))
+    return await berth.service.plan_group(PlanGroupRequest(GroupRef("CompositePodGroup", namespace, "training")))
 
 
 async def check_placed(cluster: Cluster, api: Api, namespace: str) -> None:

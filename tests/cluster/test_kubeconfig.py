@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 import pytest
 import yaml
 
-from berth_server.kube.connection import Connection
-from berth_server.kube.credentials import CredentialsError, Source
-from berth_server.placement.ports import KubeError
+from berth_server.api.ports import KubeError
+from berth_server.kube.client.connection import Connection
+from berth_server.kube.client.credentials import CredentialsError, Source
 from tests.chart.conftest import tools
 from tests.cluster.api import Api
 from tests.cluster.kubeconfigs import SELF_REVIEWS

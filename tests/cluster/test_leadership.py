@@ -11,7 +11,7 @@ import grpc
 import pytest
 
 import berth
-from berth_server.placement.questions import BindQuestion, ExistingItem, PlanQuestion
+from berth_server.api.requests import BindRequest, ExistingItem, PlanRequest
 from tests.cluster.api import JSON, Api, admin, path_of
 from tests.cluster.berth import serving, until
 from tests.cluster.binaries import Binaries
@@ -55,8 +55,8 @@ async def test_a_write_in_flight_at_a_stop_is_counted(shared_cluster: Cluster) -
             await until(in_flight.is_set, "the old leader's write is in flight")
             await tenant.create("Run", "b")
             async with serving(shared_cluster.kubeconfig(), driven=False) as new:
-                planned = await new.service.plan(PlanQuestion(ExistingItem("Run", tenant.namespace, "b"), "caller"))
-                await new.service.bind(BindQuestion(planned.reservation_id, "caller"))
+                planned = await new.service.plan(PlanRequest(ExistingItem("Run", tenant.namespace, "b"), "caller"))
+                await new.service.bind(BindRequest(planned.reservation_id, "caller"))
                 resumed.set()
                 await until(lambda: new.metric("berth_overcommits_total") == 1, "the overcommit is counted")
                 assert new.metric("berth_overcommitted_candidates") == 1

@@ -5,15 +5,15 @@ from collections.abc import AsyncIterator
 
 import pytest
 
+from berth_server.api.ports import ObjectRef
 from berth_server.config.file import Config
 from berth_server.config.kinds import PodsConfig
 from berth_server.framework.kinds import Kinds
-from berth_server.kinds.pod.eligibility import Claims
+from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import PodKind
 from berth_server.kube.cluster import KubernetesStore
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.clock import SystemClock
-from berth_server.placement.ports import ObjectRef
 from tests.cluster.api import JSON, Api, admin
 from tests.cluster.berth import serving, until
 from tests.cluster.processes import Cluster
@@ -34,7 +34,7 @@ class TestContract(BindContract):
     @pytest.fixture
     async def subject(self, shared_cluster: Cluster) -> AsyncIterator[BindSubject]:
         """A namespace of its own."""
-        kinds = Kinds([PodKind(Claims())])
+        kinds = Kinds([PodKind(Ownership())])
         metrics = new_metrics(kinds)
         scheme = Scheme(kinds.followed, kinds.decoder)
         async with admin(shared_cluster) as api:

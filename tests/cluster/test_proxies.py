@@ -7,9 +7,9 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from berth_server.kube.connection import JSON_TYPE, Connection
-from berth_server.kube.credentials import Source
-from berth_server.placement.ports import RefusedError
+from berth_server.api.ports import RefusedError
+from berth_server.kube.client.connection import JSON_TYPE, Connection
+from berth_server.kube.client.credentials import Source
 from tests.cluster.connect_proxy import ConnectProxy, running_proxy
 from tests.cluster.kubeconfigs import kubeconfig, whoami
 from tests.cluster.proxy import passing, proxying

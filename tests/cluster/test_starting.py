@@ -11,10 +11,10 @@ import trustme
 import yaml
 
 from berth_server.config.file import Config
-from berth_server.kube import connection as connections
-from berth_server.kube import informer
-from berth_server.kube.connection import Connection
-from berth_server.kube.credentials import Source
+from berth_server.kube.client import connection as connections
+from berth_server.kube.client.connection import Connection
+from berth_server.kube.client.credentials import Source
+from berth_server.kube.informer import informer
 from berth_server.objects.decode import version_of
 from berth_server.objects.resources import Node
 from tests.cluster.api import JSON, WritableKubernetesStore, admin

@@ -5,12 +5,12 @@ from collections.abc import Callable
 
 import pytest
 
-from berth_server.kube.connection import MERGE_PATCH
+from berth_server.api import results
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.requests import BindRequest, ExistingItem, PlanRequest
+from berth_server.kube.client.connection import MERGE_PATCH
 from berth_server.objects.candidate import CandidateRef
-from berth_server.placement import answers
-from berth_server.placement.failures import PlacementError, Reason
-from berth_server.placement.questions import BindQuestion, ExistingItem, PlanQuestion
-from berth_server.placement.work import reporter
+from berth_server.placement.status import reporter
 from tests.cluster.api import JSON, path_of
 from tests.cluster.berth import PATIENCE, Berth, serving, until
 from tests.cluster.faults import answering, failing, landing, resetting
@@ -30,9 +30,9 @@ def named(here: World, name: str) -> ExistingItem:
     return ExistingItem("Run", here.namespace, name)
 
 
-async def planned(here: World, berth: Berth, name: str, hold: float = 30.0) -> answers.PlanResult:
+async def planned(here: World, berth: Berth, name: str, hold: float = 30.0) -> results.PlanOutcome:
     """Plan a Run, and hold its room for so many seconds."""
-    return (await berth.service.plan(PlanQuestion(named(here, name), OWNER, hold=hold))).result
+    return (await berth.service.plan(PlanRequest(named(here, name), OWNER, hold=hold))).result
 
 
 async def until_says(here: World, name: str, what: str) -> None:
@@ -63,13 +63,13 @@ async def test_a_hold_ends_at_its_moment(shared_cluster: Cluster) -> None:
         await here.create("b")
         async with serving(here.cluster.kubeconfig(), driven=False) as berth:
             held = await planned(here, berth, "a", hold=1.0)
-            assert isinstance(held, answers.Reserved)
-            assert isinstance(await planned(here, berth, "b"), answers.Unschedulable)
+            assert isinstance(held, results.Reserved)
+            assert isinstance(await planned(here, berth, "b"), results.Unschedulable)
             (reservation,) = berth.core.reservations
             await until(lambda: berth.core.clock.monotonic() >= reservation.held_until, "the hold is over")
-            assert isinstance(await planned(here, berth, "b"), answers.Reserved)
+            assert isinstance(await planned(here, berth, "b"), results.Reserved)
             with pytest.raises(PlacementError) as caught:
-                await berth.service.bind(BindQuestion(held.reservation.id, OWNER))
+                await berth.service.bind(BindRequest(held.reservation.id, OWNER))
             assert caught.value.reason is Reason.UNKNOWN_RESERVATION
             assert [each.item.name for each in berth.core.reservations] == ["b"]
 
@@ -79,7 +79,7 @@ async def test_who_waits_for_a_hold_is_woken_by_its_end(shared_cluster: Cluster)
     async with world(shared_cluster) as here:
         await here.create("a")
         async with serving(here.cluster.kubeconfig(), driven=False) as berth:
-            assert isinstance(await planned(here, berth, "a", hold=3.0), answers.Reserved)
+            assert isinstance(await planned(here, berth, "a", hold=3.0), results.Reserved)
             await here.create("b")
             driving = asyncio.create_task(berth.driver.run())
             await here.until_waits(berth, "b")
@@ -145,7 +145,7 @@ async def test_one_run_that_is_refused_for_ever(shared_cluster: Cluster) -> None
             where = CandidateRef(pod["metadata"]["name"], pod["metadata"]["uid"])
             for _ in range(REFUSALS):
                 with pytest.raises(PlacementError) as caught:
-                    await berth.service.bind(BindQuestion((named(here, "bad"), where), OWNER))
+                    await berth.service.bind(BindRequest((named(here, "bad"), where), OWNER))
                 assert caught.value.reason is Reason.BIND_REFUSED
             driving = asyncio.create_task(berth.driver.run())
             for number in range(10):
@@ -153,7 +153,7 @@ async def test_one_run_that_is_refused_for_ever(shared_cluster: Cluster) -> None
             await until(lambda: berth.scheduled == 10, "the younger ones are placed")
             await until_says(here, "bad", "the API server refuses the assignment: 422 Invalid")
             await until_event(here, "bad", "not this one")
-            assert not berth.core.brakes.reason()
+            assert not berth.core.breaker.reason()
             driving.cancel()
             await asyncio.gather(driving, return_exceptions=True)
 

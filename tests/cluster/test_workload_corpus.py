@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from berth.workload import RELEASES
-from berth_server.placement.ports import KubeError
+from berth_server.api.ports import KubeError
 from tests.cluster.api import admin
 from tests.cluster.binaries import RELEASE, marks_of, require
 from tests.cluster.corpus import Question, moved

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import pytest
 
 from berth_server.kube import cluster as kube_cluster
-from berth_server.placement.work.shown import shown_row
+from berth_server.placement.queueing.pending_rows import shown_row
 from berth_server.state.reservations import State
 from tests.cluster.api import JSON, Api
 from tests.cluster.berth import Berth, serving, until

@@ -16,10 +16,10 @@ import pytest
 
 from berth_server.app.dump_records import RECORDS
 from berth_server.config.file import CertificateUser
-from berth_server.placement.history import format1
-from berth_server.placement.history.dump import Dump, read, write
-from berth_server.placement.history.encoding import Encoder, decode
-from berth_server.placement.history.registry import Record, Registry
+from berth_server.inspection.replay import format1
+from berth_server.inspection.replay.dump import Dump, read, write
+from berth_server.inspection.replay.encoding import Encoder, decode
+from berth_server.inspection.replay.registry import Record, Registry
 from tests.unit.cli.asking import berth
 from tests.unit.docs.markdown import ROOT
 from tools.compat import snapshot

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
+from berth_server.api.ports import ConflictError, NotFoundError, ObjectRef, Store
 from berth_server.kinds.pod.objects import Pod
 from berth_server.objects.decode import version_of
-from berth_server.placement.ports import ConflictError, NotFoundError, ObjectRef, Store
 
 JSON = dict[str, Any]
 

@@ -1,4 +1,4 @@
-"""What `placement.ports.Store` promises, as tests that the embedded store and a real API server must both pass.
+"""What `api.ports.Store` promises, as tests that the embedded store and a real API server must both pass.
 
 An implementation gets its suite by a subclass whose name starts with Test and which has a fixture `subject`. The tests
 use only what both can do, so writes that are not in the Protocol go through `WritableStore`.
@@ -13,18 +13,10 @@ from typing import Any, Protocol
 import msgspec
 import pytest
 
+from berth_server.api.ports import ConflictError, EventType, GoneError, NotFoundError, ObjectRef, Store, WatchEvent
 from berth_server.kinds.run.objects import Run
 from berth_server.objects.decode import version_of
 from berth_server.objects.resources import Pod, Resource
-from berth_server.placement.ports import (
-    ConflictError,
-    EventType,
-    GoneError,
-    NotFoundError,
-    ObjectRef,
-    Store,
-    WatchEvent,
-)
 from tests.listing import listed
 
 JSON = dict[str, Any]

@@ -5,9 +5,9 @@ from itertools import count
 from random import Random
 from typing import Final
 
-from berth_server.kube.connection import MERGE_PATCH
-from berth_server.kube.embedded import EmbeddedStore
-from berth_server.placement.ports import ObjectRef
+from berth_server.api.ports import ObjectRef
+from berth_server.kube.client.connection import MERGE_PATCH
+from berth_server.kube.memory.store import EmbeddedStore
 from tests.builders import Json, avoids, pod, run, term
 from tests.cluster.api import Api
 from tests.cluster.kruntimes import alive, in_parallel

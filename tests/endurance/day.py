@@ -22,7 +22,7 @@ from berth_server.config.file import Config
 from berth_server.config.groups import GroupsConfig
 from berth_server.config.settings import Settings
 from berth_server.driver.loop import Driver
-from berth_server.kube.embedded import EmbeddedStore
+from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.objects.timestamps import format_time, instant
 from berth_server.observability.exposition import serve_metrics
 from berth_server.rpc.server import build_server

@@ -10,10 +10,10 @@ from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from berth_server.api.ports import KubeError, Listing, ObjectRef, OutcomeUnknownError, WatchEvent
 from berth_server.kinds.run.objects import Run
-from berth_server.kube.embedded import EmbeddedStore
+from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.objects.resources import Resource
-from berth_server.placement.ports import KubeError, Listing, ObjectRef, OutcomeUnknownError, WatchEvent
 
 
 @dataclass(eq=False)
@@ -29,7 +29,7 @@ class HeldWrite:
 
 
 class GatedStore:
-    """Implements `placement.ports.Store` over an API, with the failures that the test puts there.
+    """Implements `api.ports.Store` over an API, with the failures that the test puts there.
 
     `failures` are raised by the next writes, which do not land, `read_failures` by the next reads.
     `assigned` counts the assignments that landed by (UID of the item, attempt), `written` all writes that landed. While

@@ -4,9 +4,9 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
-from berth_server.kube.election import LeaseRecord
-from berth_server.kube.verdicts import UnavailableError
-from berth_server.placement.ports import ConflictError, KubeError, NotFoundError
+from berth_server.api.ports import ConflictError, KubeError, NotFoundError
+from berth_server.kube.client.api_errors import UnavailableError
+from berth_server.kube.election.election import LeaseRecord
 
 Sleep = Callable[[float], Awaitable[None]]
 

@@ -8,30 +8,30 @@ from typing import Any
 
 from msgspec import structs
 
+from berth_server.api import explanation, group_results, requests, results, simulation
+from berth_server.api.decisions import DecisionsRequest, DecisionsResult
+from berth_server.api.ports import LEASE_SECONDS
 from berth_server.objects.candidate import CandidateRef, PoolKey
 from berth_server.objects.selectors import EVERYTHING, Selector
-from berth_server.placement import advice, answers, group_answers, questions, simulation
-from berth_server.placement.decisions import DecisionsAnswer, DecisionsQuestion
-from berth_server.placement.ports import LEASE_SECONDS
 
 EVALUATED_AT = datetime(2026, 3, 1, 12, 0, 0, 250_000, tzinfo=UTC)
 
 
-def make_snapshot(**changes: Any) -> answers.SnapshotInfo:
+def make_snapshot(**changes: Any) -> results.SnapshotInfo:
     """Build a snapshot of generation 7."""
-    snapshot = answers.SnapshotInfo(
+    snapshot = results.SnapshotInfo(
         instance="berth-0", generation=7, pool_epoch="e1", evaluated_at=EVALUATED_AT, view_age=0.25
     )
     return structs.replace(snapshot, **changes)
 
 
-def make_diagnosis(feasible: int = 1) -> answers.Diagnosis:
+def make_diagnosis(feasible: int = 1) -> results.Diagnosis:
     """Build the verdict on three candidates."""
     reasons = [
-        answers.ReasonCount("RuntimePodAvailability", "InsufficientCapacity", 3 - feasible, "gpu: 1 short", make_pod(2))
+        results.ReasonCount("RuntimePodAvailability", "InsufficientCapacity", 3 - feasible, "gpu: 1 short", make_pod(2))
     ]
     message = "" if feasible else "0/3 runtime pods: 3 InsufficientCapacity"
-    return answers.Diagnosis(considered=3, feasible=feasible, reasons=reasons, message=message)
+    return results.Diagnosis(considered=3, feasible=feasible, reasons=reasons, message=message)
 
 
 def make_pod(number: int) -> CandidateRef:
@@ -39,18 +39,18 @@ def make_pod(number: int) -> CandidateRef:
     return CandidateRef(f"py-{number}", f"uid-{number}")
 
 
-def make_scored(number: int, total: int = 150) -> answers.ScoredCandidate:
+def make_scored(number: int, total: int = 150) -> results.ScoredCandidate:
     """Build a candidate with the scores of two plugins."""
     scores = [
-        answers.PluginScore("PreferredRunAffinity", raw=5, normalized=100, weight=1),
-        answers.PluginScore("LeastLoaded", raw=333_333, normalized=total - 100, weight=1),
+        results.PluginScore("PreferredRunAffinity", raw=5, normalized=100, weight=1),
+        results.PluginScore("LeastLoaded", raw=333_333, normalized=total - 100, weight=1),
     ]
-    return answers.ScoredCandidate(make_pod(number), total, scores)
+    return results.ScoredCandidate(make_pod(number), total, scores)
 
 
-def make_reservation(**changes: Any) -> answers.ReservationInfo:
+def make_reservation(**changes: Any) -> results.ReservationInfo:
     """Build a held reservation of the Run `train`."""
-    reservation = answers.ReservationInfo(
+    reservation = results.ReservationInfo(
         id="7d2a4e5e-2f5c-4a0e-9b53-1f4f5f0f8a11",
         kind="Run",
         namespace="default",
@@ -58,7 +58,7 @@ def make_reservation(**changes: Any) -> answers.ReservationInfo:
         uid="run-uid",
         candidate=make_pod(1),
         requests={"runs": 1, "gpu": 2},
-        state=answers.ReservationState.HELD,
+        state=results.ReservationState.HELD,
         held_until=EVALUATED_AT,
         owner="unix",
         created_at=EVALUATED_AT,
@@ -66,39 +66,39 @@ def make_reservation(**changes: Any) -> answers.ReservationInfo:
     return structs.replace(reservation, **changes)
 
 
-def make_group_plan() -> group_answers.PlanGroupAnswer:
+def make_group_plan() -> group_results.PlanGroupResult:
     """Build a tree of one leaf, of which one member goes and another does not."""
-    name, fits = group_answers.GroupName, group_answers.GroupOutcome.FITS
-    leaf = group_answers.GroupAnswer(
+    name, fits = group_results.GroupName, group_results.GroupOutcome.FITS
+    leaf = group_results.GroupResult(
         name("PodGroup", "default", "g", "uid-g"),
         fits,
-        group_answers.Counts(1, 0, 2, 1),
+        group_results.Counts(1, 0, 2, 1),
         topology_key="rack",
         domain="r1",
-        nearest_miss=group_answers.NearestMiss("g", 1, "rack r2 lacks 1 member"),
-        domains=[group_answers.DomainAnswer("r1", fits, 1)],
+        nearest_miss=group_results.NearestMiss("g", 1, "rack r2 lacks 1 member"),
+        domains=[group_results.DomainResult("r1", fits, 1)],
         members=[
-            group_answers.MemberAnswer("Run", "default", "a", "uid-a", make_pod(1)),
-            group_answers.MemberAnswer("Run", "default", "b", "uid-b", diagnosis=make_diagnosis(0)),
+            group_results.MemberResult("Run", "default", "a", "uid-a", make_pod(1)),
+            group_results.MemberResult("Run", "default", "b", "uid-b", diagnosis=make_diagnosis(0)),
         ],
     )
-    root = group_answers.GroupAnswer(
-        name("CompositePodGroup", "default", "c", "uid-c"), fits, group_answers.Counts(1, 0, 2, 1), children=[leaf]
+    root = group_results.GroupResult(
+        name("CompositePodGroup", "default", "c", "uid-c"), fits, group_results.Counts(1, 0, 2, 1), children=[leaf]
     )
-    return group_answers.PlanGroupAnswer(make_snapshot(), fits, root=root, pools=[POOL])
+    return group_results.PlanGroupResult(make_snapshot(), fits, root=root, pools=[POOL])
 
 
 POOL = PoolKey("Run", "default", "py")
 
 
-def make_pending() -> answers.PendingItem:
+def make_pending() -> results.PendingItem:
     """Build a Run that waits for its backoff."""
-    return answers.PendingItem(
+    return results.PendingItem(
         kind="Run",
         namespace="default",
         name="train",
         uid="run-uid",
-        state=answers.PendingState.BACKOFF,
+        state=results.PendingState.BACKOFF,
         position=1,
         attempts=2,
         reasons=["InsufficientCapacity"],
@@ -119,90 +119,90 @@ class FakeService:
 
     asked: list[Any] = field(default_factory=list)
     independent: bool = False
-    reservations: dict[str, answers.ReservationInfo] = field(default_factory=dict)
-    popped: Sequence[answers.PoppedItem] = ()
+    reservations: dict[str, results.ReservationInfo] = field(default_factory=dict)
+    popped: Sequence[results.PoppedItem] = ()
     failure: Exception | None = None
     gate: asyncio.Event | None = None
     entered: asyncio.Event = field(default_factory=asyncio.Event)
-    result: answers.PlanResult = field(default_factory=lambda: answers.Fits(make_pod(1)))
+    result: results.PlanOutcome = field(default_factory=lambda: results.Fits(make_pod(1)))
 
-    async def filter(self, question: questions.FilterQuestion) -> answers.FilterAnswer:
+    async def filter(self, question: requests.FilterRequest) -> results.FilterResult:
         """Answer one feasible and one rejected candidate."""
         await self._meet(question)
-        full = answers.Rejection("RuntimePodAvailability", "InsufficientCapacity", "gpu: needs 2, free 1")
-        rows = [answers.FilterRow(make_pod(1)), answers.FilterRow(make_pod(2), [full])]
-        return answers.FilterAnswer(make_snapshot(), POOL, make_diagnosis(), rows, "more")
+        full = results.Rejection("RuntimePodAvailability", "InsufficientCapacity", "gpu: needs 2, free 1")
+        rows = [results.FilterRow(make_pod(1)), results.FilterRow(make_pod(2), [full])]
+        return results.FilterResult(make_snapshot(), POOL, make_diagnosis(), rows, "more")
 
-    async def score(self, question: questions.ScoreQuestion) -> answers.ScoreAnswer:
+    async def score(self, question: requests.ScoreRequest) -> results.ScoreResult:
         """Answer a scored candidate and a rejected one."""
         await self._meet(question)
-        full = answers.Rejection("RuntimePodAvailability", "InsufficientCapacity", "gpu: needs 2, free 1")
-        rows = [make_scored(1), answers.ScoredCandidate(make_pod(2), rejection=full)]
-        return answers.ScoreAnswer(make_snapshot(), POOL, make_diagnosis(), make_pod(1), rows, ["nobody"])
+        full = results.Rejection("RuntimePodAvailability", "InsufficientCapacity", "gpu: needs 2, free 1")
+        rows = [make_scored(1), results.ScoredCandidate(make_pod(2), rejection=full)]
+        return results.ScoreResult(make_snapshot(), POOL, make_diagnosis(), make_pod(1), rows, ["nobody"])
 
-    async def plan(self, question: questions.PlanQuestion) -> answers.PlanAnswer:
+    async def plan(self, question: requests.PlanRequest) -> results.PlanResult:
         """Answer `result`."""
         await self._meet(question)
-        return answers.PlanAnswer(make_snapshot(), POOL, make_diagnosis(), self.result, [make_scored(1)])
+        return results.PlanResult(make_snapshot(), POOL, make_diagnosis(), self.result, [make_scored(1)])
 
     async def plan_batch(
-        self, batch: Sequence[questions.PlanQuestion | answers.Failure], *, independent: bool = False
-    ) -> Sequence[answers.PlanAnswer | answers.Failure]:
+        self, batch: Sequence[requests.PlanRequest | results.Failure], *, independent: bool = False
+    ) -> Sequence[results.PlanResult | results.Failure]:
         """Answer `result` to each; a Failure stays."""
         self.independent = independent
-        return [each if isinstance(each, answers.Failure) else await self.plan(each) for each in batch]
+        return [each if isinstance(each, results.Failure) else await self.plan(each) for each in batch]
 
-    async def plan_group(self, question: questions.PlanGroupQuestion) -> group_answers.PlanGroupAnswer:
+    async def plan_group(self, question: requests.PlanGroupRequest) -> group_results.PlanGroupResult:
         """Answer that it fits."""
         await self._meet(question)
         return make_group_plan()
 
-    async def reserve_group(self, question: questions.ReserveGroupQuestion) -> group_answers.ReserveGroupAnswer:
+    async def reserve_group(self, question: requests.ReserveGroupRequest) -> group_results.ReserveGroupResult:
         """Answer that it is held."""
         await self._meet(question)
-        return group_answers.ReserveGroupAnswer(make_group_plan(), 1, [make_reservation()])
+        return group_results.ReserveGroupResult(make_group_plan(), 1, [make_reservation()])
 
-    async def bind_group(self, question: questions.BindGroupQuestion) -> group_answers.BindGroupAnswer:
+    async def bind_group(self, question: requests.BindGroupRequest) -> group_results.BindGroupResult:
         """Answer that its one member is bound."""
         await self._meet(question)
-        bound = answers.BindAnswer(answers.BindOutcome.BOUND, make_reservation().candidate, 7)
-        return group_answers.BindGroupAnswer(
-            [group_answers.MemberBound(questions.ExistingItem("Run", "default", "a"), bound)]
+        bound = results.BindResult(results.BindOutcome.BOUND, make_reservation().candidate, 7)
+        return group_results.BindGroupResult(
+            [group_results.MemberBound(requests.ExistingItem("Run", "default", "a"), bound)]
         )
 
-    async def release_group(self, question: questions.ReleaseGroupQuestion) -> int:
+    async def release_group(self, question: requests.ReleaseGroupRequest) -> int:
         """Answer that one was held."""
         await self._meet(question)
         return 1
 
-    async def reserve(self, question: questions.ReserveQuestion) -> answers.ReserveAnswer:
+    async def reserve(self, question: requests.ReserveRequest) -> results.ReserveResult:
         """Answer a held reservation."""
         await self._meet(question)
-        return answers.ReserveAnswer(make_snapshot(), make_reservation())
+        return results.ReserveResult(make_snapshot(), make_reservation())
 
-    async def release(self, question: questions.ReleaseQuestion) -> bool:
+    async def release(self, question: requests.ReleaseRequest) -> bool:
         """Answer that there was something to release."""
         await self._meet(question)
         return True
 
-    async def bind(self, question: questions.BindQuestion) -> answers.BindAnswer:
+    async def bind(self, question: requests.BindRequest) -> results.BindResult:
         """Answer bound."""
         await self._meet(question)
-        return answers.BindAnswer(answers.BindOutcome.BOUND, make_pod(1), 43)
+        return results.BindResult(results.BindOutcome.BOUND, make_pod(1), 43)
 
-    def reservation(self, reservation_id: str) -> answers.ReservationInfo | None:
+    def reservation(self, reservation_id: str) -> results.ReservationInfo | None:
         """Return what is under `reservations`."""
         return self.reservations.get(reservation_id)
 
-    async def pop(self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS) -> Sequence[answers.PoppedItem]:
+    async def pop(self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS) -> Sequence[results.PoppedItem]:
         """Hand out what there is."""
         await self._meet((max_items, wait, lease))
         return self.popped
 
-    async def queue_stats(self) -> answers.QueueStats:
+    async def queue_stats(self) -> results.QueueStats:
         """Tell of one active key, and how often it was asked."""
         await self._meet("stats")
-        return answers.QueueStats({"active": 1}, popped=self.asked.count("stats"), done=0)
+        return results.QueueStats({"active": 1}, popped=self.asked.count("stats"), done=0)
 
     async def done(self, attempt_id: str) -> None:
         """Take the end of an attempt."""
@@ -212,24 +212,27 @@ class FakeService:
         """Take the end of leases."""
         self.asked.append(("abandoned", *attempt_ids))
 
-    async def explain(self, question: advice.ExplainQuestion) -> advice.ExplainAnswer:
+    async def explain(self, question: explanation.ExplainRequest) -> explanation.ExplainResult:
         """Answer a Run that no candidate takes, with one rejected candidate and one that would do."""
         await self._meet(question)
-        full = answers.Rejection("RuntimePodAvailability", "InsufficientCapacity", "gpu: needs 2, free 1")
-        rows = [advice.MatrixRow(make_scored(1)), advice.MatrixRow(answers.ScoredCandidate(make_pod(2)), [full])]
-        return advice.ExplainAnswer(
+        full = results.Rejection("RuntimePodAvailability", "InsufficientCapacity", "gpu: needs 2, free 1")
+        rows = [
+            explanation.MatrixRow(make_scored(1)),
+            explanation.MatrixRow(results.ScoredCandidate(make_pod(2)), [full]),
+        ]
+        return explanation.ExplainResult(
             reason="InsufficientCapacity",
             message="None of 3 runtime pods takes Run default/train: 2 InsufficientCapacity.",
-            plan=answers.PlanAnswer(make_snapshot(), POOL, make_diagnosis(), self.result, [make_scored(1)]),
+            plan=results.PlanResult(make_snapshot(), POOL, make_diagnosis(), self.result, [make_scored(1)]),
             now=EVALUATED_AT,
             phase="Pending",
             created_at=EVALUATED_AT,
-            queue=advice.QueuePlace(make_pending(), 41, 7),
+            queue=explanation.QueuePlace(make_pending(), 41, 7),
             would_fit_if=["one Run with gpu>=1 on py-2 ends"],
-            matrix=advice.Matrix(["RuntimePodAvailability"], ["LeastLoaded"], rows, 1),
+            matrix=explanation.Matrix(["RuntimePodAvailability"], ["LeastLoaded"], rows, 1),
         )
 
-    async def simulate(self, question: simulation.SimulateQuestion) -> simulation.SimulateAnswer:
+    async def simulate(self, question: simulation.SimulateRequest) -> simulation.SimulateResult:
         """Answer that two copies of the first step fit."""
         await self._meet(question)
         result = simulation.StepResult(
@@ -241,7 +244,7 @@ class FakeService:
             diagnosis=make_diagnosis(),
             group=make_group_plan(),
         )
-        return simulation.SimulateAnswer(make_snapshot(), [result])
+        return simulation.SimulateResult(make_snapshot(), [result])
 
     async def list_items(
         self,
@@ -253,10 +256,10 @@ class FakeService:
         selector: Selector = EVERYTHING,
         page_size: int,
         page_token: str,
-    ) -> answers.Page[answers.ItemSummary]:
+    ) -> results.Page[results.ItemSummary]:
         """Answer one assigned Run."""
         await self._meet((kind, namespace, tuple(phases), tuple(names), page_size, page_token))
-        run = answers.ItemSummary(
+        run = results.ItemSummary(
             kind="Run",
             namespace="default",
             name="train",
@@ -271,7 +274,7 @@ class FakeService:
             message="",
             fault="",
         )
-        return answers.Page([run], "more")
+        return results.Page([run], "more")
 
     async def list_groups(
         self,
@@ -281,10 +284,10 @@ class FakeService:
         selector: Selector = EVERYTHING,
         page_size: int,
         page_token: str,
-    ) -> answers.Page[group_answers.GroupSummary]:
+    ) -> results.Page[group_results.GroupSummary]:
         """Answer that there is none."""
         await self._meet((namespace, tuple(names), page_size, page_token))
-        return answers.Page([])
+        return results.Page([])
 
     async def list_candidates(
         self,
@@ -296,48 +299,48 @@ class FakeService:
         selector: Selector = EVERYTHING,
         page_size: int,
         page_token: str,
-    ) -> answers.Page[answers.CandidateSummary]:
+    ) -> results.Page[results.CandidateSummary]:
         """Answer one available and one stale Runtime Pod."""
         await self._meet((kind, namespace, pool, tuple(names), page_size, page_token))
         amounts = {"runs": (2, 1), "gpu": (2**63, 2**63)}
-        ready = answers.CandidateSummary(make_pod(1), POOL, "", amounts, "node-1", overcommitted=False)
+        ready = results.CandidateSummary(make_pod(1), POOL, "", amounts, "node-1", overcommitted=False)
         stale = replace(ready, candidate=make_pod(2), reason="StaleHeartbeat", overcommitted=True)
-        return answers.Page([ready, stale])
+        return results.Page([ready, stale])
 
     async def list_reservations(
         self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
-    ) -> answers.Page[answers.ReservationInfo]:
+    ) -> results.Page[results.ReservationInfo]:
         """Answer one held reservation."""
         await self._meet((namespace, page_size, page_token))
-        return answers.Page([make_reservation()], "more")
+        return results.Page([make_reservation()], "more")
 
     async def list_pending(
         self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
-    ) -> answers.Page[answers.PendingItem]:
+    ) -> results.Page[results.PendingItem]:
         """Answer one Run that waits for its backoff."""
         await self._meet((namespace, page_size, page_token))
-        return answers.Page([make_pending()], "more")
+        return results.Page([make_pending()], "more")
 
-    async def server_info(self) -> answers.ServerInfo:
+    async def server_info(self) -> results.ServerInfo:
         """Answer a synced leader."""
         await self._meet(None)
-        plugin = answers.PluginInfo("LeastLoaded", 1, {"unbound": "ignore"})
-        return answers.ServerInfo(
+        plugin = results.PluginInfo("LeastLoaded", 1, {"unbound": "ignore"})
+        return results.ServerInfo(
             version="0.1.0",
             instance="berth-0",
             leader=True,
             synced=True,
             generation=7,
-            views=[answers.ViewInfo("Run", 3, 42, 0.5, 1)],
-            profiles=[answers.ProfileInfo("default", [plugin])],
+            views=[results.ViewInfo("Run", 3, 42, 0.5, 1)],
+            profiles=[results.ProfileInfo("default", [plugin])],
             counts={"runs": 3},
             as_of=EVALUATED_AT,
         )
 
-    async def decisions(self, question: DecisionsQuestion) -> DecisionsAnswer:
+    async def decisions(self, question: DecisionsRequest) -> DecisionsResult:
         """Answer that there are none."""
         await self._meet(question)
-        return DecisionsAnswer((), "berth-0-0")
+        return DecisionsResult((), "berth-0-0")
 
     async def dump(self, *, redact: bool) -> AsyncGenerator[str, None]:
         """Answer an empty document."""

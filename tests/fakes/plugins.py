@@ -10,7 +10,7 @@ from berth_server.config.file import PluginConfig
 from berth_server.framework.contracts import Codes, Nearest
 from berth_server.framework.profile import Profile, build
 from berth_server.objects.item import Item
-from berth_server.queue.events import Cures
+from berth_server.queue.events import QueueingHints
 from berth_server.state.view import Rows, View
 
 
@@ -26,7 +26,7 @@ class FakeFilter:
     failing: str = ""
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
     REASONS: ClassVar[tuple[str, ...]] = ("Closed", "Broken")
-    CURES: ClassVar[Cures] = {"Closed": frozenset(), "Broken": frozenset()}
+    HINTS: ClassVar[QueueingHints] = {"Closed": frozenset(), "Broken": frozenset()}
 
     def prepare(self, item: Item, view: View) -> object | None:
         """See Plugin."""

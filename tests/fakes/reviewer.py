@@ -2,8 +2,8 @@
 
 from dataclasses import dataclass, field
 
+from berth_server.api.ports import KubeError
 from berth_server.objects.access import Right, User
-from berth_server.placement.ports import KubeError
 
 
 @dataclass

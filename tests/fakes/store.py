@@ -3,8 +3,8 @@
 from collections.abc import AsyncIterator, Mapping
 from typing import Any
 
+from berth_server.api.ports import Listing, NotFoundError, ObjectRef, WatchEvent
 from berth_server.objects.resources import Resource
-from berth_server.placement.ports import Listing, NotFoundError, ObjectRef, WatchEvent
 
 
 class DeafStore:

@@ -6,9 +6,9 @@ from typing import Any, ClassVar
 
 import msgspec
 
-from berth_server.framework.kind import Seen, Share, Words
+from berth_server.framework.eligibility import AlreadyAssigned, Settled
+from berth_server.framework.kind import Messages, Seen, Share
 from berth_server.framework.profile import Factory
-from berth_server.framework.standing import AlreadyAssigned, Settled
 from berth_server.objects.candidate import Candidate, CandidateRef, PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.followed import Api, Followed, Role
@@ -41,7 +41,7 @@ class ToyKind:
     """Implements `framework.kind.Kind`."""
 
     NAME: ClassVar[str] = ACTOR
-    WORDS: ClassVar[Words] = Words(
+    MESSAGES: ClassVar[Messages] = Messages(
         "actors",
         "workers",
         "NoWorkers",
@@ -54,7 +54,7 @@ class ToyKind:
     )
     PLUGINS: ClassVar[Sequence[Factory]] = (Seats,)
 
-    def see(self, resource: Resource, *, monotonic: float, before: Item | None) -> Seen:
+    def translate(self, resource: Resource, *, monotonic: float, before: Item | None) -> Seen:
         """See Kind."""
         meta = resource.metadata
         pool = PoolKey(ACTOR, meta.namespace, "")
@@ -81,7 +81,7 @@ class ToyKind:
         """See Kind."""
         return isinstance(resource, Actor) and resource.status.get("workerUID") == candidate.uid
 
-    def standing(self, item: Item, *, wall: int, monotonic: float) -> Settled | None:
+    def ineligibility(self, item: Item, *, wall: int, monotonic: float) -> Settled | None:
         """See Kind."""
         return self.settled(item)
 
@@ -110,7 +110,7 @@ class ToyKind:
     def fault(self, item: Item) -> None:
         """See Kind."""
 
-    unjudgeable = fault
+    unevaluable = fault
 
     def nominated(self, item: Item) -> str:
         """See Kind."""
@@ -153,7 +153,7 @@ class ToyKind:
     def unassigned(self, reason: str, message: str) -> None:
         """See Kind."""
 
-    def fence(self, sent: int) -> StatusPatch:
+    def invalidate(self, sent: int) -> StatusPatch:
         """See Kind."""
         return StatusPatch({"why": f"unknown at {sent}"})
 
@@ -165,7 +165,7 @@ class ToyKind:
         """See Kind."""
         return f"Worker {name}"
 
-    def written(self, resource: str, units: int) -> str:
+    def format_quantity(self, resource: str, units: int) -> str:
         """See Kind."""
         return str(units)
 

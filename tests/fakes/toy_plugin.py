@@ -8,7 +8,7 @@ import numpy as np
 from berth_server.framework.contracts import Codes, Nearest
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
-from berth_server.queue.events import ADDED, Cure, Cures, Scope
+from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
@@ -19,7 +19,9 @@ class Seats:
     NAME: ClassVar[str] = "Seats"
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
     REASONS: ClassVar[tuple[str, ...]] = ("NoSeat",)
-    CURES: ClassVar[Cures] = {"NoSeat": frozenset({ADDED, Cure(ChangeKind.CAPACITY_RELEASED, Scope.POOL)})}
+    HINTS: ClassVar[QueueingHints] = {
+        "NoSeat": frozenset({ADDED, QueueingHint(ChangeKind.CAPACITY_RELEASED, Scope.POOL)})
+    }
     ROW_LOCAL: ClassVar[bool] = True
     DEFAULT_WEIGHT: ClassVar[int] = 1
 

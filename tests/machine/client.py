@@ -2,18 +2,18 @@
 
 from collections.abc import Awaitable, Callable
 
-from berth_server.objects.candidate import CandidateRef
-from berth_server.placement.failures import PlacementError, Reason
-from berth_server.placement.questions import (
-    BindGroupQuestion,
-    BindQuestion,
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.requests import (
+    BindGroupRequest,
+    BindRequest,
     ExistingItem,
-    PlanQuestion,
-    ReleaseGroupQuestion,
-    ReleaseQuestion,
-    ReserveGroupQuestion,
-    ReserveQuestion,
+    PlanRequest,
+    ReleaseGroupRequest,
+    ReleaseRequest,
+    ReserveGroupRequest,
+    ReserveRequest,
 )
+from berth_server.objects.candidate import CandidateRef
 from berth_server.state.reservations import Reservation
 from tests.builders import Json
 from tests.machine.cluster import key_of, uid_of
@@ -38,26 +38,26 @@ class Client:
         service, owner = self._service, self._owner
         named = ExistingItem(item["kind"], *key_of(item), uid_of(item))
         if self._replica.kind.group(item):
-            self._call(lambda: service.reserve_group(ReserveGroupQuestion(named, owner, hold=hold)))
+            self._call(lambda: service.reserve_group(ReserveGroupRequest(named, owner, hold=hold)))
         elif candidate is None:
-            self._call(lambda: service.plan(PlanQuestion(named, owner, hold=hold)))
+            self._call(lambda: service.plan(PlanRequest(named, owner, hold=hold)))
         else:
             target = CandidateRef(key_of(candidate)[1], uid_of(candidate))
-            self._call(lambda: service.reserve(ReserveQuestion(named, target, owner, hold=hold)))
+            self._call(lambda: service.reserve(ReserveRequest(named, target, owner, hold=hold)))
 
     def bind(self, reservation: Reservation) -> None:
         """Bind a reservation, also one that is already being bound."""
         if reservation.group:
-            self._call(lambda: self._service.bind_group(BindGroupQuestion(_named(reservation), self._owner)))
+            self._call(lambda: self._service.bind_group(BindGroupRequest(_named(reservation), self._owner)))
         else:
             self._call(lambda: self._bind(reservation))
 
     def release(self, reservation: Reservation) -> None:
         """Release a reservation, also one for which it is too late."""
         if reservation.group:
-            self._call(lambda: self._service.release_group(ReleaseGroupQuestion(_named(reservation), self._owner)))
+            self._call(lambda: self._service.release_group(ReleaseGroupRequest(_named(reservation), self._owner)))
         else:
-            self._call(lambda: self._service.release(ReleaseQuestion(reservation.id, self._owner)))
+            self._call(lambda: self._service.release(ReleaseRequest(reservation.id, self._owner)))
 
     def die(self) -> None:
         """Hang up on every call. What it holds is left to expire."""
@@ -65,7 +65,7 @@ class Client:
             hang_up()
 
     async def _bind(self, reservation: Reservation) -> None:
-        await self._service.bind(BindQuestion(reservation.id, self._owner))
+        await self._service.bind(BindRequest(reservation.id, self._owner))
         replica, uid = self._replica, reservation.item.uid
         seats = [replica.kind.assigned(after) for _, after in replica.network.changes.values() if uid_of(after) == uid]
         assert replica.seat(reservation) in seats, f"ONE: Bind of {uid} succeeded, and nothing was written"

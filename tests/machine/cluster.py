@@ -10,13 +10,13 @@ from operator import attrgetter
 
 import msgspec
 
+from berth_server.api.ports import EventType, ObjectRef
 from berth_server.framework.kinds import Kinds
-from berth_server.kube.embedded import EmbeddedStore, _Stored
-from berth_server.kube.mergepatch import merge_patch
+from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.kube.memory.store import EmbeddedStore, _Stored
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.clock import Clock
 from berth_server.objects.timestamps import instant
-from berth_server.placement.ports import EventType, ObjectRef
 from tests.builders import Json
 from tests.harness import Named
 

@@ -6,7 +6,7 @@ from typing import Final, TypeVar
 from hypothesis.stateful import precondition, rule
 from hypothesis.strategies import integers, sampled_from
 
-from berth_server.kube.mergepatch import merge_patch
+from berth_server.kube.memory.mergepatch import merge_patch
 from tests.builders import Json
 from tests.group_objects import RACK, composite, pod_group
 from tests.machine.cluster import key_of

@@ -5,7 +5,7 @@ from typing import Final
 from hypothesis.stateful import precondition, rule
 from hypothesis.strategies import booleans, integers, sampled_from
 
-from berth_server.placement.ports import KubeError
+from berth_server.api.ports import KubeError
 from tests.fakes.gated_store import HeldWrite
 from tests.machine.cluster_rules import PICK, picked
 from tests.machine.network import REFUSALS, target_of

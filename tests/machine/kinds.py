@@ -11,7 +11,7 @@ from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import Profile
 from berth_server.kinds.pod.kind import PodKind
 from berth_server.kinds.run.kind import RunKind
-from berth_server.kube.mergepatch import merge_patch
+from berth_server.kube.memory.mergepatch import merge_patch
 from berth_server.objects.timestamps import instant
 from tests.builders import NOW, Json, ago, avoids, joins, pod, run, term
 from tests.group_objects import FOLLOWED, RACK, member_pod, member_run

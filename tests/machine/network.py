@@ -9,8 +9,7 @@ from typing import Any, Final
 
 import msgspec
 
-from berth_server.objects.resources import Resource
-from berth_server.placement.ports import (
+from berth_server.api.ports import (
     ConflictError,
     EventType,
     FencedError,
@@ -22,6 +21,7 @@ from berth_server.placement.ports import (
     ThrottledError,
     WatchEvent,
 )
+from berth_server.objects.resources import Resource
 from tests.builders import Json
 from tests.fakes.gated_store import GatedStore, HeldWrite
 from tests.machine.cluster import Cluster, version_of

@@ -10,11 +10,11 @@ from functools import cache
 from types import SimpleNamespace
 from typing import Any, Final, cast
 
+from berth_server.api.errors import PlacementError, Reason
 from berth_server.app.leadership import Candidacy
 from berth_server.driver.loop import Driver
 from berth_server.framework.engine import Engine
 from berth_server.observability.metrics import Metrics
-from berth_server.placement.failures import PlacementError, Reason
 from berth_server.state.freshness import Pulse
 from berth_server.state.reservations import Reservation
 from tests.builders import Json, pod

@@ -7,8 +7,8 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
+from berth_server.api.ports import WatchEvent
 from berth_server.driver.loop import OWNER
-from berth_server.placement.ports import WatchEvent
 from berth_server.state.reservations import End, Reservation, State
 from tests.builders import Json
 from tests.invariants import check_judged, check_one, check_rebuilt
@@ -88,7 +88,7 @@ class Safety:
             return
         self._swept_at = moment
         for item in filter(None, map(core.state.items.get, core.queue.unschedulable())):
-            if item.uid not in core.state.holds and core.standing(item) is None:
+            if item.uid not in core.state.holds and core.ineligibility(item) is None:
                 rejections = core.reader.engine("", item.kind).cycle(item, core.state.view(item)).filter()
                 assert rejections.all(), f"WAKE: {item.uid} fits and waits for an event"
 
@@ -203,6 +203,6 @@ class Safety:
             if written and written["kind"] == self._kind.items and is_waiting(self._kind, written)
             else ""
         )
-        sleeps = queue.waits_for_cure(uid) and uid not in replica.core.state.holds and not replica.service.work.behind
+        sleeps = queue.waits_for_event(uid) and uid not in replica.core.state.holds and not replica.service.work.behind
         self._apply(event)
-        assert not sleeps or queue.waits_for_cure(uid), f"IDLE: its own message woke {uid}"
+        assert not sleeps or queue.waits_for_event(uid), f"IDLE: its own message woke {uid}"

@@ -9,7 +9,7 @@ from typing import Any, Final
 from unittest.mock import patch
 
 from berth_server.objects.clock import SECOND
-from berth_server.placement.decide.steps import ShortSteps
+from berth_server.placement.context.steps import ShortSteps
 from tests.builders import MONOTONIC, NOW, Json, ago, pod
 from tests.fakes.clock import FakeClock
 from tests.machine.client import Client

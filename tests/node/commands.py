@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
-from berth_server.placement.ports import KubeError
+from berth_server.api.ports import KubeError
 
 PATIENCE: Final = 300
 """Seconds after which waiting has failed. Generous, because the node shares the machine with other tests."""

@@ -4,12 +4,12 @@ import contextlib
 from collections.abc import Sequence
 from random import Random
 
-from berth_server.groups.assembly import seat_of
+from berth_server.api.ports import KubeError, RefusedError
+from berth_server.groups.model.assembly import seat_of
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Stage
-from berth_server.placement.ports import KubeError, RefusedError
 from berth_server.state.domains import topology_value
-from berth_server.state.reservations import Reservation, Seat, Terms
+from berth_server.state.reservations import MemberAssignment, Reservation, Terms
 from tests.builders import Json
 from tests.group_objects import RACK, composite, pod_group, stage
 from tests.harness import Harness
@@ -43,7 +43,9 @@ class GangWeather:
 
     # --- GANG -----------------------------------------------------------------------------------------------------
 
-    def _judged(self, seats: Sequence[Seat], terms: Terms, earlier: Sequence[Reservation] = ()) -> list[Reservation]:
+    def _judged(
+        self, seats: Sequence[MemberAssignment], terms: Terms, earlier: Sequence[Reservation] = ()
+    ) -> list[Reservation]:
         held = self._hold_all(seats, terms, earlier)
         self.decisions += 1
         state = self.harness.core.state

@@ -11,10 +11,10 @@ from berth_server.config.file import PluginConfig
 from berth_server.framework.engine import Engine
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import build
-from berth_server.groups.evaluation import evaluate
-from berth_server.groups.ground import Ground
-from berth_server.groups.outcome import Outcome
-from berth_server.groups.tree import Composite, Leaf, Tree
+from berth_server.groups.algorithm.context import PlacementContext
+from berth_server.groups.algorithm.evaluation import evaluate
+from berth_server.groups.model.outcome import Outcome
+from berth_server.groups.model.tree import Composite, Leaf, Tree
 from berth_server.kinds.pod.kind import PodKind
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
@@ -30,7 +30,7 @@ KEYS: Final = ("zone", "rack", "row")
 
 def evaluated(state: ClusterState, tree: Tree) -> Outcome:
     """Evaluate a tree on a state as it is."""
-    return at_once(evaluate(Ground(state, {"Run": Engine(DEFAULT_PROFILE)}, KINDS, Trial(state)), tree))
+    return at_once(evaluate(PlacementContext(state, {"Run": Engine(DEFAULT_PROFILE)}, KINDS, Trial(state)), tree))
 
 
 def at_once(evaluation: Coroutine[Any, Any, Outcome]) -> Outcome:
@@ -132,8 +132,8 @@ class World:
 
 def engines_evaluated(state: ClusterState, tree: Tree, strategy: str) -> Outcome:
     """Evaluate a tree of Pods under a scoring strategy; of a member that is refused, why."""
-    ground = Ground(state, {"Pod": _engine(strategy)}, PODS, Trial(state))
-    return at_once(evaluate(ground, tree, lambda _cycle, _rows, codes, _first: codes.tolist()))
+    context = PlacementContext(state, {"Pod": _engine(strategy)}, PODS, Trial(state))
+    return at_once(evaluate(context, tree, lambda _cycle, _rows, codes, _first: codes.tolist()))
 
 
 @cache
@@ -174,7 +174,7 @@ def _container(rng: Random) -> Json:
 
 
 def _see(state: ClusterState, thing: Json) -> None:
-    seen = PODS["Pod"].see(
+    seen = PODS["Pod"].translate(
         PODS.decoder.decode(thing["kind"], json.dumps(thing).encode()), monotonic=MONOTONIC, before=None
     )
     if isinstance(seen, Candidate | Item):

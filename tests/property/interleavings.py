@@ -14,11 +14,11 @@ from typing import Any, Final
 
 import msgspec
 
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.ports import RefusedError
+from berth_server.api.requests import BindRequest, PlanRequest, ReleaseRequest
+from berth_server.api.results import AlreadyReserved, Reserved
 from berth_server.framework.engine import Engine
-from berth_server.placement.answers import AlreadyReserved, Reserved
-from berth_server.placement.failures import PlacementError, Reason
-from berth_server.placement.ports import RefusedError
-from berth_server.placement.questions import BindQuestion, PlanQuestion, ReleaseQuestion
 from berth_server.state.reservations import State
 from tests.builders import pod, run
 from tests.harness import PROFILE, Harness, new_metrics
@@ -110,7 +110,7 @@ class Model:
         service = self.harness.service
         for popped in await service.pop(max_items=1, wait=0):
             name = popped.item.name
-            question = PlanQuestion(popped.item, caller.owner, attempt_id=popped.attempt_id)
+            question = PlanRequest(popped.item, caller.owner, attempt_id=popped.attempt_id)
             result: object = None
             try:
                 result = (await service.plan(question)).result
@@ -142,7 +142,7 @@ class Model:
         caller.calls[name] = self._begin(self._bind(caller, name, caller.reserved[name], caller.attempts.get(name, "")))
 
     async def _bind(self, caller: Caller, name: str, reservation_id: str, attempt_id: str) -> None:
-        await self._hear(self.harness.service.bind(BindQuestion(reservation_id, caller.owner, attempt_id)))
+        await self._hear(self.harness.service.bind(BindRequest(reservation_id, caller.owner, attempt_id)))
         if caller.calls.get(name) is asyncio.current_task():
             del caller.calls[name], caller.reserved[name]
             caller.attempts.pop(name, None)
@@ -151,7 +151,7 @@ class Model:
 
     async def release(self, caller: Caller, name: str) -> None:
         """Give back what is held."""
-        _ = self._begin(self.harness.service.release(ReleaseQuestion(caller.reserved.pop(name), caller.owner)))
+        _ = self._begin(self.harness.service.release(ReleaseRequest(caller.reserved.pop(name), caller.owner)))
 
     async def wait(self) -> None:
         """Let holds and backoffs end; twice: the lease of an attempt."""

@@ -5,19 +5,19 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import count
 
+from berth_server.api.ports import Listing
+from berth_server.api.requests import ExistingItem, FilterRequest, ScoreRequest
+from berth_server.api.results import FilterResult, FilterRow, ScoreResult
 from berth_server.framework.engine import Engine
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import build
-from berth_server.kinds.pod.eligibility import Claims
+from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import PodKind
+from berth_server.kinds.pod.messages import PHRASES
 from berth_server.kinds.pod.plugins import PLUGINS
-from berth_server.kinds.pod.words import PHRASES
-from berth_server.placement.answers import FilterAnswer, FilterRow, ScoreAnswer
-from berth_server.placement.decide.read import Identity, Reader
-from berth_server.placement.events.ingest import Ingest
-from berth_server.placement.ports import Listing
-from berth_server.placement.questions import ExistingItem, FilterQuestion, ScoreQuestion
-from berth_server.placement.timekeeper import Timekeeper
+from berth_server.placement.context.ingest import Ingest
+from berth_server.placement.context.reader import Reader, Replica
+from berth_server.placement.context.timekeeper import Timekeeper
 from berth_server.state.cluster import ClusterState
 from tests.fakes.clock import FakeClock
 from tests.fakes.log import NullLog
@@ -34,15 +34,15 @@ class PodService:
 
     def __init__(self) -> None:
         clock = FakeClock()
-        kinds = Kinds([PodKind(Claims())])
+        kinds = Kinds([PodKind(Ownership())])
         self._decoder = kinds.decoder
         self._kinds = tuple(kinds.followed)
         self._versions = count(1)
         self._ingest = Ingest(DeafStore(), ClusterState(), kinds, clock, NullLog())
         engines = {"default": {"Pod": Engine(build("default", (), PLUGINS))}}
-        self._reader = Reader(self._ingest, Timekeeper(clock), kinds, engines, clock, Identity("test"))
+        self._reader = Reader(self._ingest, Timekeeper(clock), kinds, engines, clock, Replica("test"))
 
-    def see(self, objects: Iterable[Json]) -> None:
+    def translate(self, objects: Iterable[Json]) -> None:
         """Take these for all that there is."""
         by_kind: dict[str, list[Json]] = {kind: [] for kind in self._kinds}
         for each in objects:
@@ -54,8 +54,8 @@ class PodService:
     async def judge(self, namespace: str, name: str) -> tuple[Verdict, str]:
         """Return the verdict on a Pod that was seen, and the Node that it would go to, empty for none."""
         item = ExistingItem("Pod", namespace, name)
-        filtered = await self._reader.filter(FilterQuestion(item, page_size=ALL))
-        scored = await self._reader.score(ScoreQuestion(item, limit=ALL))
+        filtered = await self._reader.filter(FilterRequest(item, page_size=ALL))
+        scored = await self._reader.score(ScoreRequest(item, limit=ALL))
         return _verdict(filtered, scored), scored.chosen.name if scored.chosen else ""
 
     def _listing(self, kind: str, objects: Sequence[Json], version: int) -> Listing:
@@ -75,7 +75,7 @@ def objects_of(world: World) -> Iterator[Json]:
         yield from every
 
 
-def _verdict(filtered: FilterAnswer, scored: ScoreAnswer) -> Verdict:
+def _verdict(filtered: FilterResult, scored: ScoreResult) -> Verdict:
     assert not filtered.diagnosis.caveats
     rejections = {row.candidate.name: _rejection(row) for row in filtered.rows if row.rejections}
     scores = {row.candidate.name: {each.plugin: each.normalized for each in row.scores} for row in scored.rows}

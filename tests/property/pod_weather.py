@@ -4,7 +4,7 @@ from contextlib import suppress
 from random import Random
 from typing import Any, Final
 
-from berth_server.placement.ports import ConflictError, ObjectRef
+from berth_server.api.ports import ConflictError, ObjectRef
 from tests.builders import Json, ago
 from tests.harness import Harness
 from tests.pods import OURS, claim_json, node_json, pod_json

@@ -4,9 +4,9 @@ from dataclasses import dataclass
 from math import inf
 
 from berth_server.objects.candidate import PoolKey
-from berth_server.queue.events import ClusterEvent, Cures, Scope
+from berth_server.queue.events import ClusterEvent, QueueingHints, Scope
 from berth_server.queue.key import PendingState, QueueKey
-from berth_server.queue.outcomes import Conflict, Error, Forget, Outcome, RetryAt, Unschedulable
+from berth_server.queue.outcomes import Conflict, Error, Forget, Requeue, RetryAt, Unschedulable
 
 JITTER = 0.5
 ACTIVE, BACKOFF, UNSCHEDULABLE = PendingState.ACTIVE, PendingState.BACKOFF, PendingState.UNSCHEDULABLE
@@ -49,8 +49,8 @@ class Record:
 class Model:
     """What the queue must do."""
 
-    def __init__(self, cures: Cures) -> None:
-        self.cures = cures
+    def __init__(self, hints: QueueingHints) -> None:
+        self.hints = hints
         self.records: dict[str, Record] = {}
         self.history: list[ClusterEvent] = []
         self.turns: dict[int, list[PoolKey]] = {}
@@ -88,7 +88,7 @@ class Model:
             and (cure.scope is Scope.NAMESPACE or event.pool.name in {"", record.pool.name})
             for event in events
             for reason in record.reasons
-            for cure in self.cures.get(reason, ())
+            for cure in self.hints.get(reason, ())
         )
 
     def pop(self, now: float) -> Record | None:
@@ -132,7 +132,7 @@ class Model:
         ready = [record for record in self.among(BACKOFF) if not record.errors]
         return min(ready, key=lambda record: (record.until, record.key.order), default=None)
 
-    def done(self, record: Record, outcome: Outcome, now: float) -> None:
+    def done(self, record: Record, outcome: Requeue, now: float) -> None:
         """See PendingQueue."""
         if isinstance(outcome, Forget):
             del self.records[record.key.uid]

@@ -9,11 +9,11 @@ from copy import deepcopy
 from random import Random
 from typing import TYPE_CHECKING, Any
 
+from berth_server.api.ports import EventType, Listing, WatchEvent
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.decode import DecodeError, Undecodable
 from berth_server.objects.item import Stage
-from berth_server.placement.events.ingest import Change, Ingest
-from berth_server.placement.ports import EventType, Listing, WatchEvent
+from berth_server.placement.context.ingest import Ingest, Update
 from berth_server.state.cluster import ClusterState
 from berth_server.state.reservations import End, Reservation, Reservations, State
 from tests.builders import (
@@ -345,7 +345,7 @@ class ChangingCluster:
         told = self.told.get(key_of(thing))
         return 0 if told is None else int(told["metadata"]["resourceVersion"])
 
-    def _changed(self, change: Change) -> None:
+    def _changed(self, change: Update) -> None:
         if change.after is not None:
             self.reservations.item_seen(change.after)
         elif change.before is not None:

@@ -9,8 +9,8 @@ import pytest
 
 from berth_server.config.file import PluginConfig
 from berth_server.framework.contracts import RowFilter, RowScore
+from berth_server.framework.cycle_state import prepare
 from berth_server.framework.profile import build
-from berth_server.framework.speakers import prepare
 from berth_server.kinds.pod.candidate import NODES, candidate_of
 from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.objects.item import Stage
@@ -41,15 +41,15 @@ def test_one_row_is_judged_and_scored_as_all_are(strategy: str) -> None:
         state = _world(rng, f"w{number}", odd=rng.random() < 0.7)
         item = pod("asked", containers=[{"name": "main", "resources": {"requests": rng.choice(ASKED)}}])
         view = state.view(item)
-        speakers = prepare(profile, item, view)
+        cycle_state = prepare(profile, item, view)
         nominated += view.nominated is not None
         rows = range(len(view.columns))
-        for plugin, _, prepared in speakers.filters:
+        for plugin, _, prepared in cycle_state.filters:
             if isinstance(plugin, RowFilter):
                 want = plugin.filter(prepared, view, slice(None)).tolist()
                 assert [plugin.filter_row(prepared, view, row) for row in rows] == want
                 codes_seen.update(want)
-        for score, _, prepared in speakers.scores:
+        for score, _, prepared in cycle_state.scores:
             if isinstance(score, RowScore) and prepared is not None:
                 want = score.score(prepared, view, np.arange(len(view.columns))).tolist()
                 assert [score.score_row(prepared, view, row) for row in rows] == want
@@ -79,6 +79,6 @@ def _world(rng: Random, name: str, *, odd: bool) -> ClusterState:
         if rng.random() < 0.2:
             there = replace(there, stage=Stage.PENDING, assigned_name="", nominated=there.assigned_name)
         state.put_item(there)
-    state.take_facts()
+    state.take_events()
     assert len(state.pools[NODES]) == 12
     return state

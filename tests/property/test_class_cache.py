@@ -185,7 +185,7 @@ def test_a_row_is_judged_alike_alone_and_among_all(seed: int) -> None:
         rng = Random(world_seed)
         reader = reader_of(random_world(world_seed))
         for judged in rng.sample(list(reader._state.items.values()), min(5, len(reader._state.items))):
-            cycle = reader.look(judged)
+            cycle = reader.new_cycle(judged)
             codes = cycle.filter()
             subset = np.array(sorted(rng.sample(range(len(codes)), rng.randrange(len(codes) + 1))), np.intp)
             assert cycle.filter(subset).tolist() == codes[subset].tolist(), f"world {world_seed}"

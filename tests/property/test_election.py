@@ -14,10 +14,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from berth_server.kube.election import Election, LeaseRecord, Standing
-from berth_server.kube.elector import Elector
+from berth_server.api.ports import KubeError
+from berth_server.kube.election.election import Election, LeaderState, LeaseRecord
+from berth_server.kube.election.elector import Elector
 from berth_server.objects.clock import Timer
-from berth_server.placement.ports import KubeError
 from tests.fakes.clock import FakeClock
 from tests.fakes.lease import FakeLease, LeaseWay
 from tests.fakes.log import NullLog
@@ -142,7 +142,9 @@ class World:
         for replica in self.replicas:
             if not replica.awake:
                 continue
-            if replica.election.standing is Standing.LEADING and replica.election.may_write(replica.clock.monotonic()):
+            if replica.election.standing is LeaderState.LEADING and replica.election.may_write(
+                replica.clock.monotonic()
+            ):
                 by, over = self.last_write
                 assert by == replica.name or over <= now, f"{replica.name} leads while a write of {by} is under way"
                 self.last_write = (replica.name, now + WRITE_SECONDS)

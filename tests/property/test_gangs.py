@@ -4,8 +4,8 @@ from random import Random
 
 import pytest
 
-from berth_server.placement.group_answers import GroupOutcome
-from berth_server.placement.questions import GroupRef, PlanGroupQuestion
+from berth_server.api.group_results import GroupOutcome
+from berth_server.api.requests import GroupRef, PlanGroupRequest
 from berth_server.queue.key import PendingState
 from berth_server.state.reservations import State
 from tests.conftest import base_seed
@@ -51,7 +51,7 @@ async def missed(harness: Harness) -> list[str]:
         if group.parent or harness.core.queue.state_of(group.uid) not in (PendingState.UNSCHEDULABLE, None):
             continue
         answer = await harness.service.plan_group(
-            PlanGroupQuestion(GroupRef(group.kind, group.namespace, group.name, group.uid))
+            PlanGroupRequest(GroupRef(group.kind, group.namespace, group.name, group.uid))
         )
         if answer.outcome is GroupOutcome.FITS:
             found.append(f"{group.title}: {harness.core.queue.state_of(group.uid)}")

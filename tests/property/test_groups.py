@@ -8,9 +8,9 @@ from random import Random
 
 import pytest
 
-from berth_server.groups import evaluation, lockstep, survey
-from berth_server.groups.outcome import Outcome
-from berth_server.groups.tree import Composite, Leaf, Tree, leaves
+from berth_server.groups.algorithm import batch_placer, domain_evaluator, evaluation
+from berth_server.groups.model.outcome import Outcome
+from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves
 from tests.invariants import canonical
 from tests.oracle import groups as oracle
 from tests.property.group_worlds import World, engines_evaluated, evaluated, no_shapes, pod_gangs, where
@@ -62,7 +62,7 @@ def test_surveys_of_runs_equal_one_by_one(seed: int, monkeypatch: pytest.MonkeyP
     for number in range(200):
         world = World(Random(f"{seed}/surveyed/{number}"), alike=alike)
         with monkeypatch.context() as patch:
-            patch.setattr(lockstep, "MIN_MERGED", 2 + number % 3)
+            patch.setattr(batch_placer, "MIN_MERGED", 2 + number % 3)
             surveyed = evaluated(world.state, world.server)
             patch.setattr(evaluation, "shapes_of", no_shapes)
             assert evaluated(world.state, world.server) == surveyed, f"world {seed}/surveyed/{number}"
@@ -77,9 +77,9 @@ def test_surveys_of_pods_equal_one_by_one(seed: int, monkeypatch: pytest.MonkeyP
         state, tree = pod_gangs(rng, alike=alike)
         strategy = rng.choice(("LeastAllocated", "MostAllocated"))
         with monkeypatch.context() as patch:
-            patch.setattr(lockstep, "MIN_MERGED", rng.choice((2, 8)))
-            patch.setattr(lockstep, "_MAX_MERGED", rng.choice((9, 999)))
-            patch.setattr(survey, "_MAX_CELLS", rng.choice((20, 999)))
+            patch.setattr(batch_placer, "MIN_MERGED", rng.choice((2, 8)))
+            patch.setattr(batch_placer, "_MAX_MERGED", rng.choice((9, 999)))
+            patch.setattr(domain_evaluator, "_MAX_CELLS", rng.choice((20, 999)))
             got = engines_evaluated(state, tree, strategy)
             patch.setattr(evaluation, "shapes_of", no_shapes)
             want = engines_evaluated(state, tree, strategy)

@@ -140,7 +140,7 @@ def _seen(kind: str, raw: Json) -> Item | Candidate | None:
     if not resources:
         assert undecodable[0].fault
         return None
-    found = KIND.see(resources[0], monotonic=0.0, before=None)
+    found = KIND.translate(resources[0], monotonic=0.0, before=None)
     assert isinstance(found, Item | Candidate)
     return found
 
@@ -182,7 +182,7 @@ def test_any_value_anywhere_in_a_pod(path: Path, state: ClusterState) -> None:
             continue
         fault = KIND.fault(item)
         assert fault is None or all(fault), f"{path} = {odd!r}"
-        KIND.standing(item, wall=0, monotonic=0.0)
+        KIND.ineligibility(item, wall=0, monotonic=0.0)
         KIND.caveats(item, state.view(item))
         _decide(state, item)
         state.put_item(replace(item, assigned_name="n1", stage=Stage.ACTIVE))

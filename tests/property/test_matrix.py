@@ -5,9 +5,9 @@ from random import Random
 
 import pytest
 
-from berth_server.placement.advice import ExplainQuestion
-from berth_server.placement.advise.matrix import matrix
-from berth_server.placement.questions import ExistingItem
+from berth_server.api.explanation import ExplainRequest
+from berth_server.api.requests import ExistingItem
+from berth_server.inspection.explain.matrix import matrix
 from tests.builders import KINDS
 from tests.conftest import base_seed
 from tests.oracle.pods import filters, random_pods, rules, worlds
@@ -32,9 +32,9 @@ def test_the_matrix_agrees_with_the_oracle() -> None:
         reader = reader_of(world)
         for key in world.runs:
             item = reader._state.items[reader._state.item_uids["Run", *key]]
-            if KINDS["Run"].unjudgeable(item) is not None:
+            if KINDS["Run"].unevaluable(item) is not None:
                 continue
-            cycle = reader.look(item)
+            cycle = reader.new_cycle(item)
             shown = matrix(cycle, ALL)
             got = {
                 row.scored.candidate.name: {each.plugin: each.reason for each in row.rejections} for row in shown.rows
@@ -71,7 +71,7 @@ async def test_explain_agrees_with_the_oracle_on_pods(seed: int) -> None:
         for pod in pods:
             item = ExistingItem("Pod", pod["metadata"]["namespace"], pod["metadata"]["name"])
             told, want = (
-                await harness.service.inspector.explain(ExplainQuestion(item, matrix_rows=ALL)),
+                await harness.service.inspector.explain(ExplainRequest(item, matrix_rows=ALL)),
                 rules.judge(world, pod),
             )
             assert told.matrix is not None

@@ -73,7 +73,7 @@ class Churn:
             self.state.put_item(came)
         else:
             self.state.remove_item(self.pods.pop(rng.randrange(len(self.pods))).uid)
-        self.state.take_facts()
+        self.state.take_events()
 
 
 def test_what_is_kept_of_a_class_is_what_a_new_look_gives() -> None:

@@ -4,12 +4,12 @@ import os
 
 import pytest
 
-from berth_server.framework.standing import AlreadyAssigned, Ineligible, Invalid, Member
+from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Invalid, Member
 from berth_server.kinds.run.eligibility import standing
-from berth_server.kinds.run.words import WORDS
+from berth_server.kinds.run.messages import MESSAGES
 from berth_server.objects.item import Item
-from berth_server.placement.decide.diagnosis import diagnose, summarize
-from berth_server.placement.decide.read import Reader
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.cycle.diagnosis import diagnose, summarize
 from tests.builders import KINDS
 from tests.conftest import base_seed
 from tests.oracle.rules import Verdict, judge
@@ -42,9 +42,9 @@ def engine_verdict(reader: Reader, world: World, key: tuple[str, str]) -> Verdic
     """Judge one Run with the engine, by the short way and by the full one."""
     item = reader._state.items[reader._state.item_uids["Run", *key]]
     word = eligibility(reader, item, world)
-    if KINDS["Run"].unjudgeable(item) is not None:
+    if KINDS["Run"].unevaluable(item) is not None:
         return Verdict(word, {}, {}, None, 0, 0, "")
-    cycle = reader.look(item)
+    cycle = reader.new_cycle(item)
     codes = cycle.filter()
     alone = [cycle.judge(row) for row in range(0, len(codes), 7)]
     assert alone == codes[::7].tolist(), "a row is judged otherwise alone than among all"
@@ -52,7 +52,7 @@ def engine_verdict(reader: Reader, world: World, key: tuple[str, str]) -> Verdic
     names = cycle.view.columns.names
     engine = reader.engine("", "Run")
     # Three ways to one choice: ranked, led, and led from what the class cache kept.
-    choices = {ranked.best(), cycle.choose(codes), engine.decide(cycle).row, engine.decide(reader.look(item)).row}
+    choices = {ranked.best(), cycle.choose(codes), engine.decide(cycle).row, engine.decide(reader.new_cycle(item)).row}
     assert len(choices) == 1, f"the ways to choose disagree: {choices}"
     chosen = choices.pop()
     scores = {}
@@ -64,8 +64,8 @@ def engine_verdict(reader: Reader, world: World, key: tuple[str, str]) -> Verdic
             )
         }
         scores[names[row]] = PodScore(by_plugin, int(ranked.total[position]))
-    diagnosis = diagnose(cycle, codes, WORDS)
-    summary = summarize(cycle, engine.decide(cycle).counts, WORDS)
+    diagnosis = diagnose(cycle, codes, MESSAGES)
+    summary = summarize(cycle, engine.decide(cycle).counts, MESSAGES)
     assert (summary.feasible, summary.message) == (diagnosis.feasible, diagnosis.message)
     return Verdict(
         eligibility=word,

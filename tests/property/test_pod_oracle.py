@@ -30,7 +30,7 @@ async def test_the_service_agrees_with_the_oracle(chunk: int) -> None:
             shape = shapes[turn == 1]
             new = {**shape, "metadata": shape["metadata"] | {"name": f"new-{turn}", "uid": f"uid-new-{turn}"}}
             new["spec"] = shape["spec"] | {"priority": rng.choice((0, 5, 10))}
-            service.see([*objects_of(there), new])
+            service.translate([*objects_of(there), new])
             got, chosen = await service.judge(new["metadata"]["namespace"], f"new-{turn}")
             want = judge(there, new)
             assert got == want, f"world {number}, turn {turn}"

@@ -7,8 +7,8 @@ from random import Random
 
 import pytest
 
+from berth_server.api.ports import KubeError
 from berth_server.kinds.pod.spec import needs_of
-from berth_server.placement.ports import KubeError
 from tests.conftest import base_seed
 from tests.harness import Harness
 from tests.invariants import check_judged, check_one, check_same, misses
@@ -16,7 +16,7 @@ from tests.pods import node_json, node_of, pod_json, stage
 from tests.property.pod_weather import PodWeather, random_node, random_pod, related
 
 STEPS = 60
-CURES = 30
+HINTS = 30
 SEEDS = range(12)
 
 
@@ -121,7 +121,7 @@ async def test_in_any_weather(seed: int, others: bool) -> None:  # noqa: FBT001
     assert misses(harness) == [], f"WAKE: {happened}"
     check_same(harness)
     # One thing after another: none of them is helped by what wakes for something else.
-    for _ in range(CURES):
+    for _ in range(HINTS):
         happened.append(await weather.blow())
         await _calm(harness)
         assert misses(harness) == [], f"WAKE: {happened}"

@@ -9,17 +9,21 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
-from berth_server.queue.events import ClusterEvent, Cure, Scope
+from berth_server.queue.events import ClusterEvent, QueueingHint, Scope
 from berth_server.queue.key import PendingState, QueueKey
-from berth_server.queue.outcomes import Conflict, Error, Forget, Held, Outcome, ReservedForOther, RetryAt, Unschedulable
+from berth_server.queue.outcomes import Conflict, Error, Forget, Held, Requeue, ReservedForOther, RetryAt, Unschedulable
 from berth_server.queue.pending import PendingQueue
 from tests.property.queue_model import JITTER, Model, Record
 
-CURES = {
-    "Full": frozenset({Cure(ChangeKind.CAPACITY_RELEASED, Scope.POOL), Cure(ChangeKind.CANDIDATE_ADDED, Scope.POOL)}),
-    "Lonely": frozenset({Cure(ChangeKind.TARGET_ADDED, Scope.NAMESPACE), Cure(ChangeKind.CANDIDATE_ADDED, Scope.POOL)}),
-    "Lost": frozenset({Cure(ChangeKind.CAPACITY_RELEASED, Scope.NAMESPACE)}),
-    "Hopeless": frozenset[Cure](),
+HINTS = {
+    "Full": frozenset(
+        {QueueingHint(ChangeKind.CAPACITY_RELEASED, Scope.POOL), QueueingHint(ChangeKind.CANDIDATE_ADDED, Scope.POOL)}
+    ),
+    "Lonely": frozenset(
+        {QueueingHint(ChangeKind.TARGET_ADDED, Scope.NAMESPACE), QueueingHint(ChangeKind.CANDIDATE_ADDED, Scope.POOL)}
+    ),
+    "Lost": frozenset({QueueingHint(ChangeKind.CAPACITY_RELEASED, Scope.NAMESPACE)}),
+    "Hopeless": frozenset[QueueingHint](),
 }
 UIDS = st.sampled_from("abcdef")
 KEYS = st.builds(
@@ -34,7 +38,7 @@ EVENTS = st.builds(
     st.sampled_from([ChangeKind.CAPACITY_RELEASED, ChangeKind.CANDIDATE_ADDED, ChangeKind.TARGET_ADDED]),
     pool=st.builds(PoolKey, st.just("Run"), st.sampled_from(["n", "n", "m"]), st.sampled_from(["py", "js", ""])),
 )
-REASONS = st.lists(st.sampled_from(sorted(CURES)), min_size=1, max_size=3, unique=True).map(tuple)
+REASONS = st.lists(st.sampled_from(sorted(HINTS)), min_size=1, max_size=3, unique=True).map(tuple)
 SOON = st.sampled_from([0.0, 0.4, 3.0, 40.0])
 ATTEMPTS = st.integers(0, 5)
 
@@ -45,8 +49,8 @@ class Queue(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         self.now = 1000.0
-        self.queue = PendingQueue(CURES, lambda: JITTER)
-        self.model = Model(CURES)
+        self.queue = PendingQueue(HINTS, lambda: JITTER)
+        self.model = Model(HINTS)
         self.over: list[int] = []
         """Attempts that ended."""
 
@@ -128,7 +132,7 @@ class Queue(RuleBasedStateMachine):
             st.builds(RetryAt, SOON) | st.builds(Error, st.just(""), SOON),
         ),
     )
-    def done(self, pick: int, outcome: Outcome) -> None:
+    def done(self, pick: int, outcome: Requeue) -> None:
         """An attempt ends; times of outcomes are drawn relative to now."""
         match outcome:
             case RetryAt(until=seconds):

@@ -16,14 +16,14 @@ from berth import items
 from berth.v1 import placement_service_pb2 as pb
 from berth.v1 import resources_pb2 as resources_pb
 from berth.v1.placement_service_pb2_grpc import PlacementServiceStub
+from berth_server.api.requests import ExistingItem, PlanRequest
+from berth_server.api.results import PlanResult, Reserved, Unschedulable
 from berth_server.config.file import PluginConfig
 from berth_server.driver.loop import Driver
 from berth_server.framework.engine import Engine
 from berth_server.framework.profile import build
 from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.objects.item import Item
-from berth_server.placement.answers import PlanAnswer, Reserved, Unschedulable
-from berth_server.placement.questions import ExistingItem, PlanQuestion
 from berth_server.rpc.server import build_server
 from tests.builders import pod, run
 from tests.harness import Harness, new_metrics
@@ -185,9 +185,9 @@ class Recorder:
     def __getattr__(self, name: str) -> Any:
         return getattr(self._service, name)
 
-    async def plan(self, question: PlanQuestion) -> PlanAnswer:
+    async def plan(self, question: PlanRequest) -> PlanResult:
         """Decide and write it down."""
-        answer: PlanAnswer = await self._service.plan(question)
+        answer: PlanResult = await self._service.plan(question)
         assert isinstance(question.item, ExistingItem)
         self.decisions.append((question.item, answer.result))
         return answer

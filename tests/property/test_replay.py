@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from berth_server.app.dump_records import RECORDS
-from berth_server.placement.decide import steps
-from berth_server.placement.history.dump import read
+from berth_server.inspection.replay.dump import read
+from berth_server.placement.context import steps
 from tests.conftest import base_seed
 from tests.harness import Harness
 from tests.members import KINDS

@@ -5,12 +5,12 @@ from typing import Any
 
 import berth
 from berth import whatif
-from berth_server.placement.failures import PlacementError
+from berth_server.api.errors import PlacementError
 from tests.builders import pod
 from tests.e2e.fuzz import Fuzzer
 from tests.group_objects import stage
 from tests.simulating import observable, simulate
-from tests.unit.placement.simulate.test_simulator import CLUSTER, GANG, G
+from tests.unit.inspection.simulate.test_simulator import CLUSTER, GANG, G
 
 NAMED: tuple[Any, ...] = (
     "ns/busy",

@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
+from berth_server.api.requests import ReleaseRequest
 from berth_server.config.file import PluginConfig
 from berth_server.driver.loop import BATCH
 from berth_server.framework.engine import Engine
 from berth_server.framework.profile import build
 from berth_server.kinds.run.plugins import PLUGINS
-from berth_server.placement.questions import ReleaseQuestion
 from berth_server.queue.key import PendingState
 from tests.builders import ago, avoids, joins, pod, run, term, workspace
 from tests.harness import Harness, new_metrics
@@ -119,7 +119,7 @@ BOUND = wants(workspace="w")
 STALE = pod("p1", stamp=ago(20))
 AHEAD = pod("p1", stamp=ago(-40))
 
-CURES: list[tuple[str, list[Json], dict[str, Event]]] = [
+HINTS: list[tuple[str, list[Json], dict[str, Event]]] = [
     ("NoRuntimePods", [wants()], {"a Pod comes": comes(P1)}),
     ("NoRuntimePods", [wants(), ELSEWHERE], {"a Pod is relabelled": label("Pod", "q1", runtime="py")}),
     ("RuntimePodTerminating", [wants(), pod("p1", terminating=True)], {"another comes": comes(P2)}),
@@ -263,7 +263,7 @@ async def _two(harness: Harness, *events: Event) -> None:
     ("reason", "objects", "event"),
     [
         pytest.param(reason, objects, event, id=f"{reason}: {name}")
-        for reason, objects, events in CURES
+        for reason, objects, events in HINTS
         for name, event in events.items()
     ],
 )
@@ -284,7 +284,7 @@ async def test_cures(reason: str, objects: list[Json], event: Event) -> None:
 
 
 RESERVATION_ENDS: dict[str, Event] = {
-    "released": lambda h: h.service.release(ReleaseQuestion(h.reservations[0].id, "client")),
+    "released": lambda h: h.service.release(ReleaseRequest(h.reservations[0].id, "client")),
     "expired": lambda h: h.advance(31.0),
     "its Run is deleted": gone("Run", "b"),
     "its Run is cancelled": spec("Run", "b", cancelRequested=True),

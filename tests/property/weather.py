@@ -2,8 +2,8 @@
 
 from random import Random
 
-from berth_server.placement.failures import PlacementError
-from berth_server.placement.questions import ReleaseQuestion
+from berth_server.api.errors import PlacementError
+from berth_server.api.requests import ReleaseRequest
 from tests.harness import Harness
 
 
@@ -90,7 +90,7 @@ class Weather:
         harness, rng = self._harness, self._rng
         held = [each for each in harness.reservations if each.owner == "client"]
         if held and rng.random() < 0.5:
-            await harness.service.release(ReleaseQuestion(rng.choice(held).id, "client"))
+            await harness.service.release(ReleaseRequest(rng.choice(held).id, "client"))
             return "client releases"
         names = sorted(harness.core.state.item_uids)
         if not names:

@@ -4,9 +4,9 @@ import json
 from dataclasses import MISSING, fields
 
 from berth_server.app.dump_records import RECORDS
-from berth_server.placement.history.dump import SECTIONS, Dump
-from berth_server.placement.history.encoding import Encoder
-from berth_server.placement.history.registry import Registry
+from berth_server.inspection.replay.dump import SECTIONS, Dump
+from berth_server.inspection.replay.encoding import Encoder
+from berth_server.inspection.replay.registry import Registry
 from tools.compat.snapshot import REQUIRED, Surface
 
 

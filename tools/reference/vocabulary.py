@@ -5,14 +5,14 @@ from typing import Final
 
 from prometheus_client import CollectorRegistry, Metric
 
+from berth_server.api.errors import PlacementError, Reason
 from berth_server.app.wiring import engines_of, groups_of, kinds_of, metrics_of
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
+from berth_server.framework.eligibility import IneligibleReason
 from berth_server.framework.kinds import Kinds
-from berth_server.framework.standing import IneligibleReason
-from berth_server.groups.assembly import Held
-from berth_server.placement.advise.reason import Waits
-from berth_server.placement.failures import PlacementError, Reason
+from berth_server.groups.model.assembly import IncompleteReason
+from berth_server.inspection.explain.reason import WaitReason
 from berth_server.rpc import errors
 from tools.reference.markdown import code, table
 
@@ -36,17 +36,17 @@ def reasons() -> Iterator[str]:
     for kind in _KINDS:
         profile = _ENGINES["default"][kind.NAME].profile
         yield f"## Why a candidate rejects a {kind.NAME}"
-        yield f"In the order of the filters. [{kind.NAME}s](../{kind.WORDS.items}.md) has the rules."
+        yield f"In the order of the filters. [{kind.NAME}s](../{kind.MESSAGES.items}.md) has the rules."
         rows = [
-            [code(word), plugin, ", ".join(sorted({cure.kind.replace("_", " ") for cure in profile.cures[word]}))]
+            [code(word), plugin, ", ".join(sorted({cure.kind.replace("_", " ") for cure in profile.hints[word]}))]
             for plugin, word in profile.reasons
         ]
         yield table(["reason", "plugin", "tried again after"], rows)
     yield "## Why something waits otherwise"
     others = {
         "[an item is not eligible](Plan.md)": IneligibleReason,
-        "[an item fits](Explain.md)": Waits,
-        "[a group is not evaluated](../groups.md)": Held,
+        "[an item fits](Explain.md)": WaitReason,
+        "[a group is not evaluated](../groups.md)": IncompleteReason,
     }
     yield table(["when", "reasons"], [[when, code(*(each.value for each in words))] for when, words in others.items()])
 

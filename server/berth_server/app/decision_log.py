@@ -2,17 +2,17 @@
 
 from typing import Any
 
-from berth_server.placement.core import Core
-from berth_server.placement.decide.steps import ShortSteps
-from berth_server.placement.decisions import DecisionsQuestion
-from berth_server.placement.history.watch import HEARTBEAT_SECONDS
+from berth_server.api.decisions import DecisionsRequest
+from berth_server.inspection.watch import HEARTBEAT_SECONDS
+from berth_server.placement.context.core import Core
+from berth_server.placement.context.steps import ShortSteps
 
 
 async def log_decisions(core: Core, log: Any) -> None:
     """Log decisions until cancelled."""
     since_id, pause = "", ShortSteps(core.clock)
     while True:
-        answer = await core.decisions.read(DecisionsQuestion(since_id, wait=HEARTBEAT_SECONDS))
+        answer = await core.decisions.read(DecisionsRequest(since_id, wait=HEARTBEAT_SECONDS))
         since_id = answer.resume_id
         if answer.gap is not None:
             log.warning("decisions were made faster than they could be logged", missed=answer.gap.missed)

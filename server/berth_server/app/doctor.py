@@ -15,20 +15,20 @@ from typing import Final
 from cryptography import x509
 
 from berth.cli.findings import Finding, State, print_findings
+from berth_server.api.ports import KubeError
 from berth_server.app.needs import needed_rights
 from berth_server.app.wiring import DEFAULT_NAMESPACE, USER_AGENT, StartError, groups_of, kinds_of
 from berth_server.config.file import Config
 from berth_server.config.settings import KUBERNETES, Settings
 from berth_server.framework.kinds import Kinds
 from berth_server.kube.checkup import Checkup, NeededRight
-from berth_server.kube.connection import Connection
-from berth_server.kube.credentials import CredentialsError, Source
-from berth_server.kube.discovery import serves
-from berth_server.kube.election import LeaseRecord
+from berth_server.kube.client.connection import Connection
+from berth_server.kube.client.credentials import CredentialsError, Source
+from berth_server.kube.client.discovery import serves
+from berth_server.kube.election.election import LeaseRecord
 from berth_server.objects.clock import SECOND
 from berth_server.objects.followed import Followed, Role
 from berth_server.objects.timestamps import micros
-from berth_server.placement.ports import KubeError
 
 KRUNTIMES_LEASE: Final = "kruntimes-scheduler.kruntimes.com"
 MOST_SKEW: Final = 10.0

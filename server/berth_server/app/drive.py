@@ -11,12 +11,12 @@ import structlog
 import uvloop
 
 import berth
+from berth_server.api.errors import PlacementError
 from berth_server.app.stopping import listen_for_signals
 from berth_server.config.drive import DriveSettings
 from berth_server.driver.loop import Driver
 from berth_server.objects.clock import SystemClock
 from berth_server.observability.logging import configure_logging
-from berth_server.placement.failures import PlacementError
 from berth_server.rpc.remote import RemotePlacing
 
 SETTLE_SECONDS: Final = 25.0

@@ -7,21 +7,25 @@ format with `renamed={"new_attribute": "old_name"}`. A new field needs a default
 
 from typing import Final
 
+from berth_server.api.decisions import Basis, Decision, Placement, Result
+from berth_server.api.results import Diagnosis, ReasonCount
 from berth_server.config.file import Config, PluginConfig, ProfileConfig
 from berth_server.config.groups import GroupsConfig
 from berth_server.config.kinds import PodsConfig
 from berth_server.framework.contracts import Lack
+from berth_server.inspection.replay.dump import Header
+from berth_server.inspection.replay.registry import Record, Registry
 from berth_server.kinds.pod.candidate import NodeFacts, Unavailable
-from berth_server.kinds.pod.item import Ways
+from berth_server.kinds.pod.item import Routing
 from berth_server.kinds.pod.related import VolumeFacts
 from berth_server.kinds.pod.requests import Asked
 from berth_server.kinds.pod.selection import NodeOperator, NodeRequirement, NodeTerm
 from berth_server.kinds.pod.spec import ClaimUse, HostPort, PodNeeds
 from berth_server.kinds.pod.taints import Taint, Toleration
-from berth_server.kinds.pod.terms import Affinities, Bearing, Role, Spread, Term
+from berth_server.kinds.pod.terms import Affinities, PlacedTerm, Spread, Term, TermRole
 from berth_server.kinds.run.item import Retry
+from berth_server.kinds.run.messages import Availability
 from berth_server.kinds.run.spec import ParsedSpec
-from berth_server.kinds.run.words import Availability
 from berth_server.kinds.run.workspace import Workspace
 from berth_server.objects.candidate import Candidate, CandidateRef, PoolKey
 from berth_server.objects.faults import Fault, InvalidSpec, UnsupportedField
@@ -29,10 +33,6 @@ from berth_server.objects.group import Group
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import Related
 from berth_server.objects.selectors import Operator, Requirement, Selector
-from berth_server.placement.answers import Diagnosis, ReasonCount
-from berth_server.placement.decisions import Basis, Decision, Placement, Result
-from berth_server.placement.history.dump import Header
-from berth_server.placement.history.registry import Record, Registry
 from berth_server.queue.key import PendingRow, PendingState, QueueKey, Rank
 from berth_server.state.journal import Table
 from berth_server.state.reservations import Reservation, State
@@ -67,11 +67,11 @@ RECORDS: Final = Registry(
     # Pods
     Record("PodSpec", PodNeeds),
     Record("PodRequests", Asked),
-    Record("PodEligibility", Ways),
+    Record("PodEligibility", Routing),
     Record("PodAffinity", Affinities),
     Record("PodAffinityTerm", Term),
-    Record("ExistingPodTerm", Bearing),
-    Record("ExistingPodTermRole", Role),
+    Record("ExistingPodTerm", PlacedTerm),
+    Record("ExistingPodTermRole", TermRole),
     Record("TopologySpreadConstraint", Spread),
     Record("HostPort", HostPort),
     Record("VolumeClaimRef", ClaimUse),

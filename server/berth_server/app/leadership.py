@@ -1,22 +1,22 @@
 """From a candidate to the leader, and out: the barrier before the first decision, and what ends with the lease.
 
 A view was complete when the replica started; whether it still is, nothing tells. So whoever gets the lease asks the API
-server how far it is, and decides nothing before the view is as far. Who holds the lease is for `kube.election` to say.
+server how far it is, and decides nothing before the view is as far. Who holds the lease is for `kube.election.election` to say.
 """
 
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.ports import KubeError
 from berth_server.driver.loop import Driver
-from berth_server.kube.election import Standing
-from berth_server.kube.elector import Elector
+from berth_server.kube.election.election import LeaderState
+from berth_server.kube.election.elector import Elector
 from berth_server.objects.clock import Clock
 from berth_server.objects.followed import Role
-from berth_server.placement.core import Core
-from berth_server.placement.decide.read import Identity
-from berth_server.placement.failures import PlacementError, Reason
-from berth_server.placement.ports import KubeError
+from berth_server.placement.context.core import Core
+from berth_server.placement.context.reader import Replica
 from berth_server.state.reservations import State
 
 PATIENCE_SECONDS: Final = 1.0
@@ -34,7 +34,7 @@ Lead = Callable[[], Awaitable[None]]
 class Candidacy:
     """One replica's way to lead. `address` is where others call it, empty if they can't."""
 
-    def __init__(self, elector: Elector, identity: Identity, newest: Newest, clock: Clock, log: Any) -> None:
+    def __init__(self, elector: Elector, identity: Replica, newest: Newest, clock: Clock, log: Any) -> None:
         self._elector = elector
         self._identity = identity
         self._newest = newest
@@ -63,7 +63,7 @@ class Candidacy:
 
     async def release(self, core: Core) -> None:
         """Let the next one lead at once, unless a write of this one may still land: then the lease runs out."""
-        if self._elector.election.standing is not Standing.LEADING:
+        if self._elector.election.standing is not LeaderState.LEADING:
             return
         open_writes = sum(each.state in {State.BINDING, State.UNCONFIRMED} for each in core.reservations)
         if open_writes:
@@ -97,7 +97,7 @@ class Candidacy:
         leader = election.leader(self._clock.monotonic())
         self._identity.other = leader is not None
         self._identity.address = "" if leader is None else leader.address
-        if election.standing is Standing.LEADING:
+        if election.standing is LeaderState.LEADING:
             self._leads.set()
 
     def _holder(self) -> str:

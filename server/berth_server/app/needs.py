@@ -9,7 +9,7 @@ from berth_server.config.file import Config
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
 from berth_server.kube.checkup import NeededRight
-from berth_server.kube.lease import LEASES
+from berth_server.kube.election.lease import LEASES
 from berth_server.kube.reviews import ACCESS_REVIEWS, TOKEN_REVIEWS
 from berth_server.kube.scheme import EVENTS
 from berth_server.objects.followed import Role

@@ -15,8 +15,8 @@ from typing import Any, Final
 import structlog
 import uvloop
 
-from berth_server.app.console import Console
-from berth_server.app.dumps import is_dump
+from berth_server.app.demo.console import Console
+from berth_server.app.embedded.dumps import is_dump
 from berth_server.app.leadership import Candidacy, Lead, drive, keep_health
 from berth_server.app.stopping import Stopping, listen_for_signals
 from berth_server.app.wiring import Parts, StartError, build_parts
@@ -24,12 +24,12 @@ from berth_server.config.addresses import TcpAddress
 from berth_server.config.file import Config
 from berth_server.config.settings import KUBERNETES, Settings
 from berth_server.driver.loop import Driver
-from berth_server.kube.credentials import CredentialsError
-from berth_server.kube.documents import ManifestError
+from berth_server.kube.client.credentials import CredentialsError
+from berth_server.kube.memory.documents import ManifestError
 from berth_server.observability.collector import Collector, reading_much
 from berth_server.observability.exposition import Exposition, ExpositionError, Pair, serve_metrics
 from berth_server.observability.logging import configure_logging
-from berth_server.placement.core import Core
+from berth_server.placement.context.core import Core
 from berth_server.rpc.listeners import ListenError
 from berth_server.rpc.server import RpcServer, build_server
 from berth_server.rpc.tls import Certificates, TlsError

@@ -7,7 +7,7 @@ score together. Both come to the same row, so tracing costs time and changes no 
 import numpy as np
 
 from berth_server.framework.cycle import Cycle
-from berth_server.framework.engine import Decision, Engine
+from berth_server.framework.engine import Choice, Engine
 from berth_server.framework.profile import Profile
 from berth_server.observability.tracing import Tracer
 
@@ -19,12 +19,12 @@ class TracedEngine(Engine):
         super().__init__(profile)
         self._tracer = tracer
 
-    def decide(self, cycle: Cycle) -> Decision:
+    def decide(self, cycle: Cycle) -> Choice:
         """See Engine."""
         with self._tracer.span("prefilter"):
-            _ = cycle.speakers
+            _ = cycle.cycle_state
         with self._tracer.span("filter"):
             codes = cycle.filter()
         with self._tracer.span("score"):
             row = cycle.choose(codes)
-        return Decision(row, np.bincount(codes, minlength=1).tolist())
+        return Choice(row, np.bincount(codes, minlength=1).tolist())

@@ -2,10 +2,10 @@
 
 import asyncio
 
-from berth_server.placement.bind.settle import Sleep
+from berth_server.inspection import gauges
+from berth_server.placement.binding.settle import Sleep
+from berth_server.placement.recovery import sweep
 from berth_server.placement.service import PlacementService
-from berth_server.placement.show import gauges
-from berth_server.placement.work import sweep
 
 
 async def upkeep(service: PlacementService, *, rescues: bool = True, sleep: Sleep = asyncio.sleep) -> None:

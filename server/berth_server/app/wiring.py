@@ -11,13 +11,15 @@ from typing import Any, Final
 
 from prometheus_client import CollectorRegistry
 
+from berth_server.api.ports import NoEvents, Recorder, Store
 from berth_server.app.decision_log import log_decisions
+from berth_server.app.demo.kubelet import Kubelet
+from berth_server.app.demo.play import Play
 from berth_server.app.dump_records import RECORDS
-from berth_server.app.kubelet import Kubelet
 from berth_server.app.leadership import Candidacy
-from berth_server.app.play import Play
 from berth_server.app.traced import TracedEngine
 from berth_server.app.upkeep import upkeep
+from berth_server.auth.doorman import Doorman
 from berth_server.config.file import Config
 from berth_server.config.groups import NEWEST, OFF
 from berth_server.config.settings import KUBERNETES, Settings
@@ -25,22 +27,22 @@ from berth_server.framework.engine import Engine, Engines
 from berth_server.framework.kind import Kind
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import ProfileError, build_all
-from berth_server.groups.objects import follows
-from berth_server.kinds.pod.eligibility import Claims
+from berth_server.groups.model.objects import follows
+from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import PodKind
 from berth_server.kinds.run.kind import RunKind
+from berth_server.kube.client.connection import Connection
+from berth_server.kube.client.credentials import Source
 from berth_server.kube.cluster import KubernetesStore
-from berth_server.kube.connection import Connection
-from berth_server.kube.credentials import Source
-from berth_server.kube.election import Election
-from berth_server.kube.elector import Elector
-from berth_server.kube.embedded import EmbeddedStore
-from berth_server.kube.lease import LeaseClient
-from berth_server.kube.manifests import LoadedCluster, load_cluster
+from berth_server.kube.election.election import Election
+from berth_server.kube.election.elector import Elector
+from berth_server.kube.election.lease import LeaseClient
+from berth_server.kube.memory.manifests import LoadedCluster, load_cluster
+from berth_server.kube.memory.stamps import brought_to
+from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.recorder import EventRecorder
 from berth_server.kube.reviews import Reviews
 from berth_server.kube.scheme import Scheme
-from berth_server.kube.stamps import brought_to
 from berth_server.kube.writer import StatusWriter
 from berth_server.objects.access import User
 from berth_server.objects.clock import Clock, SinceBoot, SystemClock
@@ -48,10 +50,8 @@ from berth_server.objects.followed import Followed
 from berth_server.objects.timestamps import format_time, micros
 from berth_server.observability.metrics import Metrics
 from berth_server.observability.tracing import NoTracer, OtelTracer, Tracer, TracingError, otlp_tracer
-from berth_server.placement.decide.read import Identity
-from berth_server.placement.ports import NoEvents, Recorder, Store
-from berth_server.placement.service import PlacementService, Surroundings
-from berth_server.rpc.access.doorman import Doorman
+from berth_server.placement.context.reader import Replica
+from berth_server.placement.service import Dependencies, PlacementService
 
 
 class StartError(Exception):
@@ -105,7 +105,7 @@ def kinds_of(settings: Settings, config: Config) -> tuple[Kind, ...]:
     mode = pods.mode or ("off" if settings.cluster == KUBERNETES else "schedule")
     if mode != "off":
         schedulers = frozenset(pods.scheduler_names if mode == "schedule" else ())
-        kinds.append(PodKind(Claims(schedulers, pods.runtime_pods, frozenset(pods.extended_schedulers))))
+        kinds.append(PodKind(Ownership(schedulers, pods.runtime_pods, frozenset(pods.extended_schedulers))))
     if not kinds:
         raise StartError("kinds.run.mode and kinds.pod.mode are both off: set kinds.pod.mode to read or schedule")
     return tuple(kinds)
@@ -157,10 +157,10 @@ def build_parts(
     build_cluster = _kubernetes if settings.cluster == KUBERNETES else _from_files
     scheme = Scheme(kinds.followed, kinds.decoder)
     elects = settings.cluster == KUBERNETES and settings.leader_elect
-    identity = Identity(instance, leader=settings.role == "scheduler" and not elects, elects=elects)
+    identity = Replica(instance, leader=settings.role == "scheduler" and not elects, elects=elects)
     cluster = cluster or build_cluster(settings, scheme, metrics, clock, identity, log, tracer)
     service = PlacementService(
-        Surroundings(
+        Dependencies(
             store=cluster.store,
             writer=StatusWriter(cluster.store, lambda: datetime.now(UTC)),
             kinds=kinds,
@@ -216,7 +216,7 @@ def _kubernetes(
     scheme: Scheme,
     metrics: Metrics,
     clock: Clock,
-    identity: Identity,
+    identity: Replica,
     log: Any,
     tracer: OtelTracer | None,
 ) -> Cluster:
@@ -259,7 +259,7 @@ def _from_files(
     scheme: Scheme,
     _metrics: Metrics,
     clock: Clock,
-    _identity: Identity,
+    _identity: Replica,
     _log: Any,
     _tracer: OtelTracer | None,
 ) -> Cluster:

@@ -9,18 +9,12 @@ import asyncio
 from itertools import islice
 from typing import Final
 
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.ports import Placing
+from berth_server.api.requests import BindGroupRequest, BindRequest, GroupRef, PlanRequest, ReserveGroupRequest
+from berth_server.api.results import PoppedItem
 from berth_server.driver.order import PlanOrder
-from berth_server.placement.answers import PoppedItem
-from berth_server.placement.events.ingest import Log
-from berth_server.placement.failures import PlacementError, Reason
-from berth_server.placement.ports import Placing
-from berth_server.placement.questions import (
-    BindGroupQuestion,
-    BindQuestion,
-    GroupRef,
-    PlanQuestion,
-    ReserveGroupQuestion,
-)
+from berth_server.placement.context.ingest import Log
 
 OWNER: Final = "driver"
 BATCH: Final = 32
@@ -86,10 +80,10 @@ class Driver:
         group = GroupRef(popped.item.kind, popped.item.namespace, popped.item.name, popped.item.uid)
         try:
             async with self._order.turn(overlapping=False):
-                question = ReserveGroupQuestion(group, self._owner, attempt_id=popped.attempt_id)
-                decided = await self._service.reserve_group(question)
+                request = ReserveGroupRequest(group, self._owner, attempt_id=popped.attempt_id)
+                decided = await self._service.reserve_group(request)
             if decided.held:
-                await self._service.bind_group(BindGroupQuestion(group, self._owner, popped.attempt_id))
+                await self._service.bind_group(BindGroupRequest(group, self._owner, popped.attempt_id))
         except PlacementError as error:
             self._say(popped, error)
         except Exception:  # noqa: BLE001 -- see _plan
@@ -97,9 +91,9 @@ class Driver:
 
     async def _plan(self, popped: PoppedItem) -> str | None:
         """Return the reservation to bind, if the item got one."""
-        question = PlanQuestion(popped.item, self._owner, attempt_id=popped.attempt_id)
+        request = PlanRequest(popped.item, self._owner, attempt_id=popped.attempt_id)
         try:
-            return (await self._service.plan(question)).reservation_id or None
+            return (await self._service.plan(request)).reservation_id or None
         except PlacementError as error:
             self._say(popped, error)
             return None
@@ -109,7 +103,7 @@ class Driver:
 
     async def _bind(self, popped: PoppedItem, reservation_id: str) -> None:
         try:
-            await self._service.bind(BindQuestion(reservation_id, self._owner, popped.attempt_id))
+            await self._service.bind(BindRequest(reservation_id, self._owner, popped.attempt_id))
         except PlacementError as error:
             self._say(popped, error)
         except Exception:  # noqa: BLE001 -- see _plan

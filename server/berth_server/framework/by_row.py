@@ -9,9 +9,16 @@ from typing import Final
 
 from msgspec import Struct
 
-from berth_server.framework.contracts import Leading, Patched, Prepared, RowFilter, RowLeading, RowScore
+from berth_server.framework.contracts import (
+    ArgmaxScore,
+    IncrementalScore,
+    Prepared,
+    RowArgmaxScore,
+    RowFilter,
+    RowScore,
+)
+from berth_server.framework.cycle_state import SpeakingFilter, guarded
 from berth_server.framework.profile import Profile
-from berth_server.framework.speakers import SpeakingFilter, guarded
 from berth_server.state.view import View
 
 FEW: Final = 12
@@ -46,7 +53,7 @@ def row_chain(profile: Profile, filters: Iterable[SpeakingFilter]) -> RowChain |
     return RowChain(found)
 
 
-def row_scores(profile: Profile, scores: Iterable[tuple[Patched, int, Prepared]]) -> RowScores | None:
+def row_scores(profile: Profile, scores: Iterable[tuple[IncrementalScore, int, Prepared]]) -> RowScores | None:
     """Return the same scores; None if one can't be asked so, or is scaled by what it gives other rows."""
     found = []
     for plugin, weight, prepared in scores:
@@ -56,7 +63,9 @@ def row_scores(profile: Profile, scores: Iterable[tuple[Patched, int, Prepared]]
     return found
 
 
-def row_leading(profile: Profile, leading: tuple[Leading, Prepared] | None) -> tuple[RowLeading, Prepared] | None:
+def row_leading(
+    profile: Profile, leading: tuple[ArgmaxScore, Prepared] | None
+) -> tuple[RowArgmaxScore, Prepared] | None:
     """Return the one that leads, if it can be asked so."""
     if leading is None or leading[0].NAME not in profile.row_leaders:
         return None

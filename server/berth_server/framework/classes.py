@@ -14,10 +14,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.framework.by_row import FEW, RowChain, row_chain, row_leading
-from berth_server.framework.contracts import Codes, Leading, Plugin, PluginError, Prepared, RowLeading
+from berth_server.framework.contracts import ArgmaxScore, Codes, Plugin, PluginError, Prepared, RowArgmaxScore
 from berth_server.framework.cycle import Cycle
+from berth_server.framework.cycle_state import CycleState, SpeakingFilter, guarded
 from berth_server.framework.scored import Scored, scored
-from berth_server.framework.speakers import Speakers, SpeakingFilter, guarded
 from berth_server.objects.item import Item
 from berth_server.state.pool import Columns, Pool
 from berth_server.state.view import Rows, View
@@ -32,11 +32,11 @@ class _Class:
     """Verdicts of one class on one layout of one pool, as of a position in the pool's log."""
 
     key: list[Hashable]
-    speakers: Speakers
+    cycle_state: CycleState
     """What they prepared holds for every item of the class on this layout."""
-    leading: tuple[Leading, Prepared] | None
+    leading: tuple[ArgmaxScore, Prepared] | None
     """Who names the best row, alone or beside other scores; None: `scored` does."""
-    by_row: tuple[RowChain, RowLeading, Prepared] | None
+    by_row: tuple[RowChain, RowArgmaxScore, Prepared] | None
     """The filters and the one that leads, if all can be asked about one row."""
     scored: Scored | None
     pool: Pool
@@ -86,10 +86,10 @@ class ClassCache:
                 del self._classes[slot]
                 raise
         self._classes.move_to_end(slot)
-        if known.speakers.beside is not None:
+        if known.cycle_state.beside is not None:
             # The other scores may depend on where other items are, so the cycle prepares them afresh.
             return cycle.best(known.codes, known.measures), known.counts
-        cycle.speakers = known.speakers
+        cycle.cycle_state = known.cycle_state
         if known.scored is not None:
             return known.scored.best(), known.counts
         assert known.leading is not None
@@ -119,8 +119,8 @@ class ClassCache:
         return (
             known.capacity_generation == view.pool.capacity_generation
             and known.facet_generation == view.pool.facet_generation
-            and known.key == _key(known.speakers.speaking, item)
-            and all(guarded(plugin.NAME, plugin.prepare, item, view) is None for plugin in known.speakers.silent)
+            and known.key == _key(known.cycle_state.speaking, item)
+            and all(guarded(plugin.NAME, plugin.prepare, item, view) is None for plugin in known.cycle_state.silent)
         )
 
     def _keep(self, slot: Hashable, known: _Class) -> None:
@@ -143,24 +143,24 @@ def _key(speaking: Sequence[Plugin], item: Item) -> list[Hashable]:
 
 
 def _compute(cycle: Cycle) -> _Class | None:
-    speakers, view = cycle.speakers, cycle.view
+    cycle_state, view = cycle.cycle_state, cycle.view
     measures: list[NDArray[Any]] = []
     totals: Scored | None = None
-    by_row: tuple[RowChain, RowLeading, Prepared] | None = None
-    leader = speakers.leader
-    if leader is not None and speakers.row_local:
-        codes = _chain(view, speakers.filters, slice(None), len(view.columns))
+    by_row: tuple[RowChain, RowArgmaxScore, Prepared] | None = None
+    leader = cycle_state.leader
+    if leader is not None and cycle_state.row_local:
+        codes = _chain(view, cycle_state.filters, slice(None), len(view.columns))
         measures = _measure(view, leader, slice(None), codes)
-        chain, leading = row_chain(cycle.profile, speakers.filters), row_leading(cycle.profile, leader)
+        chain, leading = row_chain(cycle.profile, cycle_state.filters), row_leading(cycle.profile, leader)
         by_row = None if chain is None or leading is None else (chain, *leading)
     else:
-        found = scored(cycle.profile, speakers, view)
+        found = scored(cycle.profile, cycle_state, view)
         if found is None:
             return None
         totals, codes = found
     return _Class(
-        _key(speakers.speaking, cycle.item),
-        speakers,
+        _key(cycle_state.speaking, cycle.item),
+        cycle_state,
         leader,
         by_row,
         totals,
@@ -206,7 +206,7 @@ def _patch(known: _Class, changed: list[int], view: View) -> None:
         known.position = view.pool.position()
         return
     assert known.leading is not None
-    codes = _chain(view, known.speakers.filters, rows, len(numbers))
+    codes = _chain(view, known.cycle_state.filters, rows, len(numbers))
     _recount(known, known.codes[rows].tolist(), codes.tolist())
     known.codes[rows] = codes
     for whole, part in zip(known.measures, _measure(view, known.leading, rows, codes), strict=True):
@@ -214,7 +214,9 @@ def _patch(known: _Class, changed: list[int], view: View) -> None:
     known.position = view.pool.position()
 
 
-def _patch_row(known: _Class, chain: RowChain, leader: RowLeading, prepared: Prepared, row: int, view: View) -> None:
+def _patch_row(
+    known: _Class, chain: RowChain, leader: RowArgmaxScore, prepared: Prepared, row: int, view: View
+) -> None:
     before, code = known.codes.item(row), chain.judge(view, row)
     known.codes[row] = code
     known.counts[before] -= 1
@@ -241,6 +243,6 @@ def _chain(view: View, filters: Sequence[SpeakingFilter], rows: Rows | slice, co
     return np.zeros(count, np.uint8) if codes is None else codes
 
 
-def _measure(view: View, leading: tuple[Leading, Prepared], rows: Rows | slice, codes: Codes) -> list[NDArray[Any]]:
+def _measure(view: View, leading: tuple[ArgmaxScore, Prepared], rows: Rows | slice, codes: Codes) -> list[NDArray[Any]]:
     plugin, prepared = leading
     return list(guarded(plugin.NAME, plugin.measure, prepared, view, rows, codes == 0))

@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.objects.item import Item
-from berth_server.queue.events import Cures
+from berth_server.queue.events import QueueingHints
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
@@ -62,7 +62,7 @@ class Filter(Plugin, Protocol):
 
     REASONS: ClassVar[tuple[str, ...]]
     """In the order in which they are asked. A closed list: it is used as a metric label."""
-    CURES: ClassVar[Cures]
+    HINTS: ClassVar[QueueingHints]
     """For every reason, the events after which it may hold no more on some row, or on a row that is new."""
     ROW_LOCAL: ClassVar[bool]
     """The verdict on a row depends on the class key and that row's columns alone, so it can be kept and patched."""
@@ -100,7 +100,7 @@ class Score(Plugin, Protocol):
 
 
 @runtime_checkable
-class Patched(Score, Protocol):
+class IncrementalScore(Score, Protocol):
     """A Score whose keys depend on the class key and a row's columns alone, and whose scale is known by its ends.
 
     So what is known of a class can be brought up to date row by row, and all of it only when an end moves.
@@ -126,7 +126,7 @@ class RowFilter(Filter, Protocol):
 
 
 @runtime_checkable
-class RowScore(Patched, Protocol):
+class RowScore(IncrementalScore, Protocol):
     """The same of a score."""
 
     def score_row(self, prepared: Prepared, view: View, row: int) -> int:
@@ -145,13 +145,13 @@ class Fixed(Filter, Protocol):
 class Alike(Filter, Protocol):
     """A filter that looks at more of an item (its labels) only where something in the view makes it."""
 
-    def likeness(self, item: Item, view: View) -> Hashable:
+    def signature(self, item: Item, view: View) -> Hashable:
         """Do as `class_key`, less what nothing in this view makes the filter look at."""
         ...
 
 
 @runtime_checkable
-class Leading(Score, Protocol):
+class ArgmaxScore(Score, Protocol):
     """A Score that can name its best row without ranking all, and patch what it knows row by row.
 
     Its keys depend on the class key and a row's columns alone. The best row is the only one with the highest score, or
@@ -179,7 +179,7 @@ class Leading(Score, Protocol):
 
 
 @runtime_checkable
-class Comparable(Leading, Protocol):
+class Comparable(ArgmaxScore, Protocol):
     """A Leading score whose rows compare by integers, also across different use of them."""
 
     def comparables(self, prepared: Prepared, view: View, rows: Rows) -> list[Int64s] | None:
@@ -191,7 +191,7 @@ class Comparable(Leading, Protocol):
 
 
 @runtime_checkable
-class RowLeading(Leading, Protocol):
+class RowArgmaxScore(ArgmaxScore, Protocol):
     """A Leading score that can be asked about one row in plain numbers."""
 
     def measure_row(self, prepared: Prepared, view: View, row: int, code: int) -> Sequence[float]:

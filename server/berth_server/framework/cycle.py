@@ -9,8 +9,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Filter, Nearest, PluginError, Prepared, Score
+from berth_server.framework.cycle_state import CycleState, guarded, prepare
 from berth_server.framework.profile import Profile
-from berth_server.framework.speakers import Speakers, guarded, prepare
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
@@ -44,17 +44,17 @@ class Cycle:
         self.profile = profile
         self.item = item
         self.view = view
-        self._prepared: Speakers | None = None
+        self._prepared: CycleState | None = None
 
     @property
-    def speakers(self) -> Speakers:
+    def cycle_state(self) -> CycleState:
         """The plugins that have something to say about the item, with what they prepared."""
         if self._prepared is None:
             self._prepared = prepare(self.profile, self.item, self.view)
         return self._prepared
 
-    @speakers.setter
-    def speakers(self, prepared: Speakers) -> None:
+    @cycle_state.setter
+    def cycle_state(self, prepared: CycleState) -> None:
         self._prepared = prepared
 
     def filter(self, rows: Rows | slice = ALL) -> Codes:
@@ -62,7 +62,7 @@ class Cycle:
         count = len(self.view.columns) if isinstance(rows, slice) else len(rows)
         codes = np.zeros(count, np.uint8)
         left: Rows | slice = rows
-        for plugin, offset, prepared in self.speakers.filters:
+        for plugin, offset, prepared in self.cycle_state.filters:
             verdict = guarded(plugin.NAME, plugin.filter, prepared, self.view, left)
             if not np.count_nonzero(verdict):
                 continue
@@ -77,7 +77,7 @@ class Cycle:
 
     def judge(self, row: int, waived: Container[int] = ()) -> int:
         """Return what `filter` says of one row. Rejections with a `waived` code do not count."""
-        for plugin, offset, prepared in self.speakers.filters:
+        for plugin, offset, prepared in self.cycle_state.filters:
             verdict = self._verdict(plugin, prepared, row)
             if verdict and verdict + offset not in waived:
                 return verdict + offset
@@ -87,14 +87,14 @@ class Cycle:
         """Ask every filter about one row: the codes, as in `filter`, of all that reject it."""
         return [
             verdict + offset
-            for plugin, offset, prepared in self.speakers.filters
+            for plugin, offset, prepared in self.cycle_state.filters
             if (verdict := self._verdict(plugin, prepared, row))
         ]
 
     def verdicts(self) -> NDArray[np.uint8]:
         """Ask every filter about every row: for each that has something to say a line of codes, as in `filter`."""
-        found = np.zeros((len(self.speakers.filters), len(self.view.columns)), np.uint8)
-        for line, (plugin, offset, prepared) in zip(found, self.speakers.filters, strict=True):
+        found = np.zeros((len(self.cycle_state.filters), len(self.view.columns)), np.uint8)
+        for line, (plugin, offset, prepared) in zip(found, self.cycle_state.filters, strict=True):
             verdict = guarded(plugin.NAME, plugin.filter, prepared, self.view, ALL)
             line[:] = np.where(verdict, verdict + np.uint8(offset), np.uint8(0))
         return found
@@ -113,7 +113,7 @@ class Cycle:
         """Rank `rows`, all of them feasible. Raises PluginError when a score is out of range."""
         total = np.zeros(len(rows), np.int64)
         normalized = []
-        for plugin, weight, prepared in self.speakers.scores:
+        for plugin, weight, prepared in self.cycle_state.scores:
             values = np.zeros(len(rows), np.int64)
             if prepared is not None and len(rows):
                 values = self._scores(plugin, prepared, rows)
@@ -125,13 +125,13 @@ class Cycle:
         """Return each scoring plugin's raw score of one row, 0 where it has nothing to say."""
         return [
             0 if prepared is None else int(guarded(plugin.NAME, plugin.raw, prepared, self.view, row))
-            for plugin, _, prepared in self.speakers.scores
+            for plugin, _, prepared in self.cycle_state.scores
         ]
 
     def choose(self, codes: Codes | None = None) -> int:
         """Return the row that the item goes to, or -1. `codes`: what `filter` said, if it was asked already."""
         codes = self.filter() if codes is None else codes
-        leading = self.speakers.leading
+        leading = self.cycle_state.leading
         if leading is None:
             return self.best(codes)
         plugin, prepared = leading
@@ -144,18 +144,18 @@ class Cycle:
         `measures`: that plugin's, of all rows, if they are known already.
         """
         rows = np.flatnonzero(codes == 0) if np.count_nonzero(codes) else _all_rows(len(codes))
-        beside = self.speakers.beside
+        beside = self.cycle_state.beside
         if beside is None or not len(rows):
             return self.score(rows).best()
         position, leader = beside
         others: Int64s | None = None
-        for index, (plugin, weight, prepared) in enumerate(self.speakers.scores):
+        for index, (plugin, weight, prepared) in enumerate(self.cycle_state.scores):
             if prepared is not None and index != position:
                 scores = self._scores(plugin, prepared, rows)
                 weighted = scores if weight == 1 else scores * weight
                 others = weighted if others is None else others + weighted
         assert others is not None, "one that leads beside others has others"
-        _, weight, prepared = self.speakers.scores[position]
+        _, weight, prepared = self.cycle_state.scores[position]
         if measures is None:
             measures = guarded(leader.NAME, leader.measure, prepared, self.view, ALL, codes == 0)
         feasible = measures if len(rows) == len(codes) else [each[rows] for each in measures]
@@ -173,7 +173,7 @@ class Cycle:
         return int(guarded(plugin.NAME, plugin.filter, prepared, self.view, slice(row, row + 1))[0])
 
     def _of_code(self, code: int) -> tuple[Filter, int, Prepared]:
-        for plugin, offset, prepared in self.speakers.filters:
+        for plugin, offset, prepared in self.cycle_state.filters:
             if offset < code <= offset + len(plugin.REASONS):
                 return plugin, code - offset, prepared
         raise AssertionError(f"code {code} is of no filter that spoke")

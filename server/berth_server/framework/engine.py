@@ -12,13 +12,13 @@ from msgspec import Struct
 from berth_server.framework.classes import ClassCache
 from berth_server.framework.contracts import Alike
 from berth_server.framework.cycle import Cycle
+from berth_server.framework.cycle_state import guarded
 from berth_server.framework.profile import Profile
-from berth_server.framework.speakers import guarded
 from berth_server.objects.item import Item
 from berth_server.state.view import View
 
 
-class Decision(Struct, frozen=True):
+class Choice(Struct, frozen=True):
     """The row that an item goes to (-1: none), and how many rows have each code; live until the next decision."""
 
     row: int
@@ -38,23 +38,23 @@ class Engine:
         """Prepare `item` for `view`."""
         return Cycle(self.profile, item, view)
 
-    def likeness(self, item: Item, view: View) -> tuple[Hashable, ...]:
+    def signature(self, item: Item, view: View) -> tuple[Hashable, ...]:
         """Return all that the filters look at in an item on this view: alike ones come to the same verdict there."""
         return tuple(
             guarded(plugin.NAME, plugin.class_key, item)
             if alike is None
-            else guarded(plugin.NAME, alike.likeness, item, view)
+            else guarded(plugin.NAME, alike.signature, item, view)
             for plugin, alike in self._alike
         )
 
-    def decide(self, cycle: Cycle) -> Decision:
+    def decide(self, cycle: Cycle) -> Choice:
         """Choose, looking only at what changed since an item of the same class was seen, where that is possible."""
         found = self.classes.decide(cycle) if cycle.view.shared else None
         if found is not None:
-            return Decision(*found)
+            return Choice(*found)
         codes = cycle.filter()
         counts = np.bincount(codes).tolist() if np.count_nonzero(codes) else [len(codes)]
-        return Decision(cycle.choose(codes), counts)
+        return Choice(cycle.choose(codes), counts)
 
 
 Engines = Mapping[str, Mapping[str, Engine]]

@@ -8,8 +8,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import ClassVar, Protocol
 
+from berth_server.framework.eligibility import Ineligibility, Settled
 from berth_server.framework.profile import Factory
-from berth_server.framework.standing import Settled, Standing
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.followed import Followed
@@ -24,7 +24,7 @@ Seen = Item | Candidate | Related | None
 
 
 @dataclass(frozen=True, slots=True)
-class Words:
+class Messages:
     """What things of a kind are called, for people and for metrics.
 
     `items` and `candidates`: many of them, as in `0/12 runtime pods`. `none`: the reason of an empty pool. `rights`:
@@ -64,7 +64,7 @@ class Kind(Protocol):
 
     NAME: ClassVar[str]
     """Of its items, as in `Item.kind`; a store keeps them under this name."""
-    WORDS: ClassVar[Words]
+    MESSAGES: ClassVar[Messages]
     PLUGINS: ClassVar[Sequence[Factory]]
     """In the order in which filters are asked."""
     follows: Sequence[Followed]
@@ -72,7 +72,7 @@ class Kind(Protocol):
 
     # --- what objects are ---------------------------------------------------------------------------------------
 
-    def see(self, resource: Resource, *, monotonic: float, before: Item | None) -> Seen:
+    def translate(self, resource: Resource, *, monotonic: float, before: Item | None) -> Seen:
         """Translate an object of a followed resource. `before`: the item of its UID as last observed."""
         ...
 
@@ -82,7 +82,7 @@ class Kind(Protocol):
 
     # --- whether it takes part ----------------------------------------------------------------------------------
 
-    def standing(self, item: Item, *, wall: int, monotonic: float) -> Standing | None:
+    def ineligibility(self, item: Item, *, wall: int, monotonic: float) -> Ineligibility | None:
         """Return why the item is not planned now; None: it is eligible. A reservation is not looked at here."""
         ...
 
@@ -114,7 +114,7 @@ class Kind(Protocol):
         """Return the reason and the detail of a spec that can't be judged; None: it can."""
         ...
 
-    def unjudgeable(self, item: Item) -> tuple[str, str] | None:
+    def unevaluable(self, item: Item) -> tuple[str, str] | None:
         """Return why no candidate can be judged for the item, as `fault`, or because it names no pool."""
         ...
 
@@ -167,7 +167,7 @@ class Kind(Protocol):
         """Return the write that takes back the assignment of an item which nobody has begun; None: there is no way."""
         ...
 
-    def fence(self, sent: int) -> StatusPatch:
+    def invalidate(self, sent: int) -> StatusPatch:
         """Return a write that differs from whatever is stored, for an item whose assignment at `sent` is unknown."""
         ...
 
@@ -181,7 +181,7 @@ class Kind(Protocol):
         """Return a named candidate of the pool: `Runtime Pod gpu-1 of runtime gpu in namespace data`."""
         ...
 
-    def written(self, resource: str, units: int) -> str:
+    def format_quantity(self, resource: str, units: int) -> str:
         """Write an amount of a resource as people do: `16Gi`."""
         ...
 

@@ -9,17 +9,17 @@ from dataclasses import dataclass
 
 from berth_server.config.file import PluginConfig
 from berth_server.framework.contracts import (
+    ArgmaxScore,
     Filter,
     Fixed,
-    Leading,
-    Patched,
+    IncrementalScore,
     Plugin,
+    RowArgmaxScore,
     RowFilter,
-    RowLeading,
     RowScore,
     Score,
 )
-from berth_server.queue.events import Cures
+from berth_server.queue.events import QueueingHints
 
 Factory = Callable[..., Plugin]
 """A plugin class: called with its arguments by keyword."""
@@ -36,9 +36,9 @@ class Profile:
     name: str
     filters: tuple[Filter, ...]
     scores: tuple[tuple[Score, int], ...]
-    leaders: tuple[Leading | None, ...]
+    leaders: tuple[ArgmaxScore | None, ...]
     """The scores again, in their order: those that can name their best row without ranking all."""
-    patched: tuple[Patched | None, ...]
+    patched: tuple[IncrementalScore | None, ...]
     """The scores again: those that can be brought up to date row by row."""
     fixed: frozenset[str]
     """The filters whose verdicts do not depend on use."""
@@ -46,7 +46,7 @@ class Profile:
     """By name, the filters that can be asked about one row in plain integers."""
     row_scores: Mapping[str, RowScore]
     """The scores that can."""
-    row_leaders: Mapping[str, RowLeading]
+    row_leaders: Mapping[str, RowArgmaxScore]
     """Those that lead and can."""
     arguments: Mapping[str, Mapping[str, object]]
 
@@ -56,9 +56,9 @@ class Profile:
         return tuple((plugin.NAME, reason) for plugin in self.filters for reason in plugin.REASONS)
 
     @property
-    def cures(self) -> Cures:
+    def hints(self) -> QueueingHints:
         """For every reason, the events that can cure it."""
-        return {reason: cures for plugin in self.filters for reason, cures in plugin.CURES.items()}
+        return {reason: hints for plugin in self.filters for reason, hints in plugin.HINTS.items()}
 
 
 def build(name: str, choices: Iterable[PluginConfig], registry: Sequence[Factory]) -> Profile:
@@ -92,8 +92,8 @@ def build(name: str, choices: Iterable[PluginConfig], registry: Sequence[Factory
         elif choice.weight is not None:
             raise ProfileError(f"{choice.path}.weight: plugin {plugin_name!r} does not score, so it has no weight")
     # A test against a Protocol is slow: it is made once, not in every cycle.
-    leaders = tuple(plugin if isinstance(plugin, Leading) else None for plugin, _ in scores)
-    patched = tuple(plugin if isinstance(plugin, Patched) else None for plugin, _ in scores)
+    leaders = tuple(plugin if isinstance(plugin, ArgmaxScore) else None for plugin, _ in scores)
+    patched = tuple(plugin if isinstance(plugin, IncrementalScore) else None for plugin, _ in scores)
     fixed = frozenset(plugin.NAME for plugin in filters if isinstance(plugin, Fixed) and plugin.FIXED)
     return Profile(
         name=name,
@@ -104,7 +104,7 @@ def build(name: str, choices: Iterable[PluginConfig], registry: Sequence[Factory
         fixed=fixed,
         row_filters={plugin.NAME: plugin for plugin in filters if isinstance(plugin, RowFilter)},
         row_scores={plugin.NAME: plugin for plugin, _ in scores if isinstance(plugin, RowScore)},
-        row_leaders={plugin.NAME: plugin for plugin, _ in scores if isinstance(plugin, RowLeading)},
+        row_leaders={plugin.NAME: plugin for plugin, _ in scores if isinstance(plugin, RowArgmaxScore)},
         arguments=arguments,
     )
 

@@ -13,9 +13,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.framework.by_row import FEW, RowChain, RowScores, row_chain, row_scores
-from berth_server.framework.contracts import Codes, Patched, Prepared
+from berth_server.framework.contracts import Codes, IncrementalScore, Prepared
+from berth_server.framework.cycle_state import CycleState, SpeakingFilter, guarded
 from berth_server.framework.profile import Profile
-from berth_server.framework.speakers import Speakers, SpeakingFilter, guarded
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
@@ -26,7 +26,7 @@ _ONE: Final = np.uint8(1)
 _FEW: Final = 4
 """Up to so many changed rows are cheaper one by one, as slices, than together."""
 
-SpeakingScore = tuple[Patched, int, Prepared]
+SpeakingScore = tuple[IncrementalScore, int, Prepared]
 Ends = tuple[int, int]
 
 
@@ -150,20 +150,20 @@ class Scored:
         return 0 if found is None else found
 
 
-def scored(profile: Profile, speakers: Speakers, view: View) -> tuple[Scored, Codes] | None:
+def scored(profile: Profile, cycle_state: CycleState, view: View) -> tuple[Scored, Codes] | None:
     """Judge and score all rows; None if some score is not known row by row."""
     scores: list[SpeakingScore] = []
-    if not speakers.row_local:
+    if not cycle_state.row_local:
         return None
-    for plugin, (_, weight, prepared) in zip(profile.patched, speakers.scores, strict=True):
+    for plugin, (_, weight, prepared) in zip(profile.patched, cycle_state.scores, strict=True):
         if prepared is None:
             continue
         if plugin is None:
             return None
         scores.append((plugin, weight, prepared))
     chain = Chain(
-        [each for each in speakers.filters if each[0].NAME in profile.fixed],
-        [each for each in speakers.filters if each[0].NAME not in profile.fixed],
+        [each for each in cycle_state.filters if each[0].NAME in profile.fixed],
+        [each for each in cycle_state.filters if each[0].NAME not in profile.fixed],
     )
     size = len(view.columns)
     fixed = [each for each in scores if each[0].FIXED]

@@ -9,10 +9,10 @@ from typing import Any, Final
 
 import msgspec
 
-from berth_server.kube.connection import Answer, Connection
-from berth_server.kube.election import LeaseRecord
-from berth_server.kube.lease import LEASES, LeaseClient
-from berth_server.kube.verdicts import UnavailableError, read_failure
+from berth_server.kube.client.api_errors import UnavailableError, read_failure
+from berth_server.kube.client.connection import Connection, Response
+from berth_server.kube.election.election import LeaseRecord
+from berth_server.kube.election.lease import LEASES, LeaseClient
 from berth_server.objects.followed import Api
 from berth_server.objects.timestamps import micros
 
@@ -81,17 +81,17 @@ class Checkup:
         records = {each: await LeaseClient(self._connection, each, name).read(_SECONDS) for each in namespaces}
         return {each: record for each, record in records.items() if record is not None}
 
-    async def _get(self, path: str, **params: str) -> Answer:
+    async def _get(self, path: str, **params: str) -> Response:
         return _success(await self._connection.request("GET", path, params=params or None, seconds=_SECONDS))
 
 
-def _success(answer: Answer) -> Answer:
+def _success(answer: Response) -> Response:
     if answer.code not in {200, 201}:
         raise read_failure(answer.code, answer.body, answer.retry_after)
     return answer
 
 
-def _decoded(answer: Answer) -> dict[str, Any]:
+def _decoded(answer: Response) -> dict[str, Any]:
     try:
         return msgspec.json.decode(answer.body, type=dict[str, Any])
     except (msgspec.DecodeError, RecursionError) as error:

@@ -11,14 +11,14 @@ from typing import Any, Final
 
 import msgspec
 
-from berth_server.kube.connection import JSON_TYPE, MERGE_PATCH, STRATEGIC_PATCH, Answer, Connection
-from berth_server.kube.informer import SILENCE_SECONDS, Informer, Log
+from berth_server.api.ports import Listing, ObjectRef, OutcomeUnknownError, ThrottledError, WatchEvent
+from berth_server.kube.client.api_errors import UnavailableError, read_failure, write_failure
+from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH, STRATEGIC_PATCH, Connection, Response
+from berth_server.kube.informer.informer import SILENCE_SECONDS, Informer, Log
 from berth_server.kube.scheme import Scheme
-from berth_server.kube.verdicts import UnavailableError, read_failure, write_failure
 from berth_server.objects.decode import DecodeError
 from berth_server.objects.resources import Resource
 from berth_server.observability.metrics import Metrics
-from berth_server.placement.ports import Listing, ObjectRef, OutcomeUnknownError, ThrottledError, WatchEvent
 
 SERVER_TIMEOUT_SECONDS: Final = 5
 """The API server kills a write that arrives whole only later than this, so that a late one can't land for ever."""
@@ -32,7 +32,7 @@ _CREATED: Final = 201
 
 
 class KubernetesStore:
-    """Implements `placement.ports.Store`. Belongs to one event loop."""
+    """Implements `api.ports.Store`. Belongs to one event loop."""
 
     def __init__(
         self,
@@ -116,7 +116,7 @@ class KubernetesStore:
         }
         await self._write("POST", ref, "binding", body, JSON_TYPE)
 
-    async def _write(self, method: str, ref: ObjectRef, subresource: str, body: Any, content_type: str) -> Answer:
+    async def _write(self, method: str, ref: ObjectRef, subresource: str, body: Any, content_type: str) -> Response:
         """Send one write, and return its answer if that is a success. Raises a KubeError."""
         if (wait := self._not_before - self._monotonic()) > 0:
             await asyncio.sleep(wait)

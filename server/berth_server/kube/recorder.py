@@ -15,11 +15,11 @@ from typing import Any, Final
 
 import msgspec
 
-from berth_server.kube.connection import JSON_TYPE, MERGE_PATCH, Connection
+from berth_server.api.ports import KubeError, ObjectRef
+from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH, Connection
 from berth_server.kube.scheme import EVENTS, Scheme
 from berth_server.objects.timestamps import format_time
 from berth_server.observability.metrics import Metrics
-from berth_server.placement.ports import KubeError, ObjectRef
 
 CONTROLLER: Final = "berth.dev/scheduler"
 DECISION_ANNOTATION: Final = "berth.dev/decision-id"
@@ -65,7 +65,7 @@ _Pending = _New | _Series
 
 
 class EventRecorder:
-    """Implements `placement.ports.Recorder`. `record` never waits; `run` sends."""
+    """Implements `api.ports.Recorder`. `record` never waits; `run` sends."""
 
     def __init__(
         self,

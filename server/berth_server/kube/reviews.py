@@ -8,8 +8,8 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
-from berth_server.kube.connection import Connection
-from berth_server.kube.verdicts import UnavailableError, read_failure
+from berth_server.kube.client.api_errors import UnavailableError, read_failure
+from berth_server.kube.client.connection import Connection
 from berth_server.objects.access import API_GROUP, Right, User
 from berth_server.objects.followed import Api
 

@@ -5,23 +5,15 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
-from berth_server.kube.connection import JSON_TYPE, METADATA_LIST, Connection
-from berth_server.kube.discovery import serves
-from berth_server.kube.informer import MAX_EMPTY_PAGES, PAGE, listings_of
-from berth_server.kube.pages import Page, page_of
+from berth_server.api.ports import FencedError, KubeError, Listing, NotFoundError, ObjectRef, RefusedError, WatchEvent
+from berth_server.kube.client.api_errors import UnavailableError
+from berth_server.kube.client.connection import JSON_TYPE, METADATA_LIST, Connection
+from berth_server.kube.client.discovery import serves
+from berth_server.kube.informer.informer import MAX_EMPTY_PAGES, PAGE, listings_of
+from berth_server.kube.informer.pages import Page, page_of
 from berth_server.kube.scheme import Scheme
-from berth_server.kube.verdicts import UnavailableError
 from berth_server.objects.followed import Absence, Followed
 from berth_server.objects.resources import Resource
-from berth_server.placement.ports import (
-    FencedError,
-    KubeError,
-    Listing,
-    NotFoundError,
-    ObjectRef,
-    RefusedError,
-    WatchEvent,
-)
 
 _RETRIES: Final = 3
 """How often a page is requested again when the API server sends Retry-After, as it does under load."""
@@ -48,7 +40,7 @@ class Listed:
 
 
 class SnapshotStore:
-    """Implements `placement.ports.Store` on lists that are in memory. It has no connection, so it cannot write."""
+    """Implements `api.ports.Store` on lists that are in memory. It has no connection, so it cannot write."""
 
     def __init__(self, listed: Mapping[str, Listed]) -> None:
         self.listed = listed

@@ -11,12 +11,12 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any
 
+from berth_server.api.ports import ConflictError, KubeError, OutcomeUnknownError, Outgoing, Store
 from berth_server.objects.conditions import with_own
 from berth_server.objects.decode import version_of
 from berth_server.objects.resources import Resource
 from berth_server.objects.timestamps import format_time
 from berth_server.objects.writes import NOW, Binding, StatusPatch, Write
-from berth_server.placement.ports import ConflictError, KubeError, OutcomeUnknownError, Outgoing, Store
 
 
 @dataclass(slots=True)
@@ -38,7 +38,7 @@ class _Slot:
 
 
 class StatusWriter:
-    """Implements `placement.ports.Writer` over any store."""
+    """Implements `api.ports.Writer` over any store."""
 
     def __init__(self, store: Store, now: Callable[[], datetime]) -> None:
         self._store = store
@@ -53,7 +53,7 @@ class StatusWriter:
             slot.decided = await sent
             return slot.decided
 
-    async def fence(self, item: Outgoing, sent: int, what: StatusPatch) -> int:
+    async def invalidate(self, item: Outgoing, sent: int, what: StatusPatch) -> int:
         """See Writer. A patch that changes nothing succeeds and keeps no other write out: the outcome stays open."""
         slot = self._supersede(item)
         async with self._turn(item, slot):

@@ -25,7 +25,7 @@ class Timer(Protocol):
         ...
 
 
-Nearer = Callable[[float], None]
+ScheduleWakeup = Callable[[float], None]
 """Is told of a moment, in monotonic seconds, at which something falls due."""
 
 

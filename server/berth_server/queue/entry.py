@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from math import inf
 
 from berth_server.queue.key import PendingState, QueueKey
-from berth_server.queue.waiting import ClassId, Likeness
+from berth_server.queue.unschedulable import ClassId, Signature
 
 
 @dataclass(slots=True, eq=False)
@@ -15,13 +15,13 @@ class Entry:
     one. `backoff_until` outlives the state BACKOFF: an activation looks at it whenever it comes. `attempt`: the one in
     flight. `activated` and `reset` came while it was, and take effect when it is done.
 
-    `likeness`: what its class has in common, as of its last attempt; None: nobody is like it. `alone`: its last outcome
+    `signature`: what its class has in common, as of its last attempt; None: nobody is like it. `alone`: its last outcome
     says nothing of others.
     `own_turn`: it is tried whatever its class came to, because something happened to itself.
     """
 
     key: QueueKey
-    likeness: Likeness = None
+    signature: Signature = None
     state: PendingState = PendingState.ACTIVE
     attempts: int = 0
     errors: int = 0
@@ -38,9 +38,9 @@ class Entry:
     @property
     def class_id(self) -> ClassId:
         """The class that it belongs to."""
-        if self.likeness is None or self.alone:
+        if self.signature is None or self.alone:
             return self.key.pool, self.key.uid
-        return self.key.pool, self.likeness
+        return self.key.pool, self.signature
 
     def said(self, state: PendingState, reasons: tuple[str, ...] = (), message: str = "") -> PendingState:
         """Keep the words of an outcome, and return the state that it leads to."""

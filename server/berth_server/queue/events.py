@@ -24,7 +24,7 @@ class Scope(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Cure:
+class QueueingHint:
     """An event of this kind, so near to the item, may end what made it unschedulable."""
 
     kind: ChangeKind
@@ -47,7 +47,7 @@ def near(change: ChangeKind, pool: PoolKey) -> Near:
     return change, pool.kind, pool.namespace
 
 
-ADDED: Final = Cure(ChangeKind.CANDIDATE_ADDED, Scope.POOL)
+ADDED: Final = QueueingHint(ChangeKind.CANDIDATE_ADDED, Scope.POOL)
 """Cures every reason: a candidate that is new was not rejected yet."""
-Cures = Mapping[str, frozenset[Cure]]
+QueueingHints = Mapping[str, frozenset[QueueingHint]]
 """Per reason word, what can cure it; none: only a change of the item itself."""

@@ -8,7 +8,7 @@ from collections import OrderedDict
 
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.heap import LazyHeap
-from berth_server.queue.events import ClusterEvent, Cure, Near, Scope, near
+from berth_server.queue.events import ClusterEvent, Near, QueueingHint, Scope, near
 from berth_server.queue.key import QueueKey
 
 
@@ -47,19 +47,19 @@ class InFlightLog:
         self._events.move_to_end(event)
         self._newest[near(event.kind, event.pool)] = self._position
 
-    def cured(self, attempt: int, key: QueueKey, cures: frozenset[Cure]) -> bool:
-        """Whether one of `cures` happened to `key` after the attempt looked."""
+    def cured(self, attempt: int, key: QueueKey, hints: frozenset[QueueingHint]) -> bool:
+        """Whether one of `hints` happened to `key` after the attempt looked."""
         view = self._views[attempt]
         if view == self._position:
             return False
-        return any(self._last(cure, key) > view for cure in cures)
+        return any(self._last(cure, key) > view for cure in hints)
 
-    def _last(self, cure: Cure, key: QueueKey) -> int:
+    def _last(self, cure: QueueingHint, key: QueueKey) -> int:
         if key.others:
             return max(self._last_in(cure, pool) for pool in (key.pool, *key.others))
         return self._last_in(cure, key.pool)
 
-    def _last_in(self, cure: Cure, pool: PoolKey) -> int:
+    def _last_in(self, cure: QueueingHint, pool: PoolKey) -> int:
         if cure.scope is Scope.NAMESPACE:
             return self._newest.get(near(cure.kind, pool), 0)
         places = pool, pool._replace(name="")

@@ -75,4 +75,4 @@ class Error:
     size: int = 1
 
 
-Outcome = Forget | Unschedulable | Held | ReservedForOther | Conflict | Left | RetryAt | Error
+Requeue = Forget | Unschedulable | Held | ReservedForOther | Conflict | Left | RetryAt | Error

@@ -10,16 +10,16 @@ from collections.abc import Callable, Collection, Container, Iterator
 from math import inf
 from typing import Final
 
-from berth_server.objects.clock import Nearer, ignored
+from berth_server.objects.clock import ScheduleWakeup, ignored
 from berth_server.queue.backoff import Jitter
+from berth_server.queue.class_probe import ClassProbe, unlike_others
 from berth_server.queue.entry import Entry
-from berth_server.queue.events import ClusterEvent, Cures
+from berth_server.queue.events import ClusterEvent, QueueingHints
+from berth_server.queue.hint_table import HintTable, note
 from berth_server.queue.key import PendingRow, PendingState, Popped, QueueKey
-from berth_server.queue.outcomes import Forget, Outcome, Unschedulable
-from berth_server.queue.places import Places
-from berth_server.queue.turns import Turns, unlike_others
-from berth_server.queue.verdicts import CureTable, note
-from berth_server.queue.waiting import NO_CURES, Likeness
+from berth_server.queue.outcomes import Forget, Requeue, Unschedulable
+from berth_server.queue.subqueues import SubQueues
+from berth_server.queue.unschedulable import NO_CURES, Signature
 
 _PASSED_A_CALL: Final = 500
 """Keys that one `pop` sends to wait with their class: a few milliseconds."""
@@ -28,23 +28,23 @@ _PASSED_A_CALL: Final = 500
 class PendingQueue:
     """Written by the placement service alone, on the event loop. Every change of one key costs O(log n), amortised."""
 
-    __slots__ = ("_cures", "_jitter", "_places", "_turns")
+    __slots__ = ("_hints", "_jitter", "_places", "_turns")
 
     def __init__(
         self,
-        cures: Cures,
+        hints: QueueingHints,
         jitter: Jitter,
-        nearer: Nearer = ignored,
-        likeness: Callable[[str], Likeness] = unlike_others,
+        schedule_wakeup: ScheduleWakeup = ignored,
+        signature: Callable[[str], Signature] = unlike_others,
     ) -> None:
-        """Make an empty one. `cures` has every reason that an `Unschedulable` will name.
+        """Make an empty one. `hints` has every reason that an `Unschedulable` will name.
 
-        `nearer` is told when a backoff or a retry delay ends. `likeness` tells that of a key, by UID, as it is now.
+        `schedule_wakeup` is told when a backoff or a retry delay ends. `signature` tells that of a key, by UID, as it is now.
         """
-        self._cures = CureTable(cures)
+        self._hints = HintTable(hints)
         self._jitter = jitter
-        self._places = Places(nearer)
-        self._turns = Turns(self._places, likeness, nearer)
+        self._places = SubQueues(schedule_wakeup)
+        self._turns = ClassProbe(self._places, signature, schedule_wakeup)
 
     def __len__(self) -> int:
         return len(self._places.entries)
@@ -167,7 +167,7 @@ class PendingQueue:
         if entry is not None:
             self._turns.succeeded(entry, now)
 
-    def done(self, attempt: int, outcome: Outcome, now: float) -> bool:
+    def done(self, attempt: int, outcome: Requeue, now: float) -> bool:
         """End an attempt, the only place that moves its key. Returns False, with no effect, if it is over already.
 
         Raises KeyError, with no effect, for a reason that the table of cures lacks.
@@ -178,8 +178,8 @@ class PendingQueue:
         if isinstance(outcome, Forget):
             self.remove(entry.key.uid, now)
             return True
-        cures = self._cures.of(outcome.reasons) if isinstance(outcome, Unschedulable) else NO_CURES
-        cured = self._places.log.cured(attempt, entry.key, cures)
+        hints = self._hints.of(outcome.reasons) if isinstance(outcome, Unschedulable) else NO_CURES
+        cured = self._places.log.cured(attempt, entry.key, hints)
         self._places.leave(entry)
         state = note(entry, outcome, now, self._jitter)
         is_news = cured or entry.activated
@@ -193,7 +193,7 @@ class PendingQueue:
         if is_news:
             self._activate(entry, now, reset=entry.reset)
         elif state is PendingState.UNSCHEDULABLE:
-            self._turns.settle(entry, cures)
+            self._turns.settle(entry, hints)
         entry.activated = entry.reset = False
         return True
 
@@ -233,7 +233,7 @@ class PendingQueue:
         """Return the UIDs of keys that wait for a cure, in no order; not of those whose class is tried at present."""
         return list(self._places.waiting.without_cure())
 
-    def waits_for_cure(self, uid: str) -> bool:
+    def waits_for_event(self, uid: str) -> bool:
         """Whether nothing but an event, or its own change, lets the key be tried."""
         known = self._places.waiting.class_of(uid)
         return known is not None and not known.is_clear

@@ -6,7 +6,7 @@ One event loop: no await between the check and the count.
 from types import TracebackType
 from typing import Final, Self
 
-from berth_server.placement.failures import PlacementError, Reason
+from berth_server.api.errors import PlacementError, Reason
 from berth_server.rpc.callers import known_caller
 
 DEFAULT_LIMIT: Final = 256

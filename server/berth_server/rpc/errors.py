@@ -18,7 +18,7 @@ from google.rpc import status_pb2
 from grpc import StatusCode
 from grpc_status import rpc_status
 
-from berth_server.placement.failures import FieldViolation, PlacementError, Reason
+from berth_server.api.errors import FieldViolation, PlacementError, Reason
 
 DOMAIN: Final = "berth.dev"
 _MAX_MESSAGE: Final = 1024  # bytes

@@ -6,7 +6,7 @@ import grpc.aio
 
 from berth.v1 import group_service_pb2 as pb
 from berth.v1.group_service_pb2_grpc import GroupServiceServicer
-from berth_server.placement.ports import Service
+from berth_server.api.ports import Service
 from berth_server.rpc.callers import caller_of
 from berth_server.rpc.codec import decode_groups, encode_groups
 from berth_server.rpc.deadlines import Deadlines

@@ -16,17 +16,17 @@ import grpc.aio
 from google.protobuf.message import DecodeError
 from grpc import StatusCode
 
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.auth.doorman import Doorman
+from berth_server.auth.rate_limiter import RateLimiter
+from berth_server.auth.rights import READS, RIGHTS
 from berth_server.observability.metrics import Metrics, ObserveCall
 from berth_server.observability.tracing import OtelTracer
-from berth_server.placement.failures import PlacementError, Reason
 from berth_server.rpc import errors
-from berth_server.rpc.access.doorman import Doorman
-from berth_server.rpc.access.long_calls import LONG_CALLS, one_at_a_time
-from berth_server.rpc.access.pace import Pace
-from berth_server.rpc.access.rights import READS, RIGHTS
 from berth_server.rpc.admission import Admission, shutting_down
 from berth_server.rpc.deadlines import Deadlines, time_remaining
-from berth_server.rpc.turns import Turns
+from berth_server.rpc.long_calls import LONG_CALLS, one_at_a_time
+from berth_server.rpc.read_throttle import ReadThrottle
 
 DEADLINE_KEY: Final = "berth-deadline-seconds"
 MAX_STREAMS: Final = 1024
@@ -64,9 +64,9 @@ class CallGuard:
         self._tracer = tracer
         self._doorman = doorman
         self._open_to_all = open_to_all
-        self.pace = Pace(deadlines.clock)
+        self.pace = RateLimiter(deadlines.clock)
         """What calls are counted by, also those within a stream."""
-        self.turns = Turns(deadlines.clock)
+        self.turns = ReadThrottle(deadlines.clock)
         """What reads wait for, also those within a stream."""
         self._now = deadlines.clock.monotonic
         self._streams: set[asyncio.Timeout] = set()

@@ -10,10 +10,10 @@ from berth.v1 import history_pb2 as history_pb
 from berth.v1 import inspection_service_pb2 as pb
 from berth.v1.inspection_service_pb2_grpc import InspectionServiceServicer
 from berth.v1.simulation_pb2 import SimulateRequest, SimulateResponse
-from berth_server.placement.failures import PlacementError
-from berth_server.placement.history.watch import watch
-from berth_server.placement.ports import Inspection
-from berth_server.rpc.access.audited import audited_caller
+from berth_server.api.errors import PlacementError
+from berth_server.api.ports import Inspection
+from berth_server.auth.audit import audited_caller
+from berth_server.inspection.watch import watch
 from berth_server.rpc.admission import Admission
 from berth_server.rpc.codec import (
     decode_inspection,

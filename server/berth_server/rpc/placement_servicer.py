@@ -6,7 +6,7 @@ import grpc.aio
 
 from berth.v1 import placement_service_pb2 as pb
 from berth.v1.placement_service_pb2_grpc import PlacementServiceServicer
-from berth_server.placement.ports import Service
+from berth_server.api.ports import Service
 from berth_server.rpc.callers import caller_of
 from berth_server.rpc.codec import decode, encode
 from berth_server.rpc.deadlines import Deadlines

@@ -8,11 +8,11 @@ import grpc.aio
 
 from berth.v1 import queue_service_pb2 as pb
 from berth.v1.queue_service_pb2_grpc import QueueServiceServicer
-from berth_server.placement.ports import Inspection, Service
+from berth_server.api.ports import Inspection, Service
 from berth_server.rpc.callers import caller_of, known_caller
 from berth_server.rpc.codec import queue
 from berth_server.rpc.deadlines import Deadlines
-from berth_server.rpc.stream.conversation import Conversation, Rules
+from berth_server.rpc.stream.session import Rules, StreamSession
 from berth_server.rpc.stream.verbs import ANSWER_SECONDS
 
 
@@ -62,5 +62,5 @@ class QueueServicer(QueueServiceServicer):
         self, request_iterator: AsyncIterator[pb.DriveRequest], context: grpc.aio.ServicerContext[Any, Any]
     ) -> AsyncGenerator[pb.DriveResponse, None]:
         """Answer calls until their stream ends."""
-        conversation = Conversation(self._service, self._rules, caller_of(context), has_quota=bool(known_caller()))
+        conversation = StreamSession(self._service, self._rules, caller_of(context), has_quota=bool(known_caller()))
         return conversation.hold(request_iterator)

@@ -15,21 +15,21 @@ import berth
 from berth.items import GroupLike
 from berth.v1 import queue_service_pb2 as queue_pb
 from berth.v1 import resources_pb2 as pb
-from berth_server.objects.clock import Clock
-from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
-from berth_server.placement.answers import PoppedItem
-from berth_server.placement.events.ingest import Log
-from berth_server.placement.failures import PlacementError, Reason
-from berth_server.placement.ports import GroupDecided
-from berth_server.placement.questions import (
-    BindGroupQuestion,
-    BindQuestion,
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.ports import GroupDecided
+from berth_server.api.requests import (
+    BindGroupRequest,
+    BindRequest,
     ExistingItem,
     GroupRef,
-    PlanQuestion,
-    ReserveGroupQuestion,
+    PlanRequest,
+    ReserveGroupRequest,
     existing,
 )
+from berth_server.api.results import PoppedItem
+from berth_server.objects.clock import Clock
+from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
+from berth_server.placement.context.ingest import Log
 from berth_server.rpc.codec.manifest import POD, RUN
 
 PAUSES: Final = (1.0, 2.0, 5.0, 10.0)
@@ -74,39 +74,39 @@ class RemotePlacing:
                 until = self._clock.monotonic() + self._lease
                 return [_popped(each, until) for each in popped]
 
-    async def plan(self, question: PlanQuestion) -> _Decided:
+    async def plan(self, request: PlanRequest) -> _Decided:
         """See ports.Placing."""
         try:
             answer = await self._client.plan(
-                _item(existing(question.item)), attempt_id=question.attempt_id, owner_token=question.owner
+                _item(existing(request.item)), attempt_id=request.attempt_id, owner_token=request.owner
             )
         except berth.BerthError as error:
             raise _failure(error) from None
         return _Decided(answer.reserved.id or answer.already_reserved.id)
 
-    async def bind(self, question: BindQuestion) -> object:
+    async def bind(self, request: BindRequest) -> object:
         """See ports.Placing. By reservation alone, as a driver does."""
-        assert isinstance(question.what, str)
+        assert isinstance(request.what, str)
         try:
-            return await self._client.bind(question.what, attempt_id=question.attempt_id, owner_token=question.owner)
+            return await self._client.bind(request.what, attempt_id=request.attempt_id, owner_token=request.owner)
         except berth.BerthError as error:
             raise _failure(error) from None
 
-    async def reserve_group(self, question: ReserveGroupQuestion) -> GroupDecided:
+    async def reserve_group(self, request: ReserveGroupRequest) -> GroupDecided:
         """See ports.Placing."""
         try:
             return await self._client.reserve_group(
-                _group(question.what), attempt_id=question.attempt_id, owner_token=question.owner, brief=True
+                _group(request.what), attempt_id=request.attempt_id, owner_token=request.owner, brief=True
             )
         except berth.BerthError as error:
             raise _failure(error) from None
 
-    async def bind_group(self, question: BindGroupQuestion) -> object:
+    async def bind_group(self, request: BindGroupRequest) -> object:
         """See ports.Placing. Asks again until the attempt is over: Done would give back what is not yet written."""
         while True:
             try:
                 return await self._client.bind_group(
-                    _group(question.what), attempt_id=question.attempt_id, owner_token=question.owner
+                    _group(request.what), attempt_id=request.attempt_id, owner_token=request.owner
                 )
             except berth.BerthError as error:
                 if error.code is not grpc.StatusCode.DEADLINE_EXCEEDED:

@@ -15,13 +15,13 @@ from berth.v1.group_service_pb2_grpc import add_GroupServiceServicer_to_server
 from berth.v1.inspection_service_pb2_grpc import add_InspectionServiceServicer_to_server
 from berth.v1.placement_service_pb2_grpc import add_PlacementServiceServicer_to_server
 from berth.v1.queue_service_pb2_grpc import add_QueueServiceServicer_to_server
+from berth_server.api.ports import Inspection, Service
+from berth_server.auth.audit import AuditedService
+from berth_server.auth.authorizing import AuthorizingInspection, AuthorizingService
+from berth_server.auth.doorman import Doorman
 from berth_server.config.addresses import ListenAddress, TcpAddress
 from berth_server.observability.metrics import Metrics
 from berth_server.observability.tracing import OtelTracer
-from berth_server.placement.ports import Inspection, Service
-from berth_server.rpc.access.audited import AuditedService
-from berth_server.rpc.access.checked import CheckedInspection, CheckedService
-from berth_server.rpc.access.doorman import Doorman
 from berth_server.rpc.admission import DEFAULT_LIMIT, Admission
 from berth_server.rpc.deadlines import Deadlines
 from berth_server.rpc.group_servicer import GroupServicer
@@ -32,7 +32,7 @@ from berth_server.rpc.placement_servicer import PlacementServicer
 from berth_server.rpc.queue_servicer import QueueServicer
 from berth_server.rpc.reflection import SERVICE_NAME as REFLECTION
 from berth_server.rpc.reflection import add_reflection
-from berth_server.rpc.stream.conversation import Rules
+from berth_server.rpc.stream.session import Rules
 from berth_server.rpc.tls import Certificates
 
 MAX_REQUEST_BYTES: Final = 4 * 2**20
@@ -171,7 +171,7 @@ def build_server(
     admission = Admission(call_limit)
     guard = CallGuard(server, admission, metrics, deadlines, tracer, doorman, open_to_all)
     if doorman is not None:
-        service, inspection = CheckedService(service, doorman), CheckedInspection(inspection, doorman)
+        service, inspection = AuthorizingService(service, doorman), AuthorizingInspection(inspection, doorman)
     audit = audit or structlog.get_logger(__name__).bind()  # bound: a lazy logger is built anew for each line
     service = AuditedService(service, audit)
     rules = Rules(admission, guard.pace, guard.turns, metrics, deadlines)

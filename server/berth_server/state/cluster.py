@@ -8,12 +8,12 @@ from collections.abc import Set as AbstractSet
 
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.changes import ChangeKind
-from berth_server.objects.clock import Nearer, ignored
+from berth_server.objects.clock import ScheduleWakeup, ignored
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.resources import Node
-from berth_server.state.facts import Fact
+from berth_server.state.events import StateEvent
 from berth_server.state.freshness import Pulse
 from berth_server.state.groups import Groups
 from berth_server.state.heartbeats import Heartbeats
@@ -22,16 +22,16 @@ from berth_server.state.nominations import Nominations
 from berth_server.state.occupancy import Named, Occupancy, Presence
 from berth_server.state.overcommits import Overcommits
 from berth_server.state.pool import Pool
-from berth_server.state.view import Surroundings, View
+from berth_server.state.view import SharedState, View
 
 
 class ClusterState:
     """The state. Read its attributes freely; change it through its methods alone."""
 
-    def __init__(self, standing_at: int | None = None, nearer: Nearer = ignored) -> None:
+    def __init__(self, standing_at: int | None = None, schedule_wakeup: ScheduleWakeup = ignored) -> None:
         """`standing_at`: wall microseconds at which the clock of a cluster from files stands still.
 
-        `nearer` is told when anything here changes by itself.
+        `schedule_wakeup` is told when anything here changes by itself.
         """
         self.generation = 0
         """Rises with every change of anything."""
@@ -44,7 +44,7 @@ class ClusterState:
         self.related: dict[RelatedKey, Related] = {}
         self.groups = Groups()
         self.pools: dict[PoolKey, Pool] = {}
-        self.heartbeats = Heartbeats(standing_at, nearer)
+        self.heartbeats = Heartbeats(standing_at, schedule_wakeup)
         self.holds: dict[str, str] = {}
         """item UID -> UID of the candidate that it is reserved on."""
         self._hold_names: dict[str, Named] = {}
@@ -52,10 +52,8 @@ class ClusterState:
         self.nominations = Nominations(self.groups.priority_of)
         self.occupancy = Occupancy(self.candidate_uids.get, self._occupied)
         self.overcommits = Overcommits()
-        self._around = Surroundings(
-            self.occupancy, self.candidates, self.candidate_uids, self.related, self.nominations
-        )
-        self._facts: list[Fact] = []
+        self._around = SharedState(self.occupancy, self.candidates, self.candidate_uids, self.related, self.nominations)
+        self._facts: list[StateEvent] = []
 
     # --- observations ---------------------------------------------------------------------------------------------
 
@@ -130,7 +128,7 @@ class ClusterState:
         self.related[related.key] = related
         if related.kind == Node.kind and (before is None or before.value != related.value):
             self._relabelled(related.near.kind)
-        self._facts.append(Fact(ChangeKind.RELATED_CHANGED, related.near, related.uid))
+        self._facts.append(StateEvent(ChangeKind.RELATED_CHANGED, related.near, related.uid))
 
     def remove_related(self, key: RelatedKey) -> None:
         """The object is gone."""
@@ -139,7 +137,7 @@ class ClusterState:
             self._changing(Table.RELATED, key, related)
             if related.kind == Node.kind:
                 self._relabelled(related.near.kind)
-            self._facts.append(Fact(ChangeKind.RELATED_CHANGED, related.near, related.uid))
+            self._facts.append(StateEvent(ChangeKind.RELATED_CHANGED, related.near, related.uid))
 
     def put_group(self, group: Group) -> None:
         """The group was observed, first or again."""
@@ -165,7 +163,7 @@ class ClusterState:
             was = self.pools[candidate.pool].show_availability(candidate.name, now)
             self._changing(Table.CANDIDATES, uid, (candidate, was))
             kind = ChangeKind.CANDIDATE_UNAVAILABLE if now else ChangeKind.CANDIDATE_AVAILABLE
-            self._facts.append(Fact(kind, candidate.pool, uid))
+            self._facts.append(StateEvent(kind, candidate.pool, uid))
 
     # --- reservations ---------------------------------------------------------------------------------------------
 
@@ -213,7 +211,7 @@ class ClusterState:
         uid = self.candidate_uids.get((near.kind, near.namespace, name))
         return None if uid is None else self.candidates[uid]
 
-    def take_facts(self) -> list[Fact]:
+    def take_events(self) -> list[StateEvent]:
         """Return what changed since this was last asked, oldest first."""
         facts, self._facts = self._facts, []
         return facts
@@ -238,7 +236,7 @@ class ClusterState:
         pool.remove(candidate.name)
         if not pool:
             del self.pools[candidate.pool]
-        self._facts.append(Fact(ChangeKind.CANDIDATE_REMOVED, candidate.pool, uid))
+        self._facts.append(StateEvent(ChangeKind.CANDIDATE_REMOVED, candidate.pool, uid))
 
     def _relabelled(self, kind: str) -> None:
         """The labels of a Node changed, and with them the domains of the candidates on it."""
@@ -264,7 +262,7 @@ class ClusterState:
     def _tell_of_room(self, name: Named | None) -> None:
         uid = None if name is None else self.candidate_uids.get(name)
         if uid is not None:
-            self._facts.append(Fact(ChangeKind.CAPACITY_RELEASED, self.candidates[uid].pool, uid))
+            self._facts.append(StateEvent(ChangeKind.CAPACITY_RELEASED, self.candidates[uid].pool, uid))
 
     def _reserved_on(self, item_uid: str) -> str | None:
         name = self._hold_names.get(item_uid)
@@ -279,12 +277,12 @@ class ClusterState:
         self.pools[candidate.pool].show_use(candidate.name, use)
         self.overcommits.look(candidate, use)
         if before is not None and _less(before, after):
-            self._facts.append(Fact(ChangeKind.CAPACITY_RELEASED, candidate.pool, candidate_uid))
+            self._facts.append(StateEvent(ChangeKind.CAPACITY_RELEASED, candidate.pool, candidate_uid))
         if before is None or after is None or before.target != after.target:
             if before is not None:
-                self._facts.append(Fact.of_namespace(ChangeKind.TARGET_REMOVED, candidate.pool, item_uid))
+                self._facts.append(StateEvent.of_namespace(ChangeKind.TARGET_REMOVED, candidate.pool, item_uid))
             if after is not None:
-                self._facts.append(Fact.of_namespace(ChangeKind.TARGET_ADDED, candidate.pool, item_uid))
+                self._facts.append(StateEvent.of_namespace(ChangeKind.TARGET_ADDED, candidate.pool, item_uid))
 
     def _tell_of(self, candidate: Candidate, before: Candidate | None, was: int | None, now: int) -> None:
         kinds = []
@@ -298,7 +296,7 @@ class ClusterState:
                 kinds.append(ChangeKind.CANDIDATE_CAPACITY)
             if before.traits != candidate.traits:
                 kinds.append(ChangeKind.CANDIDATE_CHANGED)
-        self._facts.extend(Fact(kind, candidate.pool, candidate.uid) for kind in kinds)
+        self._facts.extend(StateEvent(kind, candidate.pool, candidate.uid) for kind in kinds)
 
 
 def _name_of(candidate: Candidate) -> Named:

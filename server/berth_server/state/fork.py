@@ -60,19 +60,19 @@ class Fork(ClusterState):
     def set_candidate(self, candidate: Candidate) -> None:
         """Add or replace a candidate that gives no heartbeats."""
         self.put_candidate(candidate, monotonic=0.0, wall=0)
-        self.take_facts()
+        self.take_events()
 
     def place(self, item: Item, candidate: str) -> None:
         """Put a known or new item on the candidate of that UID."""
         self._know(item)
         self.hold(item, candidate)
-        self.take_facts()
+        self.take_events()
 
     def place_copy(self, presence: Presence, candidate: str) -> None:
         """Put a nameless item there. It costs less than `place`, and nothing can refer to it later."""
         self.generation += 1
         self.occupancy.occupy(f"copy:{next(self._serial)}", {candidate: presence})
-        self.take_facts()
+        self.take_events()
 
     def delete(self, uid: str) -> None:
         """Remove an item, or a candidate with all that runs on it. A Runtime Pod is both."""
@@ -89,7 +89,7 @@ class Fork(ClusterState):
                     self.delete(other)
                 else:
                     self.unhold(other)
-        self.take_facts()
+        self.take_events()
 
     def close(self) -> None:
         """Free the memory now: a state is a reference cycle, and the server rarely collects old cycles."""

@@ -8,7 +8,7 @@ files has a clock that stands still: there every stamp is judged as at first sig
 import heapq
 import math
 
-from berth_server.objects.clock import SECOND, Nearer, ignored
+from berth_server.objects.clock import SECOND, ScheduleWakeup, ignored
 from berth_server.state.freshness import Heartbeat, Pulse, first_sight, judge, observe
 
 _CLOCK_STEP_SECONDS = 0.5
@@ -18,14 +18,14 @@ _CLOCK_STEP_SECONDS = 0.5
 class Heartbeats:
     """Candidate UID -> heartbeat and pulse."""
 
-    __slots__ = ("_due", "_heartbeats", "_nearer", "_offset", "_pulses", "_standing")
+    __slots__ = ("_due", "_heartbeats", "_offset", "_pulses", "_schedule_wakeup", "_standing")
 
-    def __init__(self, standing_at: int | None = None, nearer: Nearer = ignored) -> None:
+    def __init__(self, standing_at: int | None = None, schedule_wakeup: ScheduleWakeup = ignored) -> None:
         """`standing_at`: the wall time, in microseconds, of a clock that stands still; None: time moves.
 
-        `nearer` is told of every moment at which a verdict may change.
+        `schedule_wakeup` is told of every moment at which a verdict may change.
         """
-        self._nearer = nearer
+        self._schedule_wakeup = schedule_wakeup
         self._standing = standing_at
         self._heartbeats: dict[str, Heartbeat] = {}
         self._pulses: dict[str, Pulse] = {}
@@ -90,7 +90,7 @@ class Heartbeats:
             # Looked at then, and if it is the same at that very moment, just after.
             due = until if until > monotonic else math.nextafter(monotonic, math.inf)
             heapq.heappush(self._due, (due, uid))
-            self._nearer(due)
+            self._schedule_wakeup(due)
             if len(self._due) > 64 + 4 * len(self._heartbeats):
                 self._rebuild_due(monotonic, wall)
         return pulse

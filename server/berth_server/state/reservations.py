@@ -18,7 +18,7 @@ from enum import Enum
 from math import inf
 
 from berth_server.objects.candidate import Candidate
-from berth_server.objects.clock import Nearer, ignored
+from berth_server.objects.clock import ScheduleWakeup, ignored
 from berth_server.objects.heap import LazyHeap
 from berth_server.objects.item import Item, Stage
 from berth_server.state.cluster import ClusterState
@@ -49,7 +49,7 @@ class End(Enum):
     """The second look found that it no longer fits."""
     REFUSED = "refused"
     """The API server refused the write: nothing was written."""
-    FENCED = "fenced"
+    INVALIDATED = "invalidated"
     """The write of unknown outcome can never land any more."""
 
 
@@ -82,7 +82,7 @@ class Reservation:
 
 
 @dataclass(frozen=True, slots=True)
-class Seat:
+class MemberAssignment:
     """Room for one of several items that were decided together. `attempt_id`: of that item's own part."""
 
     item: Item
@@ -107,11 +107,11 @@ Ended = Callable[[Reservation, End], None]
 class Reservations:
     """All reservations: at most one an item."""
 
-    def __init__(self, state: ClusterState, ended: Ended, nearer: Nearer = ignored) -> None:
-        """`ended` is called after a reservation is out of the ledger, `nearer` when one is to end by time."""
+    def __init__(self, state: ClusterState, ended: Ended, schedule_wakeup: ScheduleWakeup = ignored) -> None:
+        """`ended` is called after a reservation is out of the ledger, `schedule_wakeup` when one is to end by time."""
         self._state = state
         self._ended = ended
-        self._nearer = nearer
+        self._schedule_wakeup = schedule_wakeup
         self._holds: LazyHeap[str, float] = LazyHeap()
         """HELD alone, by when they end."""
         self._by_id: dict[str, Reservation] = {}
@@ -168,7 +168,7 @@ class Reservations:
         self._hold_until(reservation, held_until)
         return reservation
 
-    def hold_some(self, seats: Sequence[Seat], terms: Terms) -> list[Reservation]:
+    def hold_some(self, seats: Sequence[MemberAssignment], terms: Terms) -> list[Reservation]:
         """Take room for some members of a tree. It can't be bound before `hold_all` completes it.
 
         None of them may have any. The filters must take each of them now, with those before it in their places.
@@ -190,7 +190,9 @@ class Reservations:
             held.append(reservation)
         return held
 
-    def hold_all(self, seats: Sequence[Seat], terms: Terms, earlier: Sequence[Reservation] = ()) -> list[Reservation]:
+    def hold_all(
+        self, seats: Sequence[MemberAssignment], terms: Terms, earlier: Sequence[Reservation] = ()
+    ) -> list[Reservation]:
         """Take room for the members of a tree, or for the last of them after `hold_some`; return the whole hold.
 
         Until `commit`, whatever ends one of these reservations ends all of them.
@@ -249,7 +251,7 @@ class Reservations:
     def _hold_until(self, reservation: Reservation, until: float) -> None:
         reservation.held_until = until
         self._holds.push(reservation.id, until)
-        self._nearer(until)
+        self._schedule_wakeup(until)
 
     # --- the write ------------------------------------------------------------------------------------------------
 

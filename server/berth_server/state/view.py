@@ -34,7 +34,7 @@ _NOWHERE: Mapping[str, Target] = MappingProxyType({})
 
 
 @dataclass(frozen=True, slots=True)
-class Surroundings:
+class SharedState:
     """What a view sees beside its pool: live, the same for all views of one state."""
 
     occupancy: Occupancy
@@ -86,7 +86,7 @@ class View:
     )
 
     def __init__(
-        self, around: Surroundings, pool: Pool, item: Item, generation: int, besides: AbstractSet[str] = frozenset()
+        self, around: SharedState, pool: Pool, item: Item, generation: int, besides: AbstractSet[str] = frozenset()
     ) -> None:
         """`besides`: UIDs of items that have room of their own in a trial."""
         self.pool = pool

@@ -6,13 +6,13 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.ports import Listing, WatchEvent
 from berth_server.app import leadership
 from berth_server.app.leadership import Candidacy, drive
-from berth_server.kube.election import Election, LeaseRecord, Standing
-from berth_server.kube.elector import Elector
-from berth_server.kube.verdicts import UnavailableError
-from berth_server.placement.failures import PlacementError, Reason
-from berth_server.placement.ports import Listing, WatchEvent
+from berth_server.kube.client.api_errors import UnavailableError
+from berth_server.kube.election.election import Election, LeaderState, LeaseRecord
+from berth_server.kube.election.elector import Elector
 from tests.builders import pod, run
 from tests.fakes.clock import rest
 from tests.fakes.lease import FakeLease
@@ -124,7 +124,7 @@ async def test_a_lease_that_is_lost_ends_it() -> None:
         lease.put(LeaseRecord("other", 15.0, "x", address="o:1"), lease.record.version)
         await harness.clock.run_for(3)
         await rest()
-        assert candidacy._elector.election.standing is Standing.LOST
+        assert candidacy._elector.election.standing is LeaderState.LOST
         assert not harness.core.reader.identity.leader
 
 

@@ -18,12 +18,12 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 from berth.v1 import placement_service_pb2 as pb
 from berth.v1 import resources_pb2
 from berth.v1.placement_service_pb2_grpc import PlacementServiceStub, add_PlacementServiceServicer_to_server
+from berth_server.api.errors import PlacementError
+from berth_server.api.ports import OutcomeUnknownError, RefusedError
+from berth_server.api.results import BindOutcome
 from berth_server.app.traced import TracedEngine
 from berth_server.config.addresses import UnixAddress
 from berth_server.observability.tracing import OtelTracer
-from berth_server.placement.answers import BindOutcome
-from berth_server.placement.failures import PlacementError
-from berth_server.placement.ports import OutcomeUnknownError, RefusedError
 from berth_server.rpc.admission import Admission
 from berth_server.rpc.deadlines import Deadlines
 from berth_server.rpc.guard import CallGuard

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from berth.embedded import serving
-from berth_server.placement.ports import RefusedError
+from berth_server.api.ports import RefusedError
 from tests.builders import Json, node, pod
 from tests.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
 from tests.pods import node_json

@@ -12,7 +12,7 @@ from berth.cli.changes import Changes
 from berth.cli.dashboard import Frame, lines_of
 from berth.cli.doctor import health
 from berth.v1 import inspection_service_pb2 as pb
-from berth_server.placement.failures import PlacementError, Reason
+from berth_server.api.errors import PlacementError, Reason
 from tests.builders import pod, run
 from tests.unit.cli.asking import Cluster, berth
 from tests.unit.cli.test_writes import Terminal

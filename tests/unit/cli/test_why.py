@@ -12,7 +12,7 @@ import berth
 from berth.cli.item_text import paragraph
 from berth.embedded import serving
 from berth.v1.inspection_service_pb2 import PENDING_STATE_UNSCHEDULABLE, ExplainResponse
-from berth_server.placement.advice import ExplainQuestion
+from berth_server.api.explanation import ExplainRequest
 from berth_server.rpc.codec.encode_advice import explain_response
 from tests.builders import ago, pod, run
 from tests.harness import Harness
@@ -325,7 +325,7 @@ async def test_of_a_run_in_backoff() -> None:
     await harness.drive()
     harness.put(FREE)
     harness.pump()
-    told = explain_response(await harness.service.inspector.explain(ExplainQuestion(harness.run("train"))))
+    told = explain_response(await harness.service.inspector.explain(ExplainRequest(harness.run("train"))))
     assert _masked("\n".join(paragraph(told))) == [
         "Pending 1m, attempt 1, backs off for 1s more (evaluated now, generation N)",
         "BackingOff: Run ns/train fits on p2, and backs off for 1 s more after 1 attempt.",

@@ -11,25 +11,25 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from berth_server.__main__ import serve
+from berth_server.api.errors import Reason
 from berth_server.app.needs import needed_rights
 from berth_server.app.wiring import groups_of, kinds_of
+from berth_server.auth.rights import RIGHTS
 from berth_server.config.file import FILE_SETTINGS, Config, parse_config
 from berth_server.config.groups import GroupsConfig
 from berth_server.config.kinds import PodsConfig
 from berth_server.config.settings import Settings
+from berth_server.framework.eligibility import IneligibleReason
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import build
-from berth_server.framework.standing import IneligibleReason
+from berth_server.inspection.explain.reason import WaitReason
 from berth_server.kinds.pod.kind import PodKind
-from berth_server.kinds.pod.words import PHRASES
+from berth_server.kinds.pod.messages import PHRASES
+from berth_server.kinds.run.messages import INVALID_RESOURCES, INVALID_WORKSPACE_REFERENCE, MESSAGES
 from berth_server.kinds.run.plugins import PLUGINS
-from berth_server.kinds.run.words import INVALID_RESOURCES, INVALID_WORKSPACE_REFERENCE, WORDS
 from berth_server.objects.faults import INVALID_AFFINITY, UNSUPPORTED_FIELD
 from berth_server.observability.metrics import Metrics
-from berth_server.placement.advise.reason import Waits
-from berth_server.placement.failures import Reason
 from berth_server.queue.outcomes import RESERVED_FOR_OTHER
-from berth_server.rpc.access.rights import RIGHTS
 from berth_server.rpc.errors import TABLE
 from berth_server.state.reservations import State
 from tests.unit.docs import markdown
@@ -72,7 +72,7 @@ def test_every_word_about_a_run_itself_is_described() -> None:
     # A member of a group is refused by Plan as an error; in the queue it has this word.
     faults = {UNSUPPORTED_FIELD, INVALID_AFFINITY, INVALID_RESOURCES, INVALID_WORKSPACE_REFERENCE}
     want = {each.value for each in IneligibleReason} - OF_PODS | faults
-    assert sorted(words) == sorted(want | {WORDS.none, RESERVED_FOR_OTHER, "MemberOfGroup"})
+    assert sorted(words) == sorted(want | {MESSAGES.none, RESERVED_FOR_OTHER, "MemberOfGroup"})
 
 
 def test_every_reason_of_a_node_is_described() -> None:
@@ -112,7 +112,7 @@ def test_every_rpc_has_a_page_with_an_example(method: str) -> None:
 def test_every_word_of_explain_is_described() -> None:
     """The page of Explain has what an item that fits waits for; the other words are those of its kind."""
     text = _read(reference.FOLDER / "Explain.md")
-    waits = {each.value for each in Waits} - {"Assigned", "Reserved"}
+    waits = {each.value for each in WaitReason} - {"Assigned", "Reserved"}
     assert {row[0] for row in markdown.table(text, "word", "means")} == waits | {"NotJudged"}
     assert "`Assigned`" in text
     assert "`Reserved`" in text

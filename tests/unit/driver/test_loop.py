@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.requests import BindRequest, PlanRequest
+from berth_server.api.results import PlanResult, PoppedItem
 from berth_server.driver.loop import BATCH, MAX_BINDS, Driver
-from berth_server.placement.answers import PlanAnswer, PoppedItem
-from berth_server.placement.failures import PlacementError, Reason
-from berth_server.placement.questions import BindQuestion, PlanQuestion
 from tests.builders import joins, pod, run, term
 from tests.fakes.log import NullLog
 from tests.harness import Harness
@@ -36,14 +36,14 @@ class Scripted:
         self.names = {**getattr(self, "names", {}), **{each.attempt_id: each.item.name for each in popped}}
         return popped
 
-    async def plan(self, question: PlanQuestion) -> PlanAnswer:
+    async def plan(self, question: PlanRequest) -> PlanResult:
         """Plan, or fail."""
-        answer: PlanAnswer = await self._do("plan", question.attempt_id, lambda: self.service.plan(question))
+        answer: PlanResult = await self._do("plan", question.attempt_id, lambda: self.service.plan(question))
         for _ in range(self.distance):
             await asyncio.sleep(0)
         return answer
 
-    async def bind(self, question: BindQuestion) -> object:
+    async def bind(self, question: BindRequest) -> object:
         """Bind, or fail."""
         return await self._do("bind", question.attempt_id, lambda: self.service.bind(question))
 

@@ -2,7 +2,7 @@
 
 import re
 
-from berth_server.kube.manifests import load_cluster
+from berth_server.kube.memory.manifests import load_cluster
 from examples.demo import CLUSTER, GOLDEN, WIDTH, differences
 from tests.builders import SCHEME
 from tests.oracle.rules import judge

@@ -2,13 +2,13 @@
 
 from pathlib import Path
 
+from berth_server.api.group_results import GroupOutcome
+from berth_server.api.requests import GroupRef, PlanGroupRequest
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.kind import PodKind
 from berth_server.kinds.run.kind import RunKind
-from berth_server.kube.manifests import load_cluster
+from berth_server.kube.memory.manifests import load_cluster
 from berth_server.kube.scheme import Scheme
-from berth_server.placement.group_answers import GroupOutcome
-from berth_server.placement.questions import GroupRef, PlanGroupQuestion
 from tests.group_objects import FOLLOWED, stage
 from tests.pods import SCHEDULING
 
@@ -19,7 +19,7 @@ async def test_a_zone_and_its_racks() -> None:
     """Zone a takes the driver only; in zone b the workers get the one rack that takes all eight."""
     kinds = Kinds([RunKind(), PodKind(SCHEDULING)], FOLLOWED)
     harness = await stage(*load_cluster(str(EXAMPLE), Scheme(kinds.followed, kinds.decoder)).objects)
-    answer = await harness.service.plan_group(PlanGroupQuestion(GroupRef("PodGroup", "default", "training-workers")))
+    answer = await harness.service.plan_group(PlanGroupRequest(GroupRef("PodGroup", "default", "training-workers")))
     root = answer.root
     assert root is not None
     assert (root.outcome, root.domain) == (GroupOutcome.FITS, "b")

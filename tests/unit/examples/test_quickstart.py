@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from berth_server.kube.manifests import LoadedCluster, load_cluster
+from berth_server.kube.memory.manifests import LoadedCluster, load_cluster
 from tests.builders import SCHEME
 from tests.oracle.rules import judge
 

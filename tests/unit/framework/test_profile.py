@@ -54,8 +54,8 @@ def test_reasons_stand_in_filter_chain_order() -> None:
         "UnsatisfiedRunAntiAffinity",
         "ExistingRunAntiAffinity",
     ]
-    assert set(profile.cures) == {reason for _, reason in profile.reasons}
-    assert all(profile.cures.values()), "every reason can be cured by something"
+    assert set(profile.hints) == {reason for _, reason in profile.reasons}
+    assert all(profile.hints.values()), "every reason can be cured by something"
 
 
 def test_a_choice_switches_off_weighs_and_sets() -> None:

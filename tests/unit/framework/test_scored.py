@@ -55,7 +55,7 @@ def _fill(state: ClusterState, full: str) -> None:
             state.put_item(pod(f"on-{name}", on=name, cpu="1"))
         else:
             state.remove_item(f"on-{name}")
-        state.take_facts()
+        state.take_events()
 
 
 def _chosen(engine: Engine, state: ClusterState, asked: Item) -> str:

@@ -5,23 +5,23 @@ from typing import Any
 
 import pytest
 
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.ports import OutcomeUnknownError
+from berth_server.api.requests import (
+    BindRequest,
+    ExistingItem,
+    FilterRequest,
+    HypotheticalItem,
+    PlanRequest,
+    ReserveRequest,
+    ScoreRequest,
+)
+from berth_server.api.results import BindOutcome, Fits, Reserved, Unschedulable
 from berth_server.framework.engine import Engine
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import build
 from berth_server.kinds.run.kind import RunKind
 from berth_server.objects.candidate import CandidateRef
-from berth_server.placement.answers import BindOutcome, Fits, Reserved, Unschedulable
-from berth_server.placement.failures import PlacementError, Reason
-from berth_server.placement.ports import OutcomeUnknownError
-from berth_server.placement.questions import (
-    BindQuestion,
-    ExistingItem,
-    FilterQuestion,
-    HypotheticalItem,
-    PlanQuestion,
-    ReserveQuestion,
-    ScoreQuestion,
-)
 from tests.builders import metadata, pod, run
 from tests.fakes.toy_kind import ACTOR, ToyKind
 from tests.harness import PROFILE, Harness, new_metrics
@@ -87,15 +87,15 @@ async def test_it_is_asked_like_any_other() -> None:
     """Filter, Score, a dry run of a hypothetical one, the lists and the server's counts."""
     harness = await stage(worker("w1"), worker("w2", 3), actor("a", {"worker": "w1", "workerUID": "w/w1"}), actor("b"))
     service = harness.service
-    rows = (await service.filter(FilterQuestion(named("b")))).rows
+    rows = (await service.filter(FilterRequest(named("b")))).rows
     assert [(row.candidate.name, [each.reason for each in row.rejections]) for row in rows] == [
         ("w1", ["NoSeat"]),
         ("w2", []),
     ]
-    ranked = await service.score(ScoreQuestion(named("b")))
+    ranked = await service.score(ScoreRequest(named("b")))
     assert ranked.chosen == CandidateRef("w2", "w/w2")
     manifest = json.dumps({"metadata": {"name": "new", "namespace": "ns"}}).encode()
-    dry = await service.plan(PlanQuestion(HypotheticalItem(ACTOR, manifest), "me", dry_run=True))
+    dry = await service.plan(PlanRequest(HypotheticalItem(ACTOR, manifest), "me", dry_run=True))
     assert isinstance(dry.result, Fits)
     items = await service.inspector.list_items(kind=ACTOR, namespace="", phases=(), page_size=9, page_token="")
     assert [row.name for row in items.rows] == ["a", "b"]
@@ -112,15 +112,15 @@ async def test_room_is_reserved_and_bound() -> None:
     harness = await stage(worker("w1"), actor("a"), actor("b"))
     service = harness.service
     with pytest.raises(PlacementError, match="there is no Worker w9") as caught:
-        await service.reserve(ReserveQuestion(named("a"), CandidateRef("w9", "w/w9"), "me"))
+        await service.reserve(ReserveRequest(named("a"), CandidateRef("w9", "w/w9"), "me"))
     assert caught.value.reason is Reason.UNKNOWN_CANDIDATE
-    reserved = await service.reserve(ReserveQuestion(named("a"), CandidateRef("w1", "w/w1"), "me"))
-    assert isinstance((await service.plan(PlanQuestion(named("b"), "you"))).result, Unschedulable)
-    bound = await service.bind(BindQuestion(reserved.reservation.id, "me"))
+    reserved = await service.reserve(ReserveRequest(named("a"), CandidateRef("w1", "w/w1"), "me"))
+    assert isinstance((await service.plan(PlanRequest(named("b"), "you"))).result, Unschedulable)
+    bound = await service.bind(BindRequest(reserved.reservation.id, "me"))
     assert bound.outcome is BindOutcome.BOUND
     harness.pump()
     assert not harness.reservations
-    assert (await service.bind(BindQuestion((named("a"), CandidateRef("w1", "w/w1")), "me"))).outcome is (
+    assert (await service.bind(BindRequest((named("a"), CandidateRef("w1", "w/w1")), "me"))).outcome is (
         BindOutcome.ALREADY_BOUND
     )
 
@@ -129,13 +129,13 @@ async def test_room_is_reserved_and_bound() -> None:
 async def test_an_unknown_outcome_is_settled(landed: bool) -> None:  # noqa: FBT001
     """By its own kind's fence; then a read tells what happened."""
     harness = await stage(worker("w1"), actor("a"))
-    planned = await harness.service.plan(PlanQuestion(named("a"), "me"))
+    planned = await harness.service.plan(PlanRequest(named("a"), "me"))
     assert isinstance(planned.result, Reserved)
     if landed:
         await harness.set_status(ACTOR, "a", worker="w1", workerUID="w/w1")
     harness.store.failures = [OutcomeUnknownError("timed out")]
     with pytest.raises(PlacementError):
-        await harness.service.bind(BindQuestion(planned.result.reservation.id, "me"))
+        await harness.service.bind(BindRequest(planned.result.reservation.id, "me"))
     await harness.service.settler._try(harness.reservations[0])
     harness.pump()
     assert not harness.reservations

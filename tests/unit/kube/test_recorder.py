@@ -8,11 +8,11 @@ from typing import Any, cast
 import pytest
 from prometheus_client import CollectorRegistry
 
-from berth_server.kube.connection import Answer, Connection
+from berth_server.api.ports import ObjectRef
+from berth_server.kube.client.api_errors import UnavailableError
+from berth_server.kube.client.connection import Connection, Response
 from berth_server.kube.recorder import MAX_QUEUED, MAX_SERIES, SERIES_SECONDS, EventRecorder
-from berth_server.kube.verdicts import UnavailableError
 from berth_server.observability.metrics import Metrics
-from berth_server.placement.ports import ObjectRef
 from tests.builders import SCHEME
 
 WHOLE_SECOND = datetime(2026, 1, 1, tzinfo=UTC)
@@ -25,13 +25,13 @@ class FakeConnection:
         self.sent: list[tuple[str, str, dict[str, Any]]] = []
         self.codes: list[int] = []
 
-    async def request(self, method: str, path: str, *, body: bytes, **_: Any) -> Answer:
+    async def request(self, method: str, path: str, *, body: bytes, **_: Any) -> Response:
         """See Connection."""
         self.sent.append((method, path, json.loads(body)))
         code = self.codes.pop(0) if self.codes else 201
         if not code:
             raise UnavailableError("lost")
-        return Answer(code, b"{}")
+        return Response(code, b"{}")
 
 
 class Bench:

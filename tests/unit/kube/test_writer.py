@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
+from berth_server.api.ports import ConflictError, NotFoundError, ObjectRef, OutcomeUnknownError, Outgoing
 from berth_server.kinds.run import writes
-from berth_server.kube.embedded import EmbeddedStore
+from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.writer import StatusWriter
 from berth_server.objects.writes import StatusPatch
-from berth_server.placement.ports import ConflictError, NotFoundError, ObjectRef, OutcomeUnknownError, Outgoing
 from tests.builders import SCHEME, candidate, run
 from tests.fakes.gated_store import GatedStore
 

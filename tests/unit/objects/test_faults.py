@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from berth_server.kinds.run.words import INVALID_RESOURCES
+from berth_server.kinds.run.messages import INVALID_RESOURCES
 from berth_server.objects.faults import (
     INVALID_AFFINITY,
     UNSUPPORTED_FIELD,

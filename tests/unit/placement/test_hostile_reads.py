@@ -8,12 +8,13 @@ import pytest
 
 import berth
 from berth import whatif
-from berth_server.placement import paging
-from berth_server.placement.advice import ExplainQuestion
-from berth_server.placement.decide import group_tree, inline_group, steps
-from berth_server.placement.failures import PlacementError
-from berth_server.placement.questions import HypotheticalItem, PlanQuestion
-from berth_server.placement.simulate import placer
+from berth_server.api import paging
+from berth_server.api.errors import PlacementError
+from berth_server.api.explanation import ExplainRequest
+from berth_server.api.requests import HypotheticalItem, PlanRequest
+from berth_server.inspection.simulate import placer
+from berth_server.placement.context import steps
+from berth_server.placement.groups import describer, inline_group
 from berth_server.rpc.codec.decode_groups import plan_group_question
 from tests.builders import pod, run
 from tests.group_objects import composite, member_pod, pod_group, stage
@@ -35,8 +36,8 @@ async def test_a_manifest_with_the_uid_of_a_reserved_item(namespace: str, *, wan
     harness = await stage(pod(), run("secret", uid="u1"))
     await harness.reserve("secret")
     item = HypotheticalItem("Run", msgspec.json.encode(run("mine", namespace=namespace, uid="u1")), namespace)
-    planned = await harness.service.plan(PlanQuestion(item, owner="me", dry_run=True))
-    explained = await harness.service.inspector.explain(ExplainQuestion(item))
+    planned = await harness.service.plan(PlanRequest(item, owner="me", dry_run=True))
+    explained = await harness.service.inspector.explain(ExplainRequest(item))
     assert ["secret" in repr(each) for each in (planned, explained)] == [want_shown] * 2
 
 
@@ -53,7 +54,7 @@ async def test_long_reads_let_the_loop_run(rpc: str, monkeypatch: pytest.MonkeyP
     """Here every piece of work fills a step."""
     harness = await stage(pod(), *(run(f"r{number}") for number in range(300)))
     monkeypatch.setattr(steps, "STEP_SECONDS", -1.0)
-    service, batch = harness.service, [PlanQuestion(harness.run("r0"), owner="me", dry_run=True)] * 5
+    service, batch = harness.service, [PlanRequest(harness.run("r0"), owner="me", dry_run=True)] * 5
     call: Any = service.plan_batch(batch) if rpc == "PlanBatch" else service.inspector.server_info()
     running, turns = asyncio.create_task(call), 0
     while not running.done():
@@ -65,7 +66,7 @@ async def test_long_reads_let_the_loop_run(rpc: str, monkeypatch: pytest.MonkeyP
 
 async def test_an_answer_lists_a_bounded_number_of_domains(monkeypatch: pytest.MonkeyPatch) -> None:
     """Later groups keep their chosen domain, and later steps of a simulation their verdict."""
-    monkeypatch.setattr(group_tree, "MAX_DOMAINS", 5)
+    monkeypatch.setattr(describer, "MAX_DOMAINS", 5)
     monkeypatch.setattr(placer, "MAX_DOMAINS", 5)
     first, second = await simulate(await stage(*NODES), *[whatif.step(WIDE, 1)] * 2)
     assert [len(each.domains) for each in first.group.root.children if each.domain] == [4, 4, 0]

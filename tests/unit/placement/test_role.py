@@ -4,16 +4,16 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from berth_server.placement.failures import PlacementError, Reason
-from berth_server.placement.ports import FencedError
-from berth_server.placement.questions import (
-    BindQuestion,
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.ports import FencedError
+from berth_server.api.requests import (
+    BindRequest,
     Consistency,
-    PlanQuestion,
+    PlanRequest,
     ReadOptions,
-    ReleaseQuestion,
-    ReserveQuestion,
-    ScoreQuestion,
+    ReleaseRequest,
+    ReserveRequest,
+    ScoreRequest,
 )
 from tests.builders import pod, run
 from tests.harness import Harness
@@ -24,14 +24,14 @@ Ask = Callable[[Harness], Awaitable[object]]
 @pytest.mark.parametrize(
     "ask",
     [
-        pytest.param(lambda h: h.service.plan(PlanQuestion(h.run("a"), "me")), id="plan"),
+        pytest.param(lambda h: h.service.plan(PlanRequest(h.run("a"), "me")), id="plan"),
         pytest.param(lambda h: h.service.plan_batch([]), id="plan-batch"),
-        pytest.param(lambda h: h.service.reserve(ReserveQuestion(h.run("a"), h.pod("p1"), "me")), id="reserve"),
-        pytest.param(lambda h: h.service.release(ReleaseQuestion("r", "me")), id="release"),
-        pytest.param(lambda h: h.service.bind(BindQuestion("r", "me")), id="bind"),
+        pytest.param(lambda h: h.service.reserve(ReserveRequest(h.run("a"), h.pod("p1"), "me")), id="reserve"),
+        pytest.param(lambda h: h.service.release(ReleaseRequest("r", "me")), id="release"),
+        pytest.param(lambda h: h.service.bind(BindRequest("r", "me")), id="bind"),
         pytest.param(lambda h: h.service.pop(max_items=1, wait=0), id="pop"),
         pytest.param(lambda h: h.service.done("attempt"), id="done"),
-        pytest.param(lambda h: h.service.score(ScoreQuestion(h.run("a"))), id="score-of-the-leader"),
+        pytest.param(lambda h: h.service.score(ScoreRequest(h.run("a"))), id="score-of-the-leader"),
         pytest.param(
             lambda h: h.service.inspector.list_pending(namespace="", page_size=1, page_token=""), id="list-pending"
         ),
@@ -52,7 +52,7 @@ async def test_a_reader_decides_nothing(ask: Ask) -> None:
 async def test_a_reader_answers_who_does_not_mind() -> None:
     """With consistency ANY the question is answered, and says that reservations are not included."""
     harness = await Harness(pod(), run("a"), leader=False).start()
-    answer = await harness.service.score(ScoreQuestion(harness.run("a"), ReadOptions(consistency=Consistency.ANY)))
+    answer = await harness.service.score(ScoreRequest(harness.run("a"), ReadOptions(consistency=Consistency.ANY)))
     assert answer.chosen is not None
     assert (answer.snapshot.leader, answer.snapshot.reservations_included) == (False, False)
 
@@ -75,7 +75,7 @@ async def test_a_replica_that_waits_names_the_leader(
     identity = harness.core.reader.identity
     identity.elects, identity.other, identity.address = True, other, address
     with pytest.raises(PlacementError) as raised:
-        await harness.service.plan(PlanQuestion(harness.run("a"), "me"))
+        await harness.service.plan(PlanRequest(harness.run("a"), "me"))
     assert (raised.value.reason, raised.value.metadata) == (want_reason, want_metadata)
     assert address in raised.value.message
 

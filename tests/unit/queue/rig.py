@@ -4,15 +4,17 @@ from collections.abc import Callable
 
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
-from berth_server.queue.events import ClusterEvent, Cure, Scope
+from berth_server.queue.events import ClusterEvent, QueueingHint, Scope
 from berth_server.queue.key import PendingState, QueueKey
-from berth_server.queue.outcomes import Outcome, RetryAt, Unschedulable
+from berth_server.queue.outcomes import Requeue, RetryAt, Unschedulable
 from berth_server.queue.pending import PendingQueue
 
-CURES = {
-    "Full": frozenset({Cure(ChangeKind.CAPACITY_RELEASED, Scope.POOL), Cure(ChangeKind.CANDIDATE_ADDED, Scope.POOL)}),
-    "Lonely": frozenset({Cure(ChangeKind.TARGET_ADDED, Scope.NAMESPACE)}),
-    "Hopeless": frozenset[Cure](),
+HINTS = {
+    "Full": frozenset(
+        {QueueingHint(ChangeKind.CAPACITY_RELEASED, Scope.POOL), QueueingHint(ChangeKind.CANDIDATE_ADDED, Scope.POOL)}
+    ),
+    "Lonely": frozenset({QueueingHint(ChangeKind.TARGET_ADDED, Scope.NAMESPACE)}),
+    "Hopeless": frozenset[QueueingHint](),
 }
 FULL = Unschedulable(("Full",), "0/1 runtime pods: 1 Full")
 LONELY = Unschedulable(("Lonely",), "0/1 runtime pods: 1 Lonely")
@@ -42,7 +44,7 @@ FOREIGN = event(ChangeKind.CAPACITY_RELEASED, "ns/js")
 
 def queue_of(*keys: QueueKey, jitter: Callable[[], float] = lambda: 0.0, now: float = NOW) -> PendingQueue:
     """Build a queue in which `keys` are active."""
-    queue = PendingQueue(CURES, jitter)
+    queue = PendingQueue(HINTS, jitter)
     for one in keys:
         queue.add(one, now)
     return queue
@@ -55,7 +57,7 @@ def attempt(queue: PendingQueue, now: float, want_uid: str = "a") -> int:
     return popped.attempt
 
 
-def fail(queue: PendingQueue, now: float, outcome: Outcome = FULL) -> None:
+def fail(queue: PendingQueue, now: float, outcome: Requeue = FULL) -> None:
     """Try the next key at `now`, in vain."""
     (popped,) = queue.pop(now)
     queue.done(popped.attempt, outcome, now)

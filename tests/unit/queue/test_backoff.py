@@ -7,7 +7,7 @@ import pytest
 
 from berth_server.queue.backoff import backoff
 from berth_server.queue.key import PendingRow, PendingState
-from berth_server.queue.outcomes import Conflict, Error, Forget, Held, Outcome, ReservedForOther, RetryAt
+from berth_server.queue.outcomes import Conflict, Error, Forget, Held, Requeue, ReservedForOther, RetryAt
 from berth_server.queue.pending import PendingQueue
 from tests.unit.queue.rig import FULL, LONG, NOW, RELEASED, attempt, fail, key, queue_in, queue_of
 
@@ -36,7 +36,7 @@ def test_the_count_has_no_limit() -> None:
 
 @pytest.mark.parametrize("jitter", [0.0, 0.999])
 @pytest.mark.parametrize("outcome", [FULL, Error()], ids=["unschedulable", "error"])
-def test_backoff_grows_across_jumps_of_the_clock(outcome: Outcome, jitter: float) -> None:
+def test_backoff_grows_across_jumps_of_the_clock(outcome: Requeue, jitter: float) -> None:
     """However long a pass over the queue takes, it is not forgotten; it begins at the end of the attempt."""
     queue = queue_of(key("a"), jitter=lambda: jitter)
     now = NOW
@@ -117,7 +117,7 @@ def test_errors_and_verdicts_count_apart() -> None:
     queue = queue_of(key("a"))
     now = NOW
     got = []
-    outcomes: list[Outcome] = [FULL, FULL, Error(), Error(), Error(), FULL, Error()]
+    outcomes: list[Requeue] = [FULL, FULL, Error(), Error(), Error(), FULL, Error()]
     for outcome in outcomes:
         fail(queue, now, outcome)
         queue.activate("a", now)
@@ -131,7 +131,7 @@ def test_errors_and_verdicts_count_apart() -> None:
 @pytest.mark.parametrize(
     "outcome", [Held("x", ""), ReservedForOther(), Conflict(), RetryAt(NOW)], ids=lambda o: type(o).__name__
 )
-def test_other_outcomes_end_a_row_of_errors_only(outcome: Outcome) -> None:
+def test_other_outcomes_end_a_row_of_errors_only(outcome: Requeue) -> None:
     """They say that the servers answer, not that the item fits."""
     queue = queue_of(key("a"))
     fail(queue, NOW)
@@ -143,7 +143,7 @@ def test_other_outcomes_end_a_row_of_errors_only(outcome: Outcome) -> None:
 
 
 @pytest.mark.parametrize("outcome", [Held("x", ""), ReservedForOther()], ids=lambda o: type(o).__name__)
-def test_an_earlier_backoff_still_counts(outcome: Outcome) -> None:
+def test_an_earlier_backoff_still_counts(outcome: Requeue) -> None:
     """A key that went early and met something else waits no longer, and no shorter, than before."""
     queue, _ = queue_in(PendingState.BACKOFF)
     queue.done(attempt(queue, NOW), outcome, NOW)
@@ -152,7 +152,7 @@ def test_an_earlier_backoff_still_counts(outcome: Outcome) -> None:
 
 
 @pytest.mark.parametrize("outcome", [Conflict(), RetryAt(NOW + LONG)], ids=lambda o: type(o).__name__)
-def test_an_earlier_backoff_holds_back_no_other_wait(outcome: Outcome) -> None:
+def test_an_earlier_backoff_holds_back_no_other_wait(outcome: Requeue) -> None:
     """A lost race is run again at once, and a retry delay has its own rule."""
     queue, _ = queue_in(PendingState.BACKOFF)
     queue.done(attempt(queue, NOW), outcome, NOW)
@@ -170,7 +170,7 @@ def _by_activate(queue: PendingQueue) -> None:
 
 @pytest.mark.parametrize("change", [_by_add, _by_activate])
 @pytest.mark.parametrize("outcome", [FULL, Error()], ids=["unschedulable", "error"])
-def test_a_new_spec_starts_anew(outcome: Outcome, change: Callable[[PendingQueue], None]) -> None:
+def test_a_new_spec_starts_anew(outcome: Requeue, change: Callable[[PendingQueue], None]) -> None:
     """Counters and backoff speak of a spec that is no more."""
     queue = queue_of(key("a"))
     fail(queue, NOW, outcome)

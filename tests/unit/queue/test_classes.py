@@ -8,9 +8,9 @@ from hypothesis import strategies as st
 
 from berth_server.queue.backoff import LIMIT
 from berth_server.queue.key import PendingState
-from berth_server.queue.outcomes import Conflict, Error, Forget, Held, Outcome, ReservedForOther, RetryAt, Unschedulable
+from berth_server.queue.outcomes import Conflict, Error, Forget, Held, Requeue, ReservedForOther, RetryAt, Unschedulable
 from berth_server.queue.pending import PendingQueue
-from tests.unit.queue.rig import CURES, FULL, LONELY, NOW, RELEASED, key
+from tests.unit.queue.rig import FULL, HINTS, LONELY, NOW, RELEASED, key
 
 LATER = NOW + 60.0
 HELD = Held("MemberOfGroup", "waits for its group")
@@ -18,7 +18,7 @@ HELD = Held("MemberOfGroup", "waits for its group")
 
 def alike(*uids: str, unlike: tuple[str, ...] = ()) -> PendingQueue:
     """Build a queue of keys that are alike, in that order, after which those `unlike` came."""
-    queue = PendingQueue(CURES, lambda: 0.0, likeness=lambda uid: None if uid in unlike else ("runs", 1))
+    queue = PendingQueue(HINTS, lambda: 0.0, signature=lambda uid: None if uid in unlike else ("runs", 1))
     for arrival, uid in enumerate((*uids, *unlike)):
         queue.add(key(uid, arrival=arrival), NOW)
     return queue
@@ -33,7 +33,7 @@ def full(*uids: str, unlike: tuple[str, ...] = ()) -> PendingQueue:
     return queue
 
 
-def attempt(queue: PendingQueue, now: float, outcome: Outcome) -> str | None:
+def attempt(queue: PendingQueue, now: float, outcome: Requeue) -> str | None:
     """Try what is next and return its UID; None: there is nothing. `Forget`: it got room before."""
     popped = queue.pop(now)
     if not popped:
@@ -100,7 +100,7 @@ def test_the_next_one_waits_for_no_bind() -> None:
         pytest.param(Forget(), id="gone"),
     ],
 )
-def test_whoever_cannot_be_tried_steps_aside(outcome: Outcome) -> None:
+def test_whoever_cannot_be_tried_steps_aside(outcome: Requeue) -> None:
     """Only a verdict of the filters speaks for others."""
     queue = full("a", "b", "c")
     queue.happened(RELEASED, LATER)
@@ -180,13 +180,13 @@ def test_a_key_that_changed_is_tried_itself() -> None:
 
 def test_likeness_is_that_of_the_moment() -> None:
     """One whose labels somebody's terms select now is judged alone, and the next one of its old class is tried."""
-    likeness = dict.fromkeys("abc", ("plain",))
-    queue = PendingQueue(CURES, lambda: 0.0, likeness=lambda uid: likeness[uid])
+    signature = dict.fromkeys("abc", ("plain",))
+    queue = PendingQueue(HINTS, lambda: 0.0, signature=lambda uid: signature[uid])
     for arrival, uid in enumerate("abc"):
         queue.add(key(uid, arrival=arrival), NOW)
     attempt(queue, NOW, FULL)
     assert queue.pop(NOW) == []
-    likeness["b"] = ("repelled",)
+    signature["b"] = ("repelled",)
     queue.happened(RELEASED, NOW + 0.5)
     assert attempt(queue, NOW + 0.5, LONELY) == "b"
     assert attempt(queue, NOW + 0.5, Forget()) == "c"
@@ -208,7 +208,7 @@ def test_an_event_in_flight_opens_the_class_again() -> None:
     asides=st.lists(st.sampled_from([None, None, Error(), Conflict(), ReservedForOther(), HELD]), max_size=12),
     in_flight=st.booleans(),
 )
-def test_every_slot_is_used_in_queue_order(rooms: list[int], asides: list[Outcome | None], *, in_flight: bool) -> None:
+def test_every_slot_is_used_in_queue_order(rooms: list[int], asides: list[Requeue | None], *, in_flight: bool) -> None:
     """However many slots an event frees, whatever happens to who is first: while slots are free somebody is tried."""
     is_undisturbed = not any(asides)
     uids = [f"u{number:02}" for number in range(40)]
@@ -244,7 +244,7 @@ def test_every_slot_is_used_in_queue_order(rooms: list[int], asides: list[Outcom
 def test_important_keys_that_never_fit_delay_nobody_for_long() -> None:
     """Two hundred of high priority are woken ten times a second, each unlike the others; one decision takes 10 ms."""
     never = [f"never{number}" for number in range(200)]
-    queue = PendingQueue(CURES, lambda: 0.0)
+    queue = PendingQueue(HINTS, lambda: 0.0)
     for uid in never:
         queue.add(key(uid, priority=9), NOW)
     now, fits_since, tick = NOW, NOW + 20.0, 0

@@ -7,7 +7,7 @@ import pytest
 from berth_server.objects.changes import ChangeKind
 from berth_server.queue.events import ClusterEvent
 from berth_server.queue.key import PendingState
-from berth_server.queue.outcomes import Conflict, Error, Forget, Held, Outcome, ReservedForOther, RetryAt, Unschedulable
+from berth_server.queue.outcomes import Conflict, Error, Forget, Held, Requeue, ReservedForOther, RetryAt, Unschedulable
 from tests.unit.queue.rig import FOREIGN, FULL, LONELY, NOW, RELEASED, attempt, event, fail, key, queue_in, queue_of
 
 ACTIVE, BACKOFF, UNSCHEDULABLE = PendingState.ACTIVE, PendingState.BACKOFF, PendingState.UNSCHEDULABLE
@@ -30,7 +30,7 @@ HELD = Held("MemberOfGroup", "waits for its group")
     ],
 )
 def test_first_outcome(
-    outcome: Outcome,
+    outcome: Requeue,
     want_state: PendingState | None,
     want_attempts: int,
     want_errors: int,
@@ -65,7 +65,7 @@ def test_first_outcome(
     ],
 )
 def test_what_happens_in_flight_takes_effect_at_the_end(
-    outcome: Outcome, want: tuple[PendingState | None, ...], disturbance: str
+    outcome: Requeue, want: tuple[PendingState | None, ...], disturbance: str
 ) -> None:
     """An activation or a cure counts as if it came right after the outcome; what cures something else does not."""
     queue, number = queue_in(PendingState.IN_FLIGHT)
@@ -141,7 +141,7 @@ def test_several_reasons_are_cured_by_any() -> None:
 
 
 @pytest.mark.parametrize("outcome", [FULL, Forget(), Error(), Conflict(), RetryAt(inf)], ids=lambda o: type(o).__name__)
-def test_the_end_of_an_attempt_that_is_over(outcome: Outcome) -> None:
+def test_the_end_of_an_attempt_that_is_over(outcome: Requeue) -> None:
     """A removed key stays removed, and one that came again with the same UID is another."""
     queue, old = queue_in(PendingState.IN_FLIGHT)
     queue.happened(RELEASED, NOW)

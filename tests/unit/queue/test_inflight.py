@@ -3,10 +3,10 @@
 from berth_server.objects.changes import ChangeKind
 from berth_server.queue.inflight import InFlightLog
 from berth_server.queue.outcomes import Conflict, Forget
-from tests.unit.queue.rig import CURES, FOREIGN, FULL, NOW, RELEASED, event, fail, key, queue_of
+from tests.unit.queue.rig import FOREIGN, FULL, HINTS, NOW, RELEASED, event, fail, key, queue_of
 
 ADDED = event(ChangeKind.TARGET_ADDED, "ns/js")
-FULL_CURES = CURES["Full"]
+FULL_CURES = HINTS["Full"]
 
 
 def test_keeps_nothing_while_nothing_is_in_flight() -> None:
@@ -28,7 +28,7 @@ def test_keeps_what_the_oldest_attempt_has_not_seen() -> None:
     assert (len(log), log.cured(1, key("a"), FULL_CURES), log.cured(2, key("a"), FULL_CURES)) == (2, True, False)
     log.look(1)
     assert len(log) == 1
-    assert log.cured(2, key("a"), CURES["Lonely"])
+    assert log.cured(2, key("a"), HINTS["Lonely"])
     log.end(2)
     assert len(log) == 0
     log.append(ADDED)
@@ -61,7 +61,7 @@ def test_newest_of_a_kind_survives_the_trimming_of_older_ones() -> None:
     log.append(ADDED)
     log.end(1)
     assert len(log) == 1
-    assert log.cured(2, key("a"), CURES["Lonely"])
+    assert log.cured(2, key("a"), HINTS["Lonely"])
 
 
 def test_a_storm_beside_stuck_attempts_is_bounded() -> None:

@@ -5,7 +5,7 @@ from math import inf
 import pytest
 
 from berth_server.queue.key import PendingState
-from berth_server.queue.outcomes import Conflict, Error, Outcome, RetryAt
+from berth_server.queue.outcomes import Conflict, Error, Requeue, RetryAt
 from tests.unit.queue.rig import FULL, LONELY, LONG, NOW, RELEASED, attempt, drain, fail, key, queue_in, queue_of
 
 ACTIVE, BACKOFF, UNSCHEDULABLE = PendingState.ACTIVE, PendingState.BACKOFF, PendingState.UNSCHEDULABLE
@@ -147,7 +147,7 @@ def test_next_due_is_the_earliest_timer_of_all() -> None:
 def test_rows_are_in_the_order_of_what_comes_next() -> None:
     """Active, in flight, in backoff (of both kinds, by time), in retry delay, unschedulable; places from 1 in each."""
     queue = queue_of()
-    outcomes: dict[str, Outcome] = {"e": Error(not_before=NOW + 2), "v": FULL, "u2": LONELY, "u1": FULL}
+    outcomes: dict[str, Requeue] = {"e": Error(not_before=NOW + 2), "v": FULL, "u2": LONELY, "u1": FULL}
     for uid, outcome in outcomes.items():
         queue.add(key(uid, arrival=int(uid[1:] or 0)), NOW)
         fail(queue, NOW, outcome)

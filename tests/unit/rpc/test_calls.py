@@ -13,7 +13,7 @@ from berth.v1 import group_service_pb2 as group_pb
 from berth.v1 import inspection_service_pb2 as inspection_pb
 from berth.v1 import placement_service_pb2 as pb
 from berth.v1 import resources_pb2
-from berth_server.placement.questions import ExistingItem
+from berth_server.api.requests import ExistingItem
 from berth_server.rpc.deadlines import Deadlines
 from tests.fakes.clock import FakeClock
 from tests.unit.rpc.rig import Rig, details_of, serving, socket_in

@@ -13,11 +13,11 @@ from berth import items
 from berth.v1 import placement_service_pb2 as pb
 from berth.v1 import resources_pb2 as resources_pb
 from berth.v1.placement_service_pb2_grpc import PlacementServiceStub
+from berth_server.api.errors import Reason
+from berth_server.api.ports import RefusedError, ThrottledError
+from berth_server.auth import rights
+from berth_server.auth.doorman import Doorman
 from berth_server.objects.access import User
-from berth_server.placement.failures import Reason
-from berth_server.placement.ports import RefusedError, ThrottledError
-from berth_server.rpc.access import rights
-from berth_server.rpc.access.doorman import Doorman
 from berth_server.rpc.deadlines import Deadlines
 from berth_server.rpc.server import RpcServer, build_server
 from tests.builders import pod, run

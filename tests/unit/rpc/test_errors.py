@@ -7,7 +7,7 @@ import structlog.testing
 
 from berth.v1 import placement_service_pb2 as pb
 from berth.v1 import resources_pb2
-from berth_server.placement.failures import FieldViolation, PlacementError, Reason
+from berth_server.api.errors import FieldViolation, PlacementError, Reason
 from tests.unit.rpc.rig import Rig, details_of, violations_of
 
 SCORE = pb.ScoreRequest(item=resources_pb2.Item(run=resources_pb2.ObjectKey(name="train")))

@@ -10,9 +10,9 @@ import pytest
 import berth
 from berth import listing
 from berth.v1.inspection_service_pb2 import GROUP_STATE_PARTIALLY_BOUND
+from berth_server.api.ports import RefusedError
 from berth_server.driver.loop import Driver
-from berth_server.placement.bind.groups import AT_ONCE
-from berth_server.placement.ports import RefusedError
+from berth_server.placement.binding.group_binder import AT_ONCE
 from berth_server.rpc.remote import RemotePlacing
 from berth_server.rpc.server import build_server
 from tests.group_objects import RACK, composite, pod_group, stage

@@ -9,18 +9,18 @@ import pytest
 import berth
 from berth.v1 import history_pb2 as pb
 from berth_server.objects.access import Right
-from berth_server.placement.history import ring
+from berth_server.placement.context import decision_ring
 from berth_server.rpc import inspection_servicer
 from berth_server.rpc.codec import history
 from tests.builders import run
 from tests.fakes.log import NullLog
-from tests.unit.rpc.access.test_checked import guarded
+from tests.unit.auth.test_authorizing import guarded
 from tests.unit.rpc.test_error_table import wire
 
 
 async def test_each_message_can_be_resumed_from(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """A gap comes first, then the decisions in batches."""
-    monkeypatch.setattr(ring, "CAPACITY", 3)
+    monkeypatch.setattr(decision_ring, "CAPACITY", 3)
     monkeypatch.setattr(history, "BATCH", 2)
     async with wire(tmp_path) as running, berth.Client(str(running.server.addresses[0])) as client:
         running.harness.put(run("large", requests={"gpu": 1}))

@@ -9,9 +9,9 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.json_format import MessageToDict
 
 from berth.v1 import queue_service_pb2 as pb
+from berth_server.api.requests import ExistingItem
+from berth_server.api.results import PoppedItem
 from berth_server.objects.timestamps import instant
-from berth_server.placement.answers import PoppedItem
-from berth_server.placement.questions import ExistingItem
 from berth_server.rpc.deadlines import Deadlines
 from tests.builders import NOW
 from tests.fakes.clock import FakeClock

@@ -11,10 +11,10 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 import berth
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.requests import BindRequest, ScoreRequest
 from berth_server.driver.loop import Driver
 from berth_server.observability.metrics import Metrics
-from berth_server.placement.failures import PlacementError, Reason
-from berth_server.placement.questions import BindQuestion, ScoreQuestion
 from berth_server.rpc.remote import RemotePlacing
 from berth_server.rpc.server import RpcServer, build_server
 from tests.builders import pod, run
@@ -179,9 +179,9 @@ async def by_hand(harness: Harness) -> None:
     while popped := await harness.service.pop(max_items=1, wait=0):
         (one,) = popped
         try:
-            answer = await harness.service.score(ScoreQuestion(one.item))
+            answer = await harness.service.score(ScoreRequest(one.item))
             if answer.chosen is not None:
-                await harness.service.bind(BindQuestion((one.item, answer.chosen), "client", one.attempt_id))
+                await harness.service.bind(BindRequest((one.item, answer.chosen), "client", one.attempt_id))
             else:
                 # What nobody planned is an error to the queue: let it know the verdict.
                 await harness.plan(one.item.name, namespace=one.item.namespace, attempt_id=one.attempt_id)

@@ -11,7 +11,7 @@ from grpc_reflection.v1alpha import reflection_pb2
 
 from berth.v1 import placement_service_pb2 as pb
 from berth.v1 import resources_pb2
-from berth_server.placement import answers
+from berth_server.api import results
 from tests.fakes.placement_service import make_pod
 from tests.unit.rpc.rig import Rig, serving, socket_in
 
@@ -119,7 +119,7 @@ async def test_a_request_over_4_mib_is_refused(rig: Rig) -> None:
 
 async def test_an_answer_may_have_more_than_4_mib(rig: Rig) -> None:
     """Answers are larger than requests; a client that wants them says so."""
-    rig.service.result = answers.Fits(make_pod(1), group="g" * (5 * 2**20))
+    rig.service.result = results.Fits(make_pod(1), group="g" * (5 * 2**20))
     options = [("grpc.max_receive_message_length", 16 * 2**20)]
     async with grpc.aio.insecure_channel(str(rig.server.addresses[0]), options=options) as channel:
         call: Any = channel.unary_unary(

@@ -13,14 +13,14 @@ import berth
 from berth.v1 import placement_service_pb2 as placement_pb
 from berth.v1 import queue_service_pb2 as pb
 from berth.v1 import resources_pb2
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.requests import ExistingItem
+from berth_server.api.results import PoppedItem
+from berth_server.auth.doorman import Doorman
+from berth_server.auth.rate_limiter import BURST, CALLS_PER_SECOND
 from berth_server.objects.access import Right, User
-from berth_server.placement.answers import PoppedItem
-from berth_server.placement.failures import PlacementError, Reason
-from berth_server.placement.questions import ExistingItem
-from berth_server.rpc.access.doorman import Doorman
-from berth_server.rpc.access.pace import BURST, CALLS_PER_SECOND
 from berth_server.rpc.deadlines import Deadlines
-from berth_server.rpc.stream.conversation import MAX_CALLS, MAX_REFUSED, PACE_SHARE
+from berth_server.rpc.stream.session import MAX_CALLS, MAX_REFUSED, PACE_SHARE
 from tests.fakes.clock import FakeClock
 from tests.fakes.log import NullLog
 from tests.fakes.placement_service import make_reservation
@@ -166,7 +166,7 @@ async def test_calls_of_one_item_go_one_after_another_and_no_other_waits(rig: Ri
     rig.service.gate.set()
     answers = [each.id for each in await read(stream, 4)]
     assert [each for each in answers if each != 5] == [2, 3, 4]
-    assert [type(each).__name__ for each in rig.service.asked[-2:]] == ["BindQuestion", "str"]
+    assert [type(each).__name__ for each in rig.service.asked[-2:]] == ["BindRequest", "str"]
 
 
 async def test_nothing_more_is_read_while_too_much_is_in_progress(rig: Rig, stream: Any) -> None:
@@ -244,7 +244,7 @@ async def test_a_quota_slows_a_stream_down(monkeypatch: pytest.MonkeyPatch) -> N
         clock.advance(seconds)
         await sleep(0)
 
-    monkeypatch.setattr("berth_server.rpc.stream.conversation.asyncio.sleep", asleep)
+    monkeypatch.setattr("berth_server.rpc.stream.session.asyncio.sleep", asleep)
     rights = {("me", Right("create", "reservations")), ("me", Right("list", "candidates"))}
     doorman = Doorman(FakeReviewer({"me": User("me")}, rights), clock, NullLog())
     at_once = int((BURST - 1) / PACE_SHARE) // MAX_CALLS  # the stream itself is a call, too

@@ -10,8 +10,8 @@ import pytest
 from berth.v1 import queue_service_pb2 as pb
 from berth.v1.placement_service_pb2 import BindRequest, ScoreRequest
 from berth.v1.resources_pb2 import Item, ObjectKey
-from berth_server.placement.answers import PlanAnswer
-from berth_server.placement.decide.steps import STEP_SECONDS
+from berth_server.api.results import PlanResult
+from berth_server.placement.context.steps import STEP_SECONDS
 from berth_server.rpc.deadlines import Deadlines
 from tests.fakes.clock import FakeClock, rest
 from tests.fakes.placement_service import make_snapshot
@@ -41,7 +41,7 @@ async def test_each_plan_ends_by_itself(
     """Plans are (what the service does, timeout in ms or 0); the answers come in their order, and are counted."""
     answer = rig.service.plan
 
-    async def by_name(question: Any) -> PlanAnswer:
+    async def by_name(question: Any) -> PlanResult:
         match question.item.name:
             case "hangs":
                 await asyncio.Event().wait()
@@ -93,7 +93,7 @@ async def test_slow_plans_let_the_loop_run(monkeypatch: pytest.MonkeyPatch) -> N
     async with serving(deadlines=Deadlines(clock=clock)) as rig:
         answer = rig.service.plan
 
-        async def slowly(question: Any) -> PlanAnswer:
+        async def slowly(question: Any) -> PlanResult:
             clock.advance(0.4 * STEP_SECONDS)
             this_turn.append(question)
             counts.append(len(this_turn))

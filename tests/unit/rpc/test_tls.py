@@ -11,9 +11,9 @@ import trustme
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 import berth
+from berth_server.api.errors import PlacementError, Reason
 from berth_server.config.addresses import TcpAddress
 from berth_server.config.settings import TlsFiles
-from berth_server.placement.failures import PlacementError, Reason
 from berth_server.rpc.listeners import ListenError
 from berth_server.rpc.server import RpcServer
 from berth_server.rpc.tls import Certificates, TlsError

@@ -16,18 +16,18 @@ from msgspec import Struct, structs
 
 import berth
 from berth.v1 import resources_pb2
-from berth_server.placement.answers import PoppedItem
-from berth_server.placement.failures import PlacementError, Reason
-from berth_server.placement.questions import (
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.requests import (
     Consistency,
     ExistingItem,
-    FilterQuestion,
+    FilterRequest,
     GroupRef,
     HypotheticalItem,
-    PlanQuestion,
+    PlanRequest,
     ReadOptions,
-    ScoreQuestion,
+    ScoreRequest,
 )
+from berth_server.api.results import PoppedItem
 from tests.unit.rpc.rig import Rig, serving, socket_in
 
 NEXT, MINE = "t", "o"
@@ -118,14 +118,14 @@ async def test_filter_passes_everything_on(rig: Rig, client: berth.Client) -> No
     )
     assert [row.candidate.name for row in answer.rows] == ["py-1", "py-2"]
     want = ReadOptions("p", 1.5, Consistency.ANY)
-    assert _asked(rig) == FilterQuestion(TRAIN, want, all_plugins=True, page_size=5, page_token=NEXT)
+    assert _asked(rig) == FilterRequest(TRAIN, want, all_plugins=True, page_size=5, page_token=NEXT)
 
 
 async def test_score_passes_everything_on(rig: Rig, client: berth.Client) -> None:
     """Every argument of Score reaches the service; the leader is asked unless any replica will do."""
     answer = await client.score("train", limit=5, candidates=["py-1"], profile="p", max_view_age=0)
     assert answer.chosen.name == "py-1"
-    assert _asked(rig) == ScoreQuestion(TRAIN, ReadOptions("p", 0.0, Consistency.LEADER), 5, ("py-1",))
+    assert _asked(rig) == ScoreRequest(TRAIN, ReadOptions("p", 0.0, Consistency.LEADER), 5, ("py-1",))
 
 
 async def test_plan_passes_everything_on(rig: Rig, client: berth.Client) -> None:
@@ -139,12 +139,12 @@ async def test_plan_passes_everything_on(rig: Rig, client: berth.Client) -> None
         max_view_age=2,
     )
     assert answer.fits.candidate.name == "py-1"
-    want = PlanQuestion(
+    want = PlanRequest(
         ExistingItem("Run", "default", "train", "u"), "unix/o", ReadOptions("p", 2.0), 1.25, attempt_id="a"
     )
     assert _asked(rig) == want
     await client.plan("train", dry_run=True)
-    assert _asked(rig) == PlanQuestion(TRAIN, "unix", dry_run=True)
+    assert _asked(rig) == PlanRequest(TRAIN, "unix", dry_run=True)
 
 
 @pytest.mark.parametrize(

@@ -7,8 +7,8 @@ import pytest
 
 import berth
 from berth.tokens import READ_AGAIN_SECONDS
+from berth_server.auth.doorman import Doorman
 from berth_server.objects.access import Right, User
-from berth_server.rpc.access.doorman import Doorman
 from tests.fakes.clock import FakeClock
 from tests.fakes.log import NullLog
 from tests.fakes.reviewer import FakeReviewer

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from berth_server.kinds.run.words import Availability
+from berth_server.kinds.run.messages import Availability
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import SECOND
@@ -147,13 +147,13 @@ def test_removing_what_is_not_there_changes_nothing() -> None:
     """A deletion that comes twice is no event."""
     state = state_of(candidate("p1"), item("a", on="p1"))
     before = state.generation
-    state.take_facts()
+    state.take_events()
     state.remove_item("x")
     state.remove_candidate("x")
     state.remove_related(("Run", "PersistentWorkspace", "ns", "x"))
     state.unhold("ns/a")
     assert state.generation == before
-    assert state.take_facts() == []
+    assert state.take_events() == []
 
 
 def test_churn_leaves_nothing_behind() -> None:
@@ -263,15 +263,15 @@ def test_a_change_of_capacity_shows(later: Candidate, want: dict[str, int]) -> N
 def test_time_makes_it_unavailable() -> None:
     """A heartbeat that expires shows in the columns, and is told, without any event."""
     state = state_of(candidate("p1", age=0.0), candidate("p2", age=5.0), live=True)
-    before, _ = state.generation, state.take_facts()
+    before, _ = state.generation, state.take_events()
     state.advance(monotonic=MONOTONIC + 10, wall=NOW + 10 * SECOND)
-    assert (state.generation, state.take_facts()) == (before, [])
+    assert (state.generation, state.take_events()) == (before, [])
     state.advance(monotonic=MONOTONIC + 12, wall=NOW + 12 * SECOND)
     assert (availability(state, "p1"), availability(state, "p2")) == (
         Availability.AVAILABLE,
         Availability.STALE_HEARTBEAT,
     )
-    assert [(fact.change, fact.subject) for fact in state.take_facts()] == [(DOWN, "ns/p2")]
+    assert [(fact.change, fact.subject) for fact in state.take_events()] == [(DOWN, "ns/p2")]
     assert state.generation > before
 
 
@@ -334,14 +334,14 @@ POD = candidate("p1", age=5.0)
 def test_facts(change: Change, want: list[tuple[ChangeKind, str]]) -> None:
     """What may help or concern somebody is told, once; what changes nothing of use is not."""
     state = state_of(POD, RUNNING)
-    state.take_facts()
+    state.take_events()
     before = state.generation
     change(state)
-    facts = state.take_facts()
+    facts = state.take_events()
     assert [(fact.change, fact.pool.name) for fact in facts] == want
     assert {fact.pool.namespace for fact in facts} <= {"ns"}
     assert state.generation > before
-    assert state.take_facts() == []
+    assert state.take_events() == []
 
 
 @pytest.mark.parametrize(
@@ -356,9 +356,9 @@ def test_facts(change: Change, want: list[tuple[ChangeKind, str]]) -> None:
 def test_less_use_is_capacity_released(now: dict[str, int], want: list[ChangeKind]) -> None:
     """A Run that takes less of anything frees that."""
     state = state_of(candidate("p1"), item("a", on="p1", requests={"gpu": 2}))
-    state.take_facts()
+    state.take_events()
     see(state, item("a", on="p1", requests=now, version=2))
-    assert [fact.change for fact in state.take_facts()] == want
+    assert [fact.change for fact in state.take_events()] == want
 
 
 def test_a_dropped_hold_frees_and_a_handed_over_one_does_not() -> None:
@@ -366,20 +366,20 @@ def test_a_dropped_hold_frees_and_a_handed_over_one_does_not() -> None:
     state = state_of(candidate("p1"), item("a"), item("b"))
     for name in ("a", "b"):
         state.hold(state.items[f"ns/{name}"], "ns/p1")
-    state.take_facts()
+    state.take_events()
     see(state, item("a", on="p1", version=2))
     state.unhold("ns/a")
-    assert state.take_facts() == []
+    assert state.take_events() == []
     state.unhold("ns/b")
-    assert [fact.change for fact in state.take_facts()] == [RELEASED, NO_TARGET]
+    assert [fact.change for fact in state.take_events()] == [RELEASED, NO_TARGET]
 
 
 def test_availability_and_capacity_that_change_at_once_are_both_told() -> None:
     """Who was rejected for one of them waits for no news of the other."""
     state = state_of(candidate("p1", ready=False))
-    state.take_facts()
+    state.take_events()
     see(state, candidate("p1", capacity={"runs": 9}))
-    assert {fact.change for fact in state.take_facts()} == {UP, CAPACITY}
+    assert {fact.change for fact in state.take_events()} == {UP, CAPACITY}
 
 
 # --- overcommitment ------------------------------------------------------------------------------------------------

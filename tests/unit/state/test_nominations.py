@@ -50,7 +50,7 @@ def test_the_end_of_it_is_told_as_room_that_came_free() -> None:
     state = state_of(candidate("p1"), candidate("p2"), COMING)
 
     def told() -> list[str]:
-        return [fact.subject for fact in state.take_facts() if fact.change is ChangeKind.CAPACITY_RELEASED]
+        return [fact.subject for fact in state.take_events() if fact.change is ChangeKind.CAPACITY_RELEASED]
 
     told()
     state.put_item(replace(COMING, version=2, message="waits"))

@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from berth_server.kinds.run.words import Availability
+from berth_server.kinds.run.messages import Availability
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.state.pool import _LOG_BOUND, NOT_ADVERTISED, Pool

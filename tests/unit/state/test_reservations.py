@@ -213,7 +213,9 @@ def test_room_counts_once_at_every_instant(state: State) -> None:
     assert desk.use_at_end == [1], "the listener must find the assignment in the ledger already"
 
 
-@pytest.mark.parametrize("end", [pytest.param(end, id=end.value) for end in (End.RELEASED, End.REFUSED, End.FENCED)])
+@pytest.mark.parametrize(
+    "end", [pytest.param(end, id=end.value) for end in (End.RELEASED, End.REFUSED, End.INVALIDATED)]
+)
 def test_a_drop_frees_the_room_before_it_is_told(end: End) -> None:
     """Whoever hears of the end can plan with the room."""
     desk = Desk()

@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from berth_server.kinds.pod.related import CLAIM, CSI_NODE, NAMESPACE, VOLUME, is_missing, volume_of
 from berth_server.kinds.pod.spec import VOLUME_BINDING, needs_of
-from berth_server.kinds.pod.terms import Bearing, Role, Term
+from berth_server.kinds.pod.terms import PlacedTerm, Term, TermRole
 from berth_server.objects.item import Item
 from berth_server.objects.selectors import EVERYTHING, NOTHING
 from berth_server.state.view import View
@@ -19,7 +19,7 @@ def blockers(item: Item, view: View) -> tuple[str, ...]:
     found = (*needs.caveats, *_of_claims(item, view)) if needs.claims else needs.caveats
     if view.is_forbidden(NAMESPACE):
         own = (*needs.affinities.required, *needs.affinities.repelled)
-        if any(map(_needs_namespaces, own)) or _selected_by_others(item, view, {Role.REPELS}):
+        if any(map(_needs_namespaces, own)) or _selected_by_others(item, view, {TermRole.REPELS}):
             return (*found, _NO_NAMESPACES)
     return found
 
@@ -29,7 +29,7 @@ def caveats(item: Item, view: View) -> tuple[str, ...]:
     found = blockers(item, view)
     if view.is_forbidden(NAMESPACE) and _NO_NAMESPACES not in found:
         own = (term for _, term in needs_of(item).affinities.preferred)
-        if any(map(_needs_namespaces, own)) or _selected_by_others(item, view, {Role.REQUIRES, Role.PREFERS}):
+        if any(map(_needs_namespaces, own)) or _selected_by_others(item, view, {TermRole.REQUIRES, TermRole.PREFERS}):
             return (*found, "InterPodAffinity (cannot list namespaces; affects scores only)")
     return found
 
@@ -52,12 +52,12 @@ def _needs_namespaces(term: Term) -> bool:
     return term.namespace_selector not in (NOTHING, EVERYTHING)
 
 
-def _selected_by_others(item: Item, view: View, roles: set[Role]) -> bool:
+def _selected_by_others(item: Item, view: View, roles: set[TermRole]) -> bool:
     """Whether another Pod has a term in one of these roles that selects this Pod, given the right namespace labels."""
 
     def selects(each: Any) -> bool:
         return (
-            isinstance(each, Bearing)
+            isinstance(each, PlacedTerm)
             and each.role in roles
             and _needs_namespaces(each.term)
             and each.term.selector.matches(item.labels)

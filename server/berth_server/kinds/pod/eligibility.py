@@ -5,17 +5,17 @@ What ends the matter for good comes first, then whose Pod it is, then what passe
 
 from dataclasses import dataclass
 
-from berth_server.framework.standing import (
+from berth_server.framework.eligibility import (
     AlreadyAssigned,
+    Ineligibility,
     Ineligible,
     IneligibleReason,
     Invalid,
     Member,
     Settled,
-    Standing,
     Violation,
 )
-from berth_server.kinds.pod.item import ways_of
+from berth_server.kinds.pod.item import routing_of
 from berth_server.kinds.pod.spec import needs_of
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.faults import InvalidSpec, UnsupportedField, shown
@@ -23,7 +23,7 @@ from berth_server.objects.item import Item, Stage
 
 
 @dataclass(frozen=True, slots=True)
-class Claims:
+class Ownership:
     """Which Pods this server schedules: those that name one of `schedulers`; none: Pods are only read.
 
     `runtime_pods`: also those with label `runtime`, which kruntimes brings up.
@@ -35,7 +35,7 @@ class Claims:
     extended: frozenset[str] = frozenset()
 
 
-def standing(item: Item, claims: Claims) -> Standing | None:
+def ineligibility(item: Item, claims: Ownership) -> Ineligibility | None:
     """See Kind."""
     return settled(item) or _not_ours(item, claims) or _gated(item) or _member(item)
 
@@ -59,24 +59,24 @@ def settled(item: Item) -> Settled | None:
     return None
 
 
-def is_queued(item: Item, claims: Claims) -> bool:
+def is_queued(item: Item, claims: Ownership) -> bool:
     """See Kind. A gated Pod is not: the change that takes its last gate away brings it in."""
     return (
         item.stage is Stage.PENDING
         and not item.assigned
         and not item.terminating
         and _not_ours(item, claims) is None
-        and not ways_of(item).gates
+        and not routing_of(item).gates
     )
 
 
-def is_ours(item: Item, claims: Claims) -> bool:
+def is_ours(item: Item, claims: Ownership) -> bool:
     """See Kind."""
     return _not_ours(item, claims) is None
 
 
-def _not_ours(item: Item, claims: Claims) -> Ineligible | None:
-    ways = ways_of(item)
+def _not_ours(item: Item, claims: Ownership) -> Ineligible | None:
+    ways = routing_of(item)
     if not claims.schedulers:
         detail = "this server reads Pods and schedules none: see kinds.pod in its configuration"
     elif ways.scheduler not in claims.schedulers:
@@ -89,7 +89,7 @@ def _not_ours(item: Item, claims: Claims) -> Ineligible | None:
 
 
 def _gated(item: Item) -> Ineligible | None:
-    gates = ways_of(item).gates
+    gates = routing_of(item).gates
     if not gates:
         return None
     return Ineligible(IneligibleReason.SCHEDULING_GATED, detail=f"spec.schedulingGates: {', '.join(gates)}")

@@ -23,7 +23,7 @@ _STAGE_OF_PHASE: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class Ways:
+class Routing:
     """What a Pod says of how it is to be scheduled."""
 
     scheduler: str
@@ -31,9 +31,9 @@ class Ways:
     is_runtime: bool = False
 
 
-def ways_of(item: Item) -> Ways:
+def routing_of(item: Item) -> Routing:
     """Return how an item of this kind is to be scheduled."""
-    ways: Ways = item.status
+    ways: Routing = item.status
     return ways
 
 
@@ -86,7 +86,7 @@ def _max_run_time(spec: PodSpec) -> int | None:
     return seconds if type(seconds) is int and 0 < seconds < 2**31 else None
 
 
-def _ways(needs: PodNeeds, metadata: ObjectMeta) -> Ways:
+def _ways(needs: PodNeeds, metadata: ObjectMeta) -> Routing:
     is_runtime = bool((metadata.labels or {}).get(RUNTIME_LABEL))
     return _shared_ways(needs.scheduler_name, needs.gates, is_runtime)
 
@@ -110,5 +110,5 @@ def _shared_labels(labels: tuple[tuple[str, str], ...]) -> dict[str, str]:
 
 
 @lru_cache(maxsize=1024)
-def _shared_ways(scheduler: str, gates: tuple[str, ...], is_runtime: bool) -> Ways:  # noqa: FBT001
-    return Ways(scheduler, gates, is_runtime)
+def _shared_ways(scheduler: str, gates: tuple[str, ...], is_runtime: bool) -> Routing:  # noqa: FBT001
+    return Routing(scheduler, gates, is_runtime)

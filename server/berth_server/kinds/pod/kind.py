@@ -3,20 +3,20 @@
 from collections.abc import Mapping, Sequence
 from typing import ClassVar
 
-from berth_server.framework.kind import Seen, Share, Words
+from berth_server.framework.eligibility import Ineligibility, Settled
+from berth_server.framework.kind import Messages, Seen, Share
 from berth_server.framework.profile import Factory
-from berth_server.framework.standing import Settled, Standing
 from berth_server.kinds.pod import eligibility, hypothetical, writes
 from berth_server.kinds.pod.candidate import candidate_of
 from berth_server.kinds.pod.caveats import blockers, caveats
-from berth_server.kinds.pod.eligibility import Claims
-from berth_server.kinds.pod.item import item_of, ways_of
+from berth_server.kinds.pod.eligibility import Ownership
+from berth_server.kinds.pod.item import item_of, routing_of
+from berth_server.kinds.pod.messages import MESSAGES
 from berth_server.kinds.pod.objects import FOLLOWS, POD, Node, Pod
 from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.kinds.pod.related import related_of
 from berth_server.kinds.pod.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, MEMORY, written
 from berth_server.kinds.pod.spec import needs_of
-from berth_server.kinds.pod.words import WORDS
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.followed import Followed
 from berth_server.objects.item import Item, Stage
@@ -30,15 +30,15 @@ class PodKind:
     """Implements `framework.kind.Kind`."""
 
     NAME: ClassVar[str] = POD
-    WORDS: ClassVar[Words] = WORDS
+    MESSAGES: ClassVar[Messages] = MESSAGES
     follows: Sequence[Followed] = FOLLOWS
     PLUGINS: ClassVar[Sequence[Factory]] = PLUGINS
 
-    def __init__(self, claims: Claims) -> None:
+    def __init__(self, claims: Ownership) -> None:
         """`claims`: which Pods are scheduled; all are read."""
         self._claims = claims
 
-    def see(self, resource: Resource, *, monotonic: float, before: Item | None) -> Seen:  # noqa: ARG002 -- see Kind
+    def translate(self, resource: Resource, *, monotonic: float, before: Item | None) -> Seen:  # noqa: ARG002 -- see Kind
         """See Kind."""
         if isinstance(resource, Pod):
             return item_of(resource, before=before)
@@ -49,9 +49,9 @@ class PodKind:
         assert isinstance(resource, Pod)
         return resource.spec is not None and resource.spec.node_name == candidate.name
 
-    def standing(self, item: Item, *, wall: int, monotonic: float) -> Standing | None:  # noqa: ARG002 -- see Kind
+    def ineligibility(self, item: Item, *, wall: int, monotonic: float) -> Ineligibility | None:  # noqa: ARG002 -- see Kind
         """See Kind."""
-        return eligibility.standing(item, self._claims)
+        return eligibility.ineligibility(item, self._claims)
 
     def settled(self, item: Item) -> Settled | None:
         """See Kind."""
@@ -71,7 +71,7 @@ class PodKind:
 
     def is_gated(self, item: Item) -> bool:
         """See Kind."""
-        return item.stage is Stage.PENDING and bool(ways_of(item).gates)
+        return item.stage is Stage.PENDING and bool(routing_of(item).gates)
 
     def concerns(self, item: Item) -> object:
         """See Kind."""
@@ -82,7 +82,7 @@ class PodKind:
         found = needs_of(item).fault
         return None if found is None else (found.reason, found.message)
 
-    def unjudgeable(self, item: Item) -> tuple[str, str] | None:
+    def unevaluable(self, item: Item) -> tuple[str, str] | None:
         """See Kind."""
         return self.fault(item)
 
@@ -132,9 +132,9 @@ class PodKind:
     def unassigned(self, reason: str, message: str) -> None:
         """See Kind. A binding is for good; Kubernetes itself deletes the Pods of a Node that is gone."""
 
-    def fence(self, sent: int) -> StatusPatch:
+    def invalidate(self, sent: int) -> StatusPatch:
         """See Kind."""
-        return writes.fence(sent)
+        return writes.invalidate(sent)
 
     def describe_member(self, pool: PoolKey) -> str:  # noqa: ARG002 -- see Kind
         """See Kind."""
@@ -144,7 +144,7 @@ class PodKind:
         """See Kind."""
         return f"Node {name}"
 
-    def written(self, resource: str, units: int) -> str:
+    def format_quantity(self, resource: str, units: int) -> str:
         """See Kind."""
         return written(resource, units)
 

@@ -36,7 +36,7 @@ class Term:
         return self.looks_at(namespace, namespace_labels) and self.selector.matches(labels)
 
 
-class Role(Enum):
+class TermRole(Enum):
     """How a term bears on other Pods."""
 
     REPELS = "required anti-affinity"
@@ -45,10 +45,10 @@ class Role(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Bearing:
+class PlacedTerm:
     """A term of a Pod that is there, as it bears on one that comes: kept in `Item.terms`."""
 
-    role: Role
+    role: TermRole
     term: Term
     weight: int = 0
 
@@ -77,12 +77,12 @@ class Affinities:
     preferred: tuple[tuple[int, Term], ...] = ()
 
     @property
-    def bearings(self) -> tuple[Bearing, ...]:
+    def bearings(self) -> tuple[PlacedTerm, ...]:
         """The terms as they bear on others."""
         return (
-            *(Bearing(Role.REPELS, term) for term in self.repelled),
-            *(Bearing(Role.REQUIRES, term) for term in self.required),
-            *(Bearing(Role.PREFERS, term, weight) for weight, term in self.preferred),
+            *(PlacedTerm(TermRole.REPELS, term) for term in self.repelled),
+            *(PlacedTerm(TermRole.REQUIRES, term) for term in self.required),
+            *(PlacedTerm(TermRole.PREFERS, term, weight) for weight, term in self.preferred),
         )
 
 

@@ -30,7 +30,7 @@ def end(reason: str, message: str) -> StatusPatch:
     return _unscheduled(UNSCHEDULABLE, f"{reason}: {message}")
 
 
-def fence(sent: int) -> StatusPatch:
+def invalidate(sent: int) -> StatusPatch:
     """See Kind.
 
     It names the version, so it differs from what is stored, also if that is the text of an earlier fence.

@@ -2,9 +2,9 @@
 
 from typing import Final
 
+from berth_server.kinds.run.messages import Availability
 from berth_server.kinds.run.objects import CAPACITY_PREFIX, RUN, RUNTIME_LABEL, RUNTIMED_READY
 from berth_server.kinds.run.spec import RUNS, TOPOLOGY_KEY
-from berth_server.kinds.run.words import Availability
 from berth_server.objects.candidate import Candidate, shared_pool
 from berth_server.objects.quantity import MAX_UNITS, whole_units
 from berth_server.objects.resources import Condition, Pod, PodStatus

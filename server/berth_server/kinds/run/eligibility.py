@@ -5,14 +5,14 @@ The order of the checks is the order of Plan's outcomes: what ends the matter fo
 
 from typing import Final
 
-from berth_server.framework.standing import (
+from berth_server.framework.eligibility import (
     AlreadyAssigned,
+    Ineligibility,
     Ineligible,
     IneligibleReason,
     Invalid,
     Member,
     Settled,
-    Standing,
     Violation,
 )
 from berth_server.kinds.run.item import retry_of
@@ -26,7 +26,7 @@ from berth_server.objects.timestamps import instant
 MAX_RETRY_DELAY_SECONDS: Final = 60.0
 
 
-def standing(item: Item, *, wall: int, monotonic: float) -> Standing | None:
+def ineligibility(item: Item, *, wall: int, monotonic: float) -> Ineligibility | None:
     """See Kind."""
     return (
         settled(item)

@@ -4,17 +4,17 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import ClassVar
 
-from berth_server.framework.kind import Seen, Share, Words
+from berth_server.framework.eligibility import Ineligibility, IneligibleReason, Settled
+from berth_server.framework.kind import Messages, Seen, Share
 from berth_server.framework.profile import Factory
-from berth_server.framework.standing import IneligibleReason, Settled, Standing
 from berth_server.kinds.run import eligibility, writes
 from berth_server.kinds.run.candidate import candidate_of
 from berth_server.kinds.run.item import item_of
+from berth_server.kinds.run.messages import MESSAGES
 from berth_server.kinds.run.node import node_of
 from berth_server.kinds.run.objects import FOLLOWS, RUN, PersistentWorkspace, Run, RunStatus
 from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.kinds.run.spec import RUNS, TOPOLOGY_KEY, parsed
-from berth_server.kinds.run.words import WORDS
 from berth_server.kinds.run.workspace import workspace_of
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.followed import Followed
@@ -30,7 +30,7 @@ class RunKind:
     """Implements `framework.kind.Kind`."""
 
     NAME: ClassVar[str] = RUN
-    WORDS: ClassVar[Words] = WORDS
+    MESSAGES: ClassVar[Messages] = MESSAGES
     PLUGINS: ClassVar[Sequence[Factory]] = PLUGINS
     follows: Sequence[Followed]
 
@@ -38,7 +38,7 @@ class RunKind:
         """`required`: the server is not ready until the Run API is served."""
         self.follows = [replace(each, addon=False) if required and each.kind == RUN else each for each in FOLLOWS]
 
-    def see(self, resource: Resource, *, monotonic: float, before: Item | None) -> Seen:
+    def translate(self, resource: Resource, *, monotonic: float, before: Item | None) -> Seen:
         """See Kind."""
         if isinstance(resource, Run):
             return item_of(resource, monotonic=monotonic, before=before)
@@ -56,9 +56,9 @@ class RunKind:
             return status.assigned_pod_uid == candidate.uid
         return status.assigned_pod == candidate.name
 
-    def standing(self, item: Item, *, wall: int, monotonic: float) -> Standing | None:
+    def ineligibility(self, item: Item, *, wall: int, monotonic: float) -> Ineligibility | None:
         """See Kind."""
-        return eligibility.standing(item, wall=wall, monotonic=monotonic)
+        return eligibility.ineligibility(item, wall=wall, monotonic=monotonic)
 
     def settled(self, item: Item) -> Settled | None:
         """See Kind."""
@@ -89,7 +89,7 @@ class RunKind:
         spec = parsed(item)
         return None if spec.fault is None else (spec.fault.reason, spec.fault.message)
 
-    def unjudgeable(self, item: Item) -> tuple[str, str] | None:
+    def unevaluable(self, item: Item) -> tuple[str, str] | None:
         """See Kind."""
         fault = self.fault(item)
         if fault is None and not item.pool.name:
@@ -139,9 +139,9 @@ class RunKind:
         """See Kind."""
         return writes.unassigned(reason, message)
 
-    def fence(self, sent: int) -> StatusPatch:
+    def invalidate(self, sent: int) -> StatusPatch:
         """See Kind."""
-        return writes.fence(sent)
+        return writes.invalidate(sent)
 
     def describe_member(self, pool: PoolKey) -> str:
         """See Kind."""
@@ -151,7 +151,7 @@ class RunKind:
         """See Kind."""
         return f"Runtime Pod {name} of runtime {pool.name} in namespace {pool.namespace}"
 
-    def written(self, resource: str, units: int) -> str:  # noqa: ARG002 -- see Kind
+    def format_quantity(self, resource: str, units: int) -> str:  # noqa: ARG002 -- see Kind
         """See Kind."""
         return amount(units)
 

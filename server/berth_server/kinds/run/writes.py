@@ -38,7 +38,7 @@ def unassigned(reason: str, message: str) -> StatusPatch:
     return StatusPatch(status, [OwnCondition("Scheduled", "False", reason, message)])
 
 
-def fence(sent: int) -> StatusPatch:
+def invalidate(sent: int) -> StatusPatch:
     """See Kind.
 
     It names the version, so it differs from what is stored, also if that is the text of an earlier fence: a patch that

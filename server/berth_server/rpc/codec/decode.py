@@ -9,17 +9,17 @@ from collections.abc import Sequence
 from typing import Final
 
 from berth.v1 import placement_service_pb2 as pb
-from berth_server.placement.answers import Failure
-from berth_server.placement.failures import PlacementError
-from berth_server.placement.questions import (
-    BindQuestion,
-    FilterQuestion,
-    PlanQuestion,
-    ReleaseQuestion,
-    ReserveQuestion,
-    ScoreQuestion,
+from berth_server.api.errors import PlacementError
+from berth_server.api.requests import (
+    BindRequest,
+    FilterRequest,
+    PlanRequest,
+    ReleaseRequest,
+    ReserveRequest,
+    ScoreRequest,
     existing,
 )
+from berth_server.api.results import Failure
 from berth_server.rpc.codec import fields, parts
 from berth_server.rpc.codec.violations import Violations
 
@@ -27,10 +27,10 @@ DEFAULT_ROWS: Final = 10
 MAX_BATCH: Final = 1000
 
 
-def filter_question(request: pb.FilterRequest, *, deadline: float | None) -> FilterQuestion:
+def filter_question(request: pb.FilterRequest, *, deadline: float | None) -> FilterRequest:
     """Decode a Filter."""
     check = Violations()
-    question = FilterQuestion(
+    question = FilterRequest(
         item=parts.item_ref(request.item, "item", check),
         read=parts.read_options(request.read, deadline, check),
         all_plugins=request.all_plugins,
@@ -40,10 +40,10 @@ def filter_question(request: pb.FilterRequest, *, deadline: float | None) -> Fil
     return check.passed(question)
 
 
-def score_question(request: pb.ScoreRequest, *, deadline: float | None) -> ScoreQuestion:
+def score_question(request: pb.ScoreRequest, *, deadline: float | None) -> ScoreRequest:
     """Decode a Score. A candidate named twice is looked at once."""
     check = Violations()
-    question = ScoreQuestion(
+    question = ScoreRequest(
         item=parts.item_ref(request.item, "item", check),
         read=parts.read_options(request.read, deadline, check),
         limit=fields.row_count(request.limit, "limit", check, default=DEFAULT_ROWS),
@@ -52,10 +52,10 @@ def score_question(request: pb.ScoreRequest, *, deadline: float | None) -> Score
     return check.passed(question)
 
 
-def plan_question(request: pb.PlanRequest, *, identity: str, deadline: float | None) -> PlanQuestion:
+def plan_question(request: pb.PlanRequest, *, identity: str, deadline: float | None) -> PlanRequest:
     """Decode a Plan of the caller `identity`. A dry run needs no uid, and its item need not exist."""
     check = Violations()
-    question = PlanQuestion(
+    question = PlanRequest(
         item=parts.item_ref(request.item, "item", check, uid_required=not request.dry_run),
         owner=parts.owner_of(identity, request.owner_token, check),
         read=parts.read_options(request.read, deadline, check),
@@ -71,13 +71,13 @@ def plan_question(request: pb.PlanRequest, *, identity: str, deadline: float | N
 
 def plan_batch(
     request: pb.PlanBatchRequest, *, identity: str, deadline: float | None
-) -> Sequence[PlanQuestion | Failure]:
+) -> Sequence[PlanRequest | Failure]:
     """Decode many Plans. A wrong one becomes a Failure in its place and does not end the others."""
     if len(request.plans) > MAX_BATCH:
         check = Violations()
         check.add("plans", f"must have at most {MAX_BATCH} entries, not {len(request.plans)}")
         check.passed(None)
-    batch: list[PlanQuestion | Failure] = []
+    batch: list[PlanRequest | Failure] = []
     for plan in request.plans:
         try:
             batch.append(plan_question(plan, identity=identity, deadline=deadline))
@@ -86,7 +86,7 @@ def plan_batch(
     return batch
 
 
-def reserve_question(request: pb.ReserveRequest, *, identity: str, deadline: float | None) -> ReserveQuestion:
+def reserve_question(request: pb.ReserveRequest, *, identity: str, deadline: float | None) -> ReserveRequest:
     """Decode a Reserve of the caller `identity`."""
     check = Violations()
     item = parts.item_ref(request.item, "item", check, uid_required=True)
@@ -95,20 +95,20 @@ def reserve_question(request: pb.ReserveRequest, *, identity: str, deadline: flo
     hold = parts.hold_seconds(request.hold, check)
     profile = fields.bounded(request.profile, "profile", check)
     check.passed(None)
-    return ReserveQuestion(existing(item), candidate, owner, hold=hold, profile=profile, deadline=deadline)
+    return ReserveRequest(existing(item), candidate, owner, hold=hold, profile=profile, deadline=deadline)
 
 
-def release_question(request: pb.ReleaseRequest, *, identity: str) -> ReleaseQuestion:
+def release_question(request: pb.ReleaseRequest, *, identity: str) -> ReleaseRequest:
     """Decode a Release of the caller `identity`."""
     check = Violations()
-    question = ReleaseQuestion(
+    question = ReleaseRequest(
         reservation_id=fields.required(request.reservation_id, "reservation_id", check),
         owner=parts.owner_of(identity, request.owner_token, check),
     )
     return check.passed(question)
 
 
-def bind_question(request: pb.BindRequest, *, identity: str, deadline: float | None) -> BindQuestion:
+def bind_question(request: pb.BindRequest, *, identity: str, deadline: float | None) -> BindRequest:
     """Decode a Bind of the caller `identity`, by reservation or by item and candidate."""
     check = Violations()
     owner = parts.owner_of(identity, request.owner_token, check)
@@ -117,8 +117,8 @@ def bind_question(request: pb.BindRequest, *, identity: str, deadline: float | N
         item = parts.item_ref(request.target.item, "target.item", check, uid_required=True)
         candidate = parts.candidate_ref(request.target.candidate, "target.candidate", check)
         check.passed(None)
-        return BindQuestion((existing(item), candidate), owner, attempt_id, deadline)
+        return BindRequest((existing(item), candidate), owner, attempt_id, deadline)
     if not request.reservation_id:
         check.add("reservation_id", "must be given, or a target in its place")
     reservation_id = fields.bounded(request.reservation_id, "reservation_id", check)
-    return check.passed(BindQuestion(reservation_id, owner, attempt_id, deadline))
+    return check.passed(BindRequest(reservation_id, owner, attempt_id, deadline))

@@ -1,14 +1,14 @@
 """Requests of GroupService to questions. Raises PlacementError INVALID_FIELD or UID_REQUIRED with all violations."""
 
 from berth.v1 import group_service_pb2 as pb
-from berth_server.placement.questions import (
-    BindGroupQuestion,
+from berth_server.api.requests import (
+    BindGroupRequest,
     ExistingItem,
     GroupRef,
-    PlanGroupQuestion,
+    PlanGroupRequest,
     ReadOptions,
-    ReleaseGroupQuestion,
-    ReserveGroupQuestion,
+    ReleaseGroupRequest,
+    ReserveGroupRequest,
 )
 from berth_server.rpc.codec import fields, parts
 from berth_server.rpc.codec.inline_group import inline_group
@@ -17,21 +17,21 @@ from berth_server.rpc.codec.violations import Violations
 _Request = pb.PlanGroupRequest | pb.ReserveGroupRequest | pb.BindGroupRequest | pb.ReleaseGroupRequest
 
 
-def plan_group_question(request: pb.PlanGroupRequest, *, deadline: float | None) -> PlanGroupQuestion:
+def plan_group_question(request: pb.PlanGroupRequest, *, deadline: float | None) -> PlanGroupRequest:
     """Decode a PlanGroup."""
     check = Violations()
     inline = request.HasField("inline_group")
     what = inline_group(request.inline_group, "inline_group", check) if inline else _what(request, check)
-    question = PlanGroupQuestion(what, parts.read_options(request.read, deadline, check))
+    question = PlanGroupRequest(what, parts.read_options(request.read, deadline, check))
     return check.passed(question)
 
 
 def reserve_group_question(
     request: pb.ReserveGroupRequest, *, identity: str, deadline: float | None
-) -> ReserveGroupQuestion:
+) -> ReserveGroupRequest:
     """Decode a ReserveGroup of the caller `identity`."""
     check = Violations()
-    question = ReserveGroupQuestion(
+    question = ReserveGroupRequest(
         what=_what(request, check),
         owner=parts.owner_of(identity, request.owner_token, check),
         attempt_id=fields.bounded(request.attempt_id, "attempt_id", check),
@@ -42,10 +42,10 @@ def reserve_group_question(
     return check.passed(question)
 
 
-def bind_group_question(request: pb.BindGroupRequest, *, identity: str, deadline: float | None) -> BindGroupQuestion:
+def bind_group_question(request: pb.BindGroupRequest, *, identity: str, deadline: float | None) -> BindGroupRequest:
     """Decode a BindGroup of the caller `identity`."""
     check = Violations()
-    question = BindGroupQuestion(
+    question = BindGroupRequest(
         what=_what(request, check),
         owner=parts.owner_of(identity, request.owner_token, check),
         attempt_id=fields.bounded(request.attempt_id, "attempt_id", check),
@@ -56,10 +56,10 @@ def bind_group_question(request: pb.BindGroupRequest, *, identity: str, deadline
 
 def release_group_question(
     request: pb.ReleaseGroupRequest, *, identity: str, deadline: float | None
-) -> ReleaseGroupQuestion:
+) -> ReleaseGroupRequest:
     """Decode a ReleaseGroup of the caller `identity`."""
     check = Violations()
-    question = ReleaseGroupQuestion(
+    question = ReleaseGroupRequest(
         what=_what(request, check),
         owner=parts.owner_of(identity, request.owner_token, check),
         read=ReadOptions(deadline=deadline),

@@ -3,8 +3,8 @@
 from typing import Final, NamedTuple
 
 from berth.v1 import inspection_service_pb2 as pb
+from berth_server.api.explanation import ExplainRequest
 from berth_server.objects.selectors import Selector
-from berth_server.placement.advice import ExplainQuestion
 from berth_server.rpc.codec import fields, parts
 from berth_server.rpc.codec.label_selector import label_selector
 from berth_server.rpc.codec.manifest import POD, RUN
@@ -56,10 +56,10 @@ class NamespacePage(NamedTuple):
     selector: Selector
 
 
-def explain_question(request: pb.ExplainRequest, *, deadline: float | None) -> ExplainQuestion:
+def explain_question(request: pb.ExplainRequest, *, deadline: float | None) -> ExplainRequest:
     """Decode an Explain."""
     check = Violations()
-    question = ExplainQuestion(
+    question = ExplainRequest(
         item=parts.item_ref(request.item, "item", check),
         read=parts.read_options(request.read, deadline, check),
         matrix_rows=fields.row_count(request.matrix_rows, "matrix_rows", check, default=0),

@@ -9,9 +9,9 @@ from typing import Any, Final
 
 from berth.v1 import placement_service_pb2 as placement_pb
 from berth.v1 import resources_pb2 as pb
-from berth_server.framework.standing import AlreadyAssigned, Ineligible, IneligibleReason, Invalid
+from berth_server.api import results
+from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, IneligibleReason, Invalid
 from berth_server.objects.candidate import CandidateRef
-from berth_server.placement import answers
 from berth_server.rpc.codec.times import put_instant, put_span
 from berth_server.rpc.errors import TABLE
 
@@ -19,14 +19,14 @@ _MAX_INT64: Final = 2**63 - 1
 _MIN_INT32: Final = -(2**31)
 _MAX_INT32: Final = 2**31 - 1
 _STATE: Final = {
-    answers.ReservationState.HELD: pb.RESERVATION_STATE_HELD,
-    answers.ReservationState.BINDING: pb.RESERVATION_STATE_BINDING,
-    answers.ReservationState.UNCONFIRMED: pb.RESERVATION_STATE_UNCONFIRMED,
-    answers.ReservationState.BOUND: pb.RESERVATION_STATE_BOUND,
+    results.ReservationState.HELD: pb.RESERVATION_STATE_HELD,
+    results.ReservationState.BINDING: pb.RESERVATION_STATE_BINDING,
+    results.ReservationState.UNCONFIRMED: pb.RESERVATION_STATE_UNCONFIRMED,
+    results.ReservationState.BOUND: pb.RESERVATION_STATE_BOUND,
 }
 _OUTCOME: Final = {
-    answers.BindOutcome.BOUND: placement_pb.BIND_OUTCOME_BOUND,
-    answers.BindOutcome.ALREADY_BOUND: placement_pb.BIND_OUTCOME_ALREADY_BOUND,
+    results.BindOutcome.BOUND: placement_pb.BIND_OUTCOME_BOUND,
+    results.BindOutcome.ALREADY_BOUND: placement_pb.BIND_OUTCOME_ALREADY_BOUND,
 }
 _WHY: Final = {
     IneligibleReason.TERMINAL: placement_pb.INELIGIBLE_REASON_TERMINAL,
@@ -46,7 +46,7 @@ def int32(value: int) -> int:
     return max(_MIN_INT32, min(value, _MAX_INT32))
 
 
-def filter_response(answer: answers.FilterAnswer) -> placement_pb.FilterResponse:
+def filter_response(answer: results.FilterResult) -> placement_pb.FilterResponse:
     """Encode one page of verdicts."""
     response = placement_pb.FilterResponse(next_page_token=answer.next_page_token)
     _put_head(response, answer)
@@ -58,7 +58,7 @@ def filter_response(answer: answers.FilterAnswer) -> placement_pb.FilterResponse
     return response
 
 
-def score_response(answer: answers.ScoreAnswer) -> placement_pb.ScoreResponse:
+def score_response(answer: results.ScoreResult) -> placement_pb.ScoreResponse:
     """Encode a ranking."""
     response = placement_pb.ScoreResponse(unknown_candidates=answer.unknown_candidates)
     _put_head(response, answer)
@@ -68,26 +68,26 @@ def score_response(answer: answers.ScoreAnswer) -> placement_pb.ScoreResponse:
     return response
 
 
-def plan_response(answer: answers.PlanAnswer) -> placement_pb.PlanResponse:
+def plan_response(answer: results.PlanResult) -> placement_pb.PlanResponse:
     """Encode a decision."""
     response = placement_pb.PlanResponse()
     put_plan(response, answer)
     return response
 
 
-def plan_batch_response(batch: Iterable[answers.PlanAnswer | answers.Failure]) -> placement_pb.PlanBatchResponse:
+def plan_batch_response(batch: Iterable[results.PlanResult | results.Failure]) -> placement_pb.PlanBatchResponse:
     """Encode one result for each plan, in order."""
     response = placement_pb.PlanBatchResponse()
     for each in batch:
         into = response.results.add()
-        if isinstance(each, answers.PlanAnswer):
+        if isinstance(each, results.PlanResult):
             put_plan(into.response, each)
         else:
             put_failure(into.failure, each)
     return response
 
 
-def reserve_response(answer: answers.ReserveAnswer) -> placement_pb.ReserveResponse:
+def reserve_response(answer: results.ReserveResult) -> placement_pb.ReserveResponse:
     """Encode the room taken."""
     response = placement_pb.ReserveResponse()
     put_snapshot(response.snapshot, answer.snapshot)
@@ -95,14 +95,14 @@ def reserve_response(answer: answers.ReserveAnswer) -> placement_pb.ReserveRespo
     return response
 
 
-def bind_response(answer: answers.BindAnswer) -> placement_pb.BindResponse:
+def bind_response(answer: results.BindResult) -> placement_pb.BindResponse:
     """Encode an assignment."""
     response = placement_pb.BindResponse(outcome=_OUTCOME[answer.outcome], resource_version=str(answer.version))
     put_candidate(response.candidate, answer.candidate)
     return response
 
 
-def put_plan(response: placement_pb.PlanResponse, answer: answers.PlanAnswer) -> None:
+def put_plan(response: placement_pb.PlanResponse, answer: results.PlanResult) -> None:
     """Fill a decision."""
     _put_head(response, answer)
     if answer.best:
@@ -110,7 +110,7 @@ def put_plan(response: placement_pb.PlanResponse, answer: answers.PlanAnswer) ->
     _put_result(response, answer.result)
 
 
-def put_failure(into: placement_pb.Failure, failure: answers.Failure) -> None:
+def put_failure(into: placement_pb.Failure, failure: results.Failure) -> None:
     """Fill what a call of its own would have failed with."""
     into.code = TABLE[failure.reason].code.value[0]
     into.reason = failure.reason.value
@@ -124,7 +124,7 @@ def put_candidate(into: pb.CandidateRef, candidate: CandidateRef) -> None:
     into.uid = candidate.uid
 
 
-def put_reservation(into: pb.Reservation, reservation: answers.ReservationInfo) -> None:
+def put_reservation(into: pb.Reservation, reservation: results.ReservationInfo) -> None:
     """Fill a reservation."""
     into.id = reservation.id
     into.kind = reservation.kind
@@ -146,7 +146,7 @@ def put_reservation(into: pb.Reservation, reservation: answers.ReservationInfo) 
 
 def _put_head(
     response: placement_pb.FilterResponse | placement_pb.ScoreResponse | placement_pb.PlanResponse,
-    answer: answers.FilterAnswer | answers.ScoreAnswer | answers.PlanAnswer,
+    answer: results.FilterResult | results.ScoreResult | results.PlanResult,
 ) -> None:
     put_snapshot(response.snapshot, answer.snapshot)
     pool = response.pool
@@ -157,7 +157,7 @@ def _put_head(
     put_diagnosis(response.diagnosis, answer.diagnosis)
 
 
-def put_snapshot(into: pb.Snapshot, snapshot: answers.SnapshotInfo) -> None:
+def put_snapshot(into: pb.Snapshot, snapshot: results.SnapshotInfo) -> None:
     """Fill what an answer was computed on."""
     into.instance = snapshot.instance
     into.generation = snapshot.generation
@@ -169,7 +169,7 @@ def put_snapshot(into: pb.Snapshot, snapshot: answers.SnapshotInfo) -> None:
     into.reservations_included = snapshot.reservations_included
 
 
-def put_diagnosis(into: pb.Diagnosis, diagnosis: answers.Diagnosis) -> None:
+def put_diagnosis(into: pb.Diagnosis, diagnosis: results.Diagnosis) -> None:
     """Fill the verdict on a set of candidates."""
     into.SetInParent()
     into.considered = diagnosis.considered
@@ -187,7 +187,7 @@ def put_diagnosis(into: pb.Diagnosis, diagnosis: answers.Diagnosis) -> None:
             reason.lacks.add(resource=lack.resource, needs=lack.needs, free=lack.free)
 
 
-def _add_scored(add: Callable[..., pb.ScoredCandidate], rows: Iterable[answers.ScoredCandidate]) -> None:
+def _add_scored(add: Callable[..., pb.ScoredCandidate], rows: Iterable[results.ScoredCandidate]) -> None:
     for row in rows:
         into = add(total=row.total)
         put_candidate(into.candidate, row.candidate)
@@ -199,7 +199,7 @@ def _add_scored(add: Callable[..., pb.ScoredCandidate], rows: Iterable[answers.S
             into.rejection.detail = rejection.detail
 
 
-def add_scores(add: Callable[..., Any], scores: Sequence[answers.PluginScore]) -> None:
+def add_scores(add: Callable[..., Any], scores: Sequence[results.PluginScore]) -> None:
     """Fill what each plugin says of one candidate."""
     for score in scores:
         add(
@@ -211,16 +211,16 @@ def add_scores(add: Callable[..., Any], scores: Sequence[answers.PluginScore]) -
         )
 
 
-def _put_result(response: placement_pb.PlanResponse, result: answers.PlanResult) -> None:
+def _put_result(response: placement_pb.PlanResponse, result: results.PlanOutcome) -> None:
     match result:
-        case answers.Reserved():
+        case results.Reserved():
             put_reservation(response.reserved, result.reservation)
-        case answers.AlreadyReserved():
+        case results.AlreadyReserved():
             put_reservation(response.already_reserved, result.reservation)
-        case answers.Fits():
+        case results.Fits():
             put_candidate(response.fits.candidate, result.candidate)
             _put_aside(response.fits, result)
-        case answers.Unschedulable():
+        case results.Unschedulable():
             response.unschedulable.SetInParent()
             _put_aside(response.unschedulable, result)
         case Ineligible():
@@ -237,7 +237,7 @@ def _put_result(response: placement_pb.PlanResponse, result: answers.PlanResult)
 
 
 def _put_aside(
-    into: placement_pb.Fits | placement_pb.Unschedulable, result: answers.Fits | answers.Unschedulable
+    into: placement_pb.Fits | placement_pb.Unschedulable, result: results.Fits | results.Unschedulable
 ) -> None:
     into.group = result.group
     if result.reservation is not None:

@@ -1,13 +1,13 @@
 """Answers about why to responses of InspectionService. Rows are filled in place, as in `encode`."""
 
 from berth.v1 import inspection_service_pb2 as pb
-from berth_server.placement.advice import ExplainAnswer, Matrix
+from berth_server.api.explanation import ExplainResult, Matrix
 from berth_server.rpc.codec.encode import add_scores, int32, put_candidate, put_plan
 from berth_server.rpc.codec.encode_inspection import put_pending
 from berth_server.rpc.codec.times import put_instant
 
 
-def explain_response(answer: ExplainAnswer) -> pb.ExplainResponse:
+def explain_response(answer: ExplainResult) -> pb.ExplainResponse:
     """Encode why an item is where it is."""
     response = pb.ExplainResponse(
         reason=answer.reason, message=answer.message, phase=answer.phase, would_fit_if=answer.would_fit_if

@@ -4,18 +4,18 @@ from typing import Final
 
 from berth.v1 import group_service_pb2 as pb
 from berth.v1 import inspection_service_pb2 as inspection_pb
-from berth_server.placement.answers import Failure, Page
-from berth_server.placement.group_answers import (
-    BindGroupAnswer,
-    DomainAnswer,
-    GroupAnswer,
+from berth_server.api.group_results import (
+    BindGroupResult,
+    DomainResult,
     GroupOutcome,
+    GroupResult,
     GroupSummary,
-    MemberAnswer,
+    MemberResult,
     NearestMiss,
-    PlanGroupAnswer,
-    ReserveGroupAnswer,
+    PlanGroupResult,
+    ReserveGroupResult,
 )
+from berth_server.api.results import Failure, Page
 from berth_server.rpc.codec.encode import (
     bind_response,
     int32,
@@ -39,7 +39,7 @@ _OUTCOME: Final = {
 }
 
 
-def plan_group_response(answer: PlanGroupAnswer) -> pb.PlanGroupResponse:
+def plan_group_response(answer: PlanGroupResult) -> pb.PlanGroupResponse:
     """Encode the decision on a tree."""
     response = pb.PlanGroupResponse(outcome=_OUTCOME[answer.outcome], reason=answer.reason, message=answer.message)
     put_snapshot(response.snapshot, answer.snapshot)
@@ -48,7 +48,7 @@ def plan_group_response(answer: PlanGroupAnswer) -> pb.PlanGroupResponse:
     return response
 
 
-def reserve_group_response(answer: ReserveGroupAnswer) -> pb.ReserveGroupResponse:
+def reserve_group_response(answer: ReserveGroupResult) -> pb.ReserveGroupResponse:
     """Encode the decision and the room taken."""
     response = pb.ReserveGroupResponse(plan=plan_group_response(answer.plan), held=answer.held, renewed=answer.renewed)
     for each in answer.reservations:
@@ -56,7 +56,7 @@ def reserve_group_response(answer: ReserveGroupAnswer) -> pb.ReserveGroupRespons
     return response
 
 
-def bind_group_response(answer: BindGroupAnswer) -> pb.BindGroupResponse:
+def bind_group_response(answer: BindGroupResult) -> pb.BindGroupResponse:
     """Encode what the write of each member came to."""
     response = pb.BindGroupResponse()
     for each in answer.members:
@@ -88,7 +88,7 @@ def groups_response(page: Page[GroupSummary]) -> inspection_pb.ListGroupsRespons
     return response
 
 
-def _put_group(into: pb.GroupResult, answer: GroupAnswer) -> None:
+def _put_group(into: pb.GroupResult, answer: GroupResult) -> None:
     group, counts = answer.group, answer.counts
     into.kind, into.namespace, into.name, into.uid = group.kind, group.namespace, group.name, group.uid
     into.outcome = _OUTCOME[answer.outcome]
@@ -106,7 +106,7 @@ def _put_group(into: pb.GroupResult, answer: GroupAnswer) -> None:
         _put_group(into.children.add(), child)
 
 
-def _put_domain(into: pb.DomainResult, answer: DomainAnswer) -> None:
+def _put_domain(into: pb.DomainResult, answer: DomainResult) -> None:
     into.value = answer.value
     into.outcome = _OUTCOME[answer.outcome]
     into.placed = answer.placed
@@ -127,7 +127,7 @@ def _put_miss(into: pb.NearestMiss, miss: NearestMiss | None) -> None:
         into.lacks.add(resource=lack.resource, needs=lack.needs, free=lack.free)
 
 
-def _put_member(into: pb.MemberResult, answer: MemberAnswer) -> None:
+def _put_member(into: pb.MemberResult, answer: MemberResult) -> None:
     into.kind = answer.kind
     into.item.namespace, into.item.name, into.item.uid = answer.namespace, answer.name, answer.uid
     if answer.candidate is not None:

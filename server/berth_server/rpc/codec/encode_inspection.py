@@ -4,21 +4,21 @@ from typing import Final
 
 from berth.v1 import inspection_service_pb2 as inspection_pb
 from berth.v1 import resources_pb2 as pb
-from berth_server.placement import answers
+from berth_server.api import results
 from berth_server.rpc.codec.encode import int32, put_candidate, put_reservation
 from berth_server.rpc.codec.times import put_instant, put_span
 
 _MAX_AMOUNT: Final = 2**62  # capacity and use saturate here
 _PENDING_STATE: Final = {
-    answers.PendingState.ACTIVE: inspection_pb.PENDING_STATE_ACTIVE,
-    answers.PendingState.BACKOFF: inspection_pb.PENDING_STATE_BACKOFF,
-    answers.PendingState.UNSCHEDULABLE: inspection_pb.PENDING_STATE_UNSCHEDULABLE,
-    answers.PendingState.IN_FLIGHT: inspection_pb.PENDING_STATE_IN_FLIGHT,
-    answers.PendingState.RETRY_DELAY: inspection_pb.PENDING_STATE_RETRY_DELAY,
+    results.PendingState.ACTIVE: inspection_pb.PENDING_STATE_ACTIVE,
+    results.PendingState.BACKOFF: inspection_pb.PENDING_STATE_BACKOFF,
+    results.PendingState.UNSCHEDULABLE: inspection_pb.PENDING_STATE_UNSCHEDULABLE,
+    results.PendingState.IN_FLIGHT: inspection_pb.PENDING_STATE_IN_FLIGHT,
+    results.PendingState.RETRY_DELAY: inspection_pb.PENDING_STATE_RETRY_DELAY,
 }
 
 
-def runs_response(page: answers.Page[answers.ItemSummary]) -> inspection_pb.ListRunsResponse:
+def runs_response(page: results.Page[results.ItemSummary]) -> inspection_pb.ListRunsResponse:
     """Encode a page of Runs. A key carries the version seen, ready to be asked for again."""
     response = inspection_pb.ListRunsResponse(next_page_token=page.next_page_token)
     for run in page.rows:
@@ -38,7 +38,7 @@ def runs_response(page: answers.Page[answers.ItemSummary]) -> inspection_pb.List
     return response
 
 
-def pods_response(page: answers.Page[answers.ItemSummary]) -> inspection_pb.ListPodsResponse:
+def pods_response(page: results.Page[results.ItemSummary]) -> inspection_pb.ListPodsResponse:
     """Encode a page of Pods. A key carries the version seen, ready to be asked for again."""
     response = inspection_pb.ListPodsResponse(next_page_token=page.next_page_token)
     for pod in page.rows:
@@ -53,7 +53,7 @@ def pods_response(page: answers.Page[answers.ItemSummary]) -> inspection_pb.List
     return response
 
 
-def candidates_response(page: answers.Page[answers.CandidateSummary]) -> inspection_pb.ListCandidatesResponse:
+def candidates_response(page: results.Page[results.CandidateSummary]) -> inspection_pb.ListCandidatesResponse:
     """Encode a page of Runtime Pods or Nodes."""
     response = inspection_pb.ListCandidatesResponse(next_page_token=page.next_page_token)
     for row in page.rows:
@@ -74,7 +74,7 @@ def candidates_response(page: answers.Page[answers.CandidateSummary]) -> inspect
     return response
 
 
-def reservations_response(page: answers.Page[answers.ReservationInfo]) -> inspection_pb.ListReservationsResponse:
+def reservations_response(page: results.Page[results.ReservationInfo]) -> inspection_pb.ListReservationsResponse:
     """Encode a page of reservations."""
     response = inspection_pb.ListReservationsResponse(next_page_token=page.next_page_token)
     for row in page.rows:
@@ -82,7 +82,7 @@ def reservations_response(page: answers.Page[answers.ReservationInfo]) -> inspec
     return response
 
 
-def pending_response(page: answers.Page[answers.PendingItem]) -> inspection_pb.ListPendingResponse:
+def pending_response(page: results.Page[results.PendingItem]) -> inspection_pb.ListPendingResponse:
     """Encode a page of the queue."""
     response = inspection_pb.ListPendingResponse(next_page_token=page.next_page_token)
     for row in page.rows:
@@ -90,7 +90,7 @@ def pending_response(page: answers.Page[answers.PendingItem]) -> inspection_pb.L
     return response
 
 
-def put_pending(into: inspection_pb.PendingItem, row: answers.PendingItem) -> None:
+def put_pending(into: inspection_pb.PendingItem, row: results.PendingItem) -> None:
     """Fill a row of the queue."""
     into.state = _PENDING_STATE[row.state]
     into.position = int32(row.position)
@@ -109,7 +109,7 @@ def put_pending(into: inspection_pb.PendingItem, row: answers.PendingItem) -> No
         put_span(into.backoff_left, row.backoff_left)
 
 
-def server_info_response(info: answers.ServerInfo) -> inspection_pb.GetServerInfoResponse:
+def server_info_response(info: results.ServerInfo) -> inspection_pb.GetServerInfoResponse:
     """Encode who answers and what it knows."""
     response = inspection_pb.GetServerInfoResponse(
         version=info.version,
@@ -140,7 +140,7 @@ def server_info_response(info: answers.ServerInfo) -> inspection_pb.GetServerInf
     return response
 
 
-def _put_key(into: pb.ObjectKey, item: answers.ItemSummary) -> None:
+def _put_key(into: pb.ObjectKey, item: results.ItemSummary) -> None:
     into.namespace = item.namespace
     into.name = item.name
     into.uid = item.uid

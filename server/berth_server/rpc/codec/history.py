@@ -4,8 +4,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from berth.v1 import history_pb2 as pb
+from berth_server.api.decisions import Decision, DecisionsRequest, DecisionsResult
 from berth_server.objects.timestamps import instant
-from berth_server.placement.decisions import Decision, DecisionsAnswer, DecisionsQuestion
 from berth_server.rpc.codec import fields, parts
 from berth_server.rpc.codec.encode import put_diagnosis
 from berth_server.rpc.codec.times import put_instant
@@ -15,14 +15,14 @@ BATCH: Final = 128
 """Decisions in one message: about two milliseconds of encoding."""
 
 
-def decisions_question(request: pb.WatchDecisionsRequest) -> DecisionsQuestion:
+def decisions_question(request: pb.WatchDecisionsRequest) -> DecisionsRequest:
     """Decode a WatchDecisions. Raises PlacementError INVALID_FIELD."""
     check = Violations()
     since_id = fields.bounded(request.since_id, "since_id", check)
-    return check.passed(DecisionsQuestion(since_id, parts.namespace_of(request.namespace, "namespace", check)))
+    return check.passed(DecisionsRequest(since_id, parts.namespace_of(request.namespace, "namespace", check)))
 
 
-def decisions_responses(answer: DecisionsAnswer) -> Iterator[pb.WatchDecisionsResponse]:
+def decisions_responses(answer: DecisionsResult) -> Iterator[pb.WatchDecisionsResponse]:
     """Yield the gap if there is one, then the decisions in batches; a heartbeat if there is neither."""
     if answer.gap is not None:
         yield pb.WatchDecisionsResponse(

@@ -10,8 +10,8 @@ from typing import Any, Final
 import msgspec
 
 from berth.v1 import group_service_pb2 as pb
+from berth_server.api.requests import MAX_MEMBERS, HypotheticalItem, InlineGroup, InlineObject
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
-from berth_server.placement.questions import MAX_MEMBERS, HypotheticalItem, InlineGroup, InlineObject
 from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN, as_item, as_json
 from berth_server.rpc.codec.template import JSON, TEMPLATES
 from berth_server.rpc.codec.violations import Violations

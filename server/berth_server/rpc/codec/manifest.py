@@ -13,7 +13,7 @@ import msgspec
 from google.protobuf.struct_pb2 import Struct, Value
 
 from berth.manifests.metadata import no_texts, with_texts
-from berth_server.placement.questions import HypotheticalItem
+from berth_server.api.requests import HypotheticalItem
 from berth_server.rpc.codec.fields import MAX_NAME, MAX_NAMESPACE
 from berth_server.rpc.codec.template import TEMPLATES, pod_of, with_defaults
 from berth_server.rpc.codec.violations import Violations

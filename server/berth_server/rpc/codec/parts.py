@@ -9,8 +9,8 @@ from typing import Final
 from google.protobuf.duration_pb2 import Duration
 
 from berth.v1 import resources_pb2 as pb
+from berth_server.api.requests import Consistency, ExistingItem, GroupRef, ItemRef, ReadOptions
 from berth_server.objects.candidate import CandidateRef
-from berth_server.placement.questions import Consistency, ExistingItem, GroupRef, ItemRef, ReadOptions
 from berth_server.rpc.codec import fields
 from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN, hypothetical
 from berth_server.rpc.codec.violations import Violations

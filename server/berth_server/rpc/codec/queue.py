@@ -4,12 +4,12 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from berth.v1 import queue_service_pb2 as pb
+from berth_server.api import results
+from berth_server.api.ports import LEASE_SECONDS
+from berth_server.api.requests import ExistingItem
 from berth_server.objects.clock import SECOND, Clock
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.timestamps import instant
-from berth_server.placement import answers
-from berth_server.placement.ports import LEASE_SECONDS
-from berth_server.placement.questions import ExistingItem
 from berth_server.rpc.codec import fields
 from berth_server.rpc.codec.encode import int32
 from berth_server.rpc.codec.manifest import POD
@@ -55,7 +55,7 @@ def stats_interval(request: pb.WatchQueueStatsRequest) -> float:
     return check.passed(fields.seconds(request.interval, "interval", check, most=MAX_WAIT) or DEFAULT_INTERVAL)
 
 
-def pop_response(popped: Iterable[answers.PoppedItem], clock: Clock) -> pb.PopResponse:
+def pop_response(popped: Iterable[results.PoppedItem], clock: Clock) -> pb.PopResponse:
     """Encode what was taken; `clock`: that of the leases."""
     response = pb.PopResponse()
     for each in popped:
@@ -68,7 +68,7 @@ def pop_response(popped: Iterable[answers.PoppedItem], clock: Clock) -> pb.PopRe
     return response
 
 
-def stats_response(stats: answers.QueueStats) -> pb.WatchQueueStatsResponse:
+def stats_response(stats: results.QueueStats) -> pb.WatchQueueStatsResponse:
     """Encode the queue at one moment."""
     return pb.WatchQueueStatsResponse(items=stats.items, popped=stats.popped, done=stats.done, brake=stats.brake)
 

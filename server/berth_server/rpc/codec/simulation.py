@@ -6,20 +6,20 @@ from typing import Final
 from google.protobuf.struct_pb2 import Struct
 
 from berth.v1 import simulation_pb2 as pb
-from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
-from berth_server.placement.questions import ExistingItem, GroupRef, HypotheticalItem, InlineGroup, ItemRef
-from berth_server.placement.simulation import (
+from berth_server.api.requests import ExistingItem, GroupRef, HypotheticalItem, InlineGroup, ItemRef
+from berth_server.api.simulation import (
     MAX_PLACED,
     Add,
     CandidateKey,
     Change,
     Cordon,
     Resize,
-    SimulateAnswer,
-    SimulateQuestion,
+    SimulateRequest,
+    SimulateResult,
     Step,
     Without,
 )
+from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.rpc.codec import fields, parts
 from berth_server.rpc.codec.encode import int32, put_diagnosis, put_snapshot
 from berth_server.rpc.codec.encode_groups import plan_group_response
@@ -36,7 +36,7 @@ MAX_RESOURCES: Final = 16
 _GROUPS: Final = {"pod_group": POD_GROUP, "composite_pod_group": COMPOSITE_POD_GROUP}
 
 
-def simulate_question(request: pb.SimulateRequest, *, deadline: float | None) -> SimulateQuestion:
+def simulate_question(request: pb.SimulateRequest, *, deadline: float | None) -> SimulateRequest:
     """Decode a Simulate."""
     check = Violations()
     for field, least, size in (("steps", 1, len(request.steps)), ("changes", 0, len(request.changes))):
@@ -50,10 +50,10 @@ def simulate_question(request: pb.SimulateRequest, *, deadline: float | None) ->
     steps = [_step(each, f"steps[{index}]", check) for index, each in enumerate(request.steps)]
     changes = [_change(each, f"changes[{index}]", check) for index, each in enumerate(request.changes)]
     read = parts.read_options(request.read, deadline, check)
-    return check.passed(SimulateQuestion(steps, [each for each in changes if each is not None], read))
+    return check.passed(SimulateRequest(steps, [each for each in changes if each is not None], read))
 
 
-def simulate_response(answer: SimulateAnswer) -> pb.SimulateResponse:
+def simulate_response(answer: SimulateResult) -> pb.SimulateResponse:
     """Encode what would happen."""
     response = pb.SimulateResponse(fits=all(each.fits for each in answer.results))
     put_snapshot(response.snapshot, answer.snapshot)

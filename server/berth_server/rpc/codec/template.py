@@ -6,7 +6,7 @@ would come. This module must not judge a spec; what has a wrong type stays as it
 
 from typing import Any, Final
 
-from berth_server.placement.questions import JOB_NAME_LABEL
+from berth_server.api.requests import JOB_NAME_LABEL
 from berth_server.rpc.codec.violations import Violations
 
 JSON = dict[str, Any]

@@ -5,7 +5,7 @@ This module must not know any message: it sees paths and sentences only.
 
 from typing import Final, TypeVar
 
-from berth_server.placement.failures import FieldViolation, PlacementError, Reason
+from berth_server.api.errors import FieldViolation, PlacementError, Reason
 
 T = TypeVar("T")
 MAX_VIOLATIONS: Final = 10_000

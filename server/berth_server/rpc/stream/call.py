@@ -10,7 +10,7 @@ from typing import Any, Final
 import grpc
 
 from berth.v1 import queue_service_pb2 as pb
-from berth_server.placement.failures import PlacementError, Reason
+from berth_server.api.errors import PlacementError, Reason
 from berth_server.rpc import errors
 from berth_server.rpc.codec import fields
 from berth_server.rpc.codec.violations import Violations

@@ -9,9 +9,9 @@ from typing import Any, Final, Generic, TypeVar
 
 from berth.v1 import queue_service_pb2 as pb
 from berth.v1.placement_service_pb2 import ReleaseResponse
+from berth_server.api.ports import Service
+from berth_server.api.results import PoppedItem
 from berth_server.objects.clock import Clock
-from berth_server.placement.answers import PoppedItem
-from berth_server.placement.ports import Service
 from berth_server.rpc.codec import decode, encode, queue
 
 Question = TypeVar("Question")
@@ -42,8 +42,8 @@ def method_of(verb: str) -> tuple[str, str]:
 
 
 def _queue_verbs(service: Service, clock: Clock) -> Mapping[str, Verb[Any, Any]]:
-    async def pop(question: tuple[queue.PopArguments, float]) -> Sequence[PoppedItem]:
-        asked, deadline = question
+    async def pop(request: tuple[queue.PopArguments, float]) -> Sequence[PoppedItem]:
+        asked, deadline = request
         wait = max(min(asked.wait, deadline - clock.monotonic() - ANSWER_SECONDS), 0.0)
         return await service.pop(max_items=asked.max_items, wait=wait, lease=asked.lease)
 

@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from berth_server.framework.standing import Ineligible, Invalid
-from berth_server.placement.questions import FilterQuestion, PlanQuestion
+from berth_server.api.requests import FilterRequest, PlanRequest
+from berth_server.framework.eligibility import Ineligible, Invalid
 from tests.builders import Json
 from tests.pods import condition_of, named, node_json, node_of, pod_json, stage
 
@@ -46,7 +46,7 @@ async def test_a_malformed_pod_gets_a_reason(bad: Json) -> None:
     harness = await stage(node_json(), bad, pod_json("good"))
     await harness.drive()
     assert (node_of(harness, "bad"), node_of(harness, "good")) == ("", "n1")
-    result = (await harness.service.plan(PlanQuestion(named("bad"), "test", dry_run=True))).result
+    result = (await harness.service.plan(PlanRequest(named("bad"), "test", dry_run=True))).result
     match result:
         case Invalid(violations=violations):
             assert violations[0].reason
@@ -85,7 +85,7 @@ async def test_a_malformed_node_takes_nothing(change: Json) -> None:
     harness = await stage(node_json("n0", cpu="64") | change, node_json("n1"), pod_json(), waits)
     await harness.drive()
     assert node_of(harness, "a") == "n1"
-    answer = await harness.service.filter(FilterQuestion(named("waits"), page_size=10))
+    answer = await harness.service.filter(FilterRequest(named("waits"), page_size=10))
     rejected = {row.candidate.name: [each.reason for each in row.rejections] for row in answer.rows if row.rejections}
     assert rejected == {"n0": ["InvalidNode"]}
 
@@ -96,7 +96,7 @@ async def test_a_megabyte_of_tolerations_holds_nobody_up() -> None:
     harness = await stage(node_json(cpu="8"), pod_json("large", tolerations=many), pod_json("small"))
     await harness.drive()
     assert node_of(harness, "small") == "n1"
-    result = (await harness.service.plan(PlanQuestion(named("large"), "test", dry_run=True))).result
+    result = (await harness.service.plan(PlanRequest(named("large"), "test", dry_run=True))).result
     assert isinstance(result, Invalid)
     assert [(each.reason, each.field) for each in result.violations] == [("InvalidToleration", "spec.tolerations")]
     assert node_of(harness, "large") == ""

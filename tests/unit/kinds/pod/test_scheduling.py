@@ -4,20 +4,20 @@ import asyncio
 
 import pytest
 
-from berth_server.framework.standing import Ineligible, IneligibleReason
-from berth_server.kinds.pod.eligibility import Claims
-from berth_server.placement import answers
-from berth_server.placement.ports import ObjectRef
-from berth_server.placement.questions import PlanQuestion
-from berth_server.placement.work.sweep import Sweeper
+from berth_server.api import results
+from berth_server.api.ports import ObjectRef
+from berth_server.api.requests import PlanRequest
+from berth_server.framework.eligibility import Ineligible, IneligibleReason
+from berth_server.kinds.pod.eligibility import Ownership
+from berth_server.placement.recovery.sweep import Sweeper
 from berth_server.state.reservations import State
 from tests.builders import Json
 from tests.harness import Harness
 from tests.pods import claim_json, condition_of, named, node_json, node_of, pod_json, stage
 
 
-async def _plan(harness: Harness, name: str, *, dry_run: bool = False) -> answers.PlanAnswer:
-    return await harness.service.plan(PlanQuestion(named(name), "test", dry_run=dry_run))
+async def _plan(harness: Harness, name: str, *, dry_run: bool = False) -> results.PlanResult:
+    return await harness.service.plan(PlanRequest(named(name), "test", dry_run=dry_run))
 
 
 async def test_binds_a_pod() -> None:
@@ -51,10 +51,10 @@ async def test_leaves_others_alone(pod: Json, want: IneligibleReason) -> None:
 
 async def test_reads_alone() -> None:
     """A server that schedules no Pods answers where they would go, and places none."""
-    harness = await stage(node_json(), pod_json(), claims=Claims())
+    harness = await stage(node_json(), pod_json(), claims=Ownership())
     assert await harness.drive() == 0
     answer = (await _plan(harness, "a", dry_run=True)).result
-    assert isinstance(answer, answers.Fits)
+    assert isinstance(answer, results.Fits)
     assert answer.candidate.name == "n1"
     assert isinstance((await _plan(harness, "a")).result, Ineligible)
 
@@ -107,9 +107,9 @@ async def test_what_is_not_judged_is_no_lost_wake_up() -> None:
 async def test_tells_what_is_not_judged() -> None:
     """Whoever asks is answered, with the caveat beside the verdict."""
     volumes = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
-    harness = await stage(node_json(), pod_json(volumes=volumes), claim_json("data"), claims=Claims())
+    harness = await stage(node_json(), pod_json(volumes=volumes), claim_json("data"), claims=Ownership())
     answer = await _plan(harness, "a", dry_run=True)
-    assert isinstance(answer.result, answers.Fits)
+    assert isinstance(answer.result, results.Fits)
     assert answer.diagnosis.caveats == ("VolumeBinding (1 unbound claim)",)
 
 
@@ -123,7 +123,7 @@ async def test_tells_what_is_not_judged() -> None:
 )
 async def test_tells_of_extenders(scheduler: str, want_caveats: tuple[str, ...]) -> None:
     """Only answers about the Pods of a scheduler that has extenders get the caveat."""
-    claims = Claims(extended=frozenset({"default-scheduler"}))
+    claims = Ownership(extended=frozenset({"default-scheduler"}))
     harness = await stage(node_json(), pod_json(scheduler=scheduler), claims=claims)
     assert (await _plan(harness, "a", dry_run=True)).diagnosis.caveats == want_caveats
 
@@ -222,7 +222,7 @@ async def test_respects_a_nomination() -> None:
     nominated = pod_json("a", status={"nominatedNodeName": "n2"})
     harness = await stage(node_json("n1", cpu="64"), node_json("n2"), nominated)
     dry = (await _plan(harness, "a", dry_run=True)).result
-    assert isinstance(dry, answers.Fits)
+    assert isinstance(dry, results.Fits)
     assert dry.candidate.name == "n2"
     await harness.drive()
     assert node_of(harness, "a") == "n2"

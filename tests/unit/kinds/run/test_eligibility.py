@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from berth_server.framework.standing import AlreadyAssigned, Ineligible, Invalid, Member
+from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Invalid, Member
 from berth_server.kinds.run.eligibility import delayed, retry_ends, settled, standing
 from berth_server.kinds.run.item import NEVER
 from berth_server.objects.candidate import CandidateRef

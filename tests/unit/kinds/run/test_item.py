@@ -6,8 +6,8 @@ import pytest
 
 from berth_server.kinds.run.candidate import candidate_of
 from berth_server.kinds.run.item import NEVER, item_of, retry_of
+from berth_server.kinds.run.messages import Availability
 from berth_server.kinds.run.objects import PersistentWorkspace, Run
-from berth_server.kinds.run.words import Availability
 from berth_server.kinds.run.workspace import Workspace, workspace_of
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.clock import SECOND

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from berth_server.placement.answers import BindOutcome
-from berth_server.placement.failures import Reason
+from berth_server.api.errors import Reason
+from berth_server.api.results import BindOutcome
 from tests.builders import Json, avoids, joins, term
 from tests.group_objects import RACK, composite, member_run, pod_group, stage
 from tests.harness import Harness

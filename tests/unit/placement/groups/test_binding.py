@@ -4,11 +4,11 @@ from typing import Any
 
 import pytest
 
-from berth_server.groups.evaluation import evaluate
-from berth_server.groups.outcome import Outcome
-from berth_server.placement.failures import PlacementError, Reason
-from berth_server.placement.ports import ConflictError, OutcomeUnknownError, RefusedError
-from berth_server.placement.questions import BindGroupQuestion, GroupRef, ReserveGroupQuestion
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.ports import ConflictError, OutcomeUnknownError, RefusedError
+from berth_server.api.requests import BindGroupRequest, GroupRef, ReserveGroupRequest
+from berth_server.groups.algorithm.evaluation import evaluate
+from berth_server.groups.model.outcome import Outcome
 from berth_server.queue.key import PendingState
 from berth_server.state.reservations import State
 from tests.builders import Json
@@ -48,12 +48,12 @@ async def test_an_attempt_that_is_over_changes_nothing() -> None:
     """What it held is given back when its lease ends, and its late bind is refused."""
     harness = await stage(pod_group(minimum=2), *gang(2), room(2))
     (popped,) = await harness.service.pop(max_items=9, wait=0, lease=5)
-    answer = await harness.service.reserve_group(ReserveGroupQuestion(GROUP, "driver", attempt_id=popped.attempt_id))
+    answer = await harness.service.reserve_group(ReserveGroupRequest(GROUP, "driver", attempt_id=popped.attempt_id))
     assert answer.held == 2
     await harness.advance(5)
     assert not harness.reservations
     with pytest.raises(PlacementError) as caught:
-        await harness.service.bind_group(BindGroupQuestion(GROUP, "driver", popped.attempt_id))
+        await harness.service.bind_group(BindGroupRequest(GROUP, "driver", popped.attempt_id))
     assert caught.value.reason is Reason.ATTEMPT_OVER
     assert state(harness) is PendingState.BACKOFF
     await harness.advance(1)
@@ -84,8 +84,8 @@ async def test_room_that_is_taken_between_decision_and_reservation(monkeypatch: 
             harness.core.state.remove_candidate("ns/p1")
         return outcome
 
-    monkeypatch.setattr("berth_server.placement.decide.place_group.evaluate", late)
-    answer = await harness.service.reserve_group(ReserveGroupQuestion(GROUP, "somebody", explained=True))
+    monkeypatch.setattr("berth_server.placement.groups.placer.evaluate", late)
+    answer = await harness.service.reserve_group(ReserveGroupRequest(GROUP, "somebody", explained=True))
     assert {each.candidate.name for each in answer.reservations} == {"p2"}
 
 
@@ -130,7 +130,7 @@ async def test_members_that_were_begun_are_not_given_back() -> None:
 
 async def test_a_group_that_becomes_whole_gives_nothing_more_back(monkeypatch: pytest.MonkeyPatch) -> None:
     """Room comes while the first member is being given back."""
-    monkeypatch.setattr("berth_server.placement.work.partial.MOST_AT_ONCE", 1)
+    monkeypatch.setattr("berth_server.placement.recovery.partial.MOST_AT_ONCE", 1)
     harness = await stage(pod_group(minimum=4), room(2), *scheduled(2, "g", room(2)), *gang(5)[2:])
     partial = harness.service.partial_groups
     partial.look()
@@ -141,8 +141,8 @@ async def test_a_group_that_becomes_whole_gives_nothing_more_back(monkeypatch: p
     harness.store.held = False
     harness.put(room(3, "p2"))
     harness.pump()
-    await harness.service.reserve_group(ReserveGroupQuestion(GROUP, "me"))
-    await harness.service.bind_group(BindGroupQuestion(GROUP, "me"))
+    await harness.service.reserve_group(ReserveGroupRequest(GROUP, "me"))
+    await harness.service.bind_group(BindGroupRequest(GROUP, "me"))
     for write in list(harness.store.writes):
         await harness.store.answer(write)
     await partial.drain()

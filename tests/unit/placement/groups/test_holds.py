@@ -7,21 +7,21 @@ from typing import Any
 
 import pytest
 
-from berth_server.placement.answers import BindOutcome, Failure
-from berth_server.placement.bind.groups import AT_ONCE
-from berth_server.placement.decide.quota import MOST_HELD
-from berth_server.placement.failures import PlacementError, Reason
-from berth_server.placement.group_answers import GroupOutcome, ReserveGroupAnswer
-from berth_server.placement.ports import RefusedError
-from berth_server.placement.questions import (
-    BindGroupQuestion,
-    BindQuestion,
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.group_results import GroupOutcome, ReserveGroupResult
+from berth_server.api.ports import RefusedError
+from berth_server.api.requests import (
+    BindGroupRequest,
+    BindRequest,
     GroupRef,
-    PlanGroupQuestion,
-    ReleaseGroupQuestion,
-    ReleaseQuestion,
-    ReserveGroupQuestion,
+    PlanGroupRequest,
+    ReleaseGroupRequest,
+    ReleaseRequest,
+    ReserveGroupRequest,
 )
+from berth_server.api.results import BindOutcome, Failure
+from berth_server.placement.binding.group_binder import AT_ONCE
+from berth_server.placement.cycle.quota import MOST_HELD
 from tests.builders import run
 from tests.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
 from tests.harness import Harness
@@ -34,21 +34,21 @@ ME = "user:me"
 Step = Callable[[Harness], Awaitable[object]]
 
 
-async def reserve(harness: Harness, owner: str = ME, name: str = "g", **more: Any) -> ReserveGroupAnswer:
+async def reserve(harness: Harness, owner: str = ME, name: str = "g", **more: Any) -> ReserveGroupResult:
     """Reserve a PodGroup."""
-    question = ReserveGroupQuestion(GroupRef("PodGroup", "ns", name), owner, explained=True, **more)
+    question = ReserveGroupRequest(GroupRef("PodGroup", "ns", name), owner, explained=True, **more)
     return await harness.service.reserve_group(question)
 
 
 async def bind(harness: Harness, owner: str = ME) -> list[BindOutcome | Reason]:
     """Bind the group, and return what became of each member."""
-    results = [each.result for each in (await harness.service.bind_group(BindGroupQuestion(GROUP, owner))).members]
+    results = [each.result for each in (await harness.service.bind_group(BindGroupRequest(GROUP, owner))).members]
     return [each.reason if isinstance(each, Failure) else each.outcome for each in results]
 
 
 async def release(harness: Harness, owner: str = ME, *, of_others: bool = False) -> int:
     """Release the group."""
-    return await harness.service.release_group(ReleaseGroupQuestion(GROUP, owner, of_others))
+    return await harness.service.release_group(ReleaseGroupRequest(GROUP, owner, of_others))
 
 
 async def refusal(call: Awaitable[object]) -> Reason:
@@ -143,10 +143,10 @@ async def test_a_member_is_never_bound_or_released_alone() -> None:
     """Not even by the owner of the hold, who knows the ids."""
     harness = await stage(pod_group(), *gang(2), room(2))
     held = (await reserve(harness)).reservations[0]
-    by_name = BindQuestion((harness.run(held.name), held.candidate), ME)
+    by_name = BindRequest((harness.run(held.name), held.candidate), ME)
     assert await refusal(harness.bind(held.id, owner=ME)) is Reason.MEMBER_OF_GROUP
     assert await refusal(harness.service.bind(by_name)) is Reason.MEMBER_OF_GROUP
-    assert await refusal(harness.service.release(ReleaseQuestion(held.id, ME))) is Reason.MEMBER_OF_GROUP
+    assert await refusal(harness.service.release(ReleaseRequest(held.id, ME))) is Reason.MEMBER_OF_GROUP
     assert await release(harness) == 2
 
 
@@ -176,8 +176,8 @@ async def test_a_hold_keeps_other_owners_out(ending: Step) -> None:
 @pytest.mark.parametrize("second", [ME, "user:other"])
 async def test_two_calls_at_once_make_one_hold(second: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """At whichever step of the first call the second one arrives, it renews that hold or is refused."""
-    monkeypatch.setattr("berth_server.placement.decide.steps.STEP_SECONDS", 0)
-    monkeypatch.setattr("berth_server.groups.ground.CHUNK", 1)
+    monkeypatch.setattr("berth_server.placement.context.steps.STEP_SECONDS", 0)
+    monkeypatch.setattr("berth_server.groups.algorithm.context.CHUNK", 1)
     harness = await stage(pod_group(minimum=3), *gang(3), room(3))
     for steps in count(1):
         first = asyncio.create_task(reserve(harness))
@@ -253,7 +253,7 @@ async def test_a_group_of_another_scheduler_is_planned_and_never_placed(first: s
     """Neither a caller nor the driver takes room for it."""
     members = [member_pod("a", schedulerName=first), member_pod("b", schedulerName="default-scheduler")]
     harness = await stage(pod_group(), *members, node_json("n", cpu="2"))
-    assert (await harness.service.plan_group(PlanGroupQuestion(GROUP))).outcome is GroupOutcome.FITS
+    assert (await harness.service.plan_group(PlanGroupRequest(GROUP))).outcome is GroupOutcome.FITS
     assert await refusal(reserve(harness)) is Reason.NOT_ELIGIBLE
     await harness.drive()
     await harness.advance(60)

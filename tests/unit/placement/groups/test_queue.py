@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from berth_server.placement.questions import BindGroupQuestion, GroupRef, ReserveGroupQuestion
+from berth_server.api.requests import BindGroupRequest, GroupRef, ReserveGroupRequest
 from berth_server.queue.key import PendingState
 from tests.builders import Json, pod, run
 from tests.group_objects import composite, member_pod, member_run, pod_group, stage
@@ -26,7 +26,7 @@ def room(count: int, name: str = "p1") -> Json:
 
 def state(harness: Harness, uid: str = G) -> PendingState | None:
     """Return where a key is."""
-    harness.core.reader.let_time_pass()
+    harness.core.reader.run_due_timers()
     return harness.core.queue.state_of(uid)
 
 
@@ -130,11 +130,11 @@ async def test_members_that_come_during_a_cycle_wait_for_its_end() -> None:
     harness = await stage(pod_group(minimum=2), *gang(2), room(3))
     (popped,) = await harness.service.pop(max_items=9, wait=0)
     group = GroupRef("PodGroup", "ns", "g")
-    await harness.service.reserve_group(ReserveGroupQuestion(group, "driver", attempt_id=popped.attempt_id))
+    await harness.service.reserve_group(ReserveGroupRequest(group, "driver", attempt_id=popped.attempt_id))
     harness.put(member_run("late"))
     harness.pump()
     assert state(harness) is PendingState.IN_FLIGHT
-    await harness.service.bind_group(BindGroupQuestion(group, "driver", popped.attempt_id))
+    await harness.service.bind_group(BindGroupRequest(group, "driver", popped.attempt_id))
     await harness.service.done(popped.attempt_id)
     assert len(harness.placements()) == 2
     await harness.drive()

@@ -4,7 +4,7 @@ from itertools import permutations
 
 import pytest
 
-from berth_server.placement.ports import RefusedError
+from berth_server.api.ports import RefusedError
 from tests.builders import Json, ago, pod
 from tests.group_objects import composite, member_run, pod_group, stage
 from tests.members import KINDS, Members
@@ -64,5 +64,5 @@ async def test_a_deleted_tree_leaves_no_key(steps: tuple[str, ...]) -> None:
         else:
             await harness.delete(*objects[step])
         harness.pump()
-        harness.core.reader.let_time_pass()
+        harness.core.reader.run_due_timers()
     assert not len(harness.core.queue)

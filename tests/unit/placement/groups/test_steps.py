@@ -7,9 +7,9 @@ from itertools import count
 
 import pytest
 
-from berth_server.placement.decide.steps import ShortSteps
-from berth_server.placement.failures import PlacementError
-from berth_server.placement.questions import BindGroupQuestion, ReserveGroupQuestion
+from berth_server.api.errors import PlacementError
+from berth_server.api.requests import BindGroupRequest, ReserveGroupRequest
+from berth_server.placement.context.steps import ShortSteps
 from tests.builders import run
 from tests.group_objects import RACK, member_run, pod_group, stage
 from tests.harness import Harness
@@ -28,7 +28,7 @@ async def _cancel(_: Harness) -> None:
 
 async def _bind(harness: Harness) -> None:
     with pytest.raises(PlacementError):
-        await harness.service.bind_group(BindGroupQuestion(GROUP, "me"))
+        await harness.service.bind_group(BindGroupRequest(GROUP, "me"))
 
 
 async def _new_place(harness: Harness) -> None:
@@ -53,7 +53,7 @@ EVENTS: dict[str, tuple[Event, int]] = {
 @pytest.mark.parametrize(("event", "want"), EVENTS.values(), ids=EVENTS)
 async def test_an_event_at_every_pause(event: Event, want: int, last: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """The gang fills its rack exactly. The event comes at the first pause, then at the second, and so on."""
-    monkeypatch.setattr("berth_server.groups.ground.CHUNK", 2)
+    monkeypatch.setattr("berth_server.groups.algorithm.context.CHUNK", 2)
     places = [*Runs().place("a", 2, rack="r1"), *Runs().place("b", 1 + last, rack="r1")]
     members = [member_run("g-0", requests={"runs": last}), *gang(3)[1:], member_run("last")]
     held_before = set()
@@ -95,7 +95,7 @@ async def _reserve_with(harness: Harness, event: Event, at: int, monkeypatch: py
 
     monkeypatch.setattr(ShortSteps, "__call__", pause)
     with suppress(asyncio.CancelledError):
-        await harness.service.reserve_group(ReserveGroupQuestion(GROUP, "me"))
+        await harness.service.reserve_group(ReserveGroupRequest(GROUP, "me"))
     return held
 
 
@@ -105,7 +105,7 @@ async def test_a_decision_that_outlasts_its_lease(monkeypatch: pytest.MonkeyPatc
 
     async def pause(_: object) -> bool:
         harness.clock.advance(20)
-        harness.core.reader.let_time_pass()
+        harness.core.reader.run_due_timers()
         return True
 
     monkeypatch.setattr(ShortSteps, "__call__", pause)
@@ -115,7 +115,7 @@ async def test_a_decision_that_outlasts_its_lease(monkeypatch: pytest.MonkeyPatc
 
 async def test_binds_that_outlast_their_lease(monkeypatch: pytest.MonkeyPatch) -> None:
     """The last members keep their room for as long as writes are answered."""
-    monkeypatch.setattr("berth_server.placement.bind.groups.AT_ONCE", 1)
+    monkeypatch.setattr("berth_server.placement.binding.group_binder.AT_ONCE", 1)
     harness = await stage(pod_group(minimum=8), *gang(8), room(8), held=True)
     await harness.driver.step(wait=0)
     for _ in range(8):

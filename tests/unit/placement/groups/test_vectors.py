@@ -9,7 +9,7 @@ import pytest
 from tests.builders import Json
 from tests.group_objects import RACK, composite, pod_group, stage
 from tests.members import KINDS, Members
-from tests.unit.placement.work.test_group_reporter import conditions, quiet
+from tests.unit.placement.status.test_group_reporter import conditions, quiet
 
 ZONE = "example.com/zone"
 Place = tuple[str, int, dict[str, str]]

@@ -9,7 +9,7 @@ from tests.group_objects import RACK, composite, member_pod, pod_group, stage
 from tests.harness import Harness
 from tests.pods import node_json
 from tests.unit.placement.groups.test_queue import gang, reasons, room
-from tests.unit.placement.work.test_group_reporter import LEAF, conditions
+from tests.unit.placement.status.test_group_reporter import LEAF, conditions
 
 
 async def after(harness: Harness, seconds: float) -> int:
@@ -80,7 +80,7 @@ async def test_a_runtime_pod_that_gets_its_node_joins_that_domain() -> None:
 async def test_every_change_can_be_counted_as_a_wake_up() -> None:
     """Groups wait for changes that no single item of their kind waits for."""
     for kind in (await stage()).kinds:
-        assert {*kind.WORDS.wakeups, *kind.WORDS.causes} == set(ChangeKind), kind.NAME
+        assert {*kind.MESSAGES.wakeups, *kind.MESSAGES.causes} == set(ChangeKind), kind.NAME
 
 
 @pytest.mark.parametrize("depth", [1, 1500], ids=["another priority", "a very long chain"])

@@ -7,22 +7,22 @@ from google.protobuf.duration_pb2 import Duration
 
 from berth.v1 import inspection_service_pb2 as inspection_pb
 from berth.v1 import placement_service_pb2 as pb
-from berth_server.objects.candidate import CandidateRef
-from berth_server.objects.selectors import EVERYTHING
-from berth_server.placement.answers import Failure
-from berth_server.placement.failures import Reason
-from berth_server.placement.questions import (
-    BindQuestion,
+from berth_server.api.errors import Reason
+from berth_server.api.requests import (
+    BindRequest,
     Consistency,
     ExistingItem,
-    FilterQuestion,
+    FilterRequest,
     HypotheticalItem,
-    PlanQuestion,
+    PlanRequest,
     ReadOptions,
-    ReleaseQuestion,
-    ReserveQuestion,
-    ScoreQuestion,
+    ReleaseRequest,
+    ReserveRequest,
+    ScoreRequest,
 )
+from berth_server.api.results import Failure
+from berth_server.objects.candidate import CandidateRef
+from berth_server.objects.selectors import EVERYTHING
 from berth_server.rpc.codec import decode, decode_inspection
 
 RUN: Any = {"run": {"name": "train"}}
@@ -84,7 +84,7 @@ def test_decodes_read_options(read: Any, want: ReadOptions) -> None:
 def test_decodes_a_filter() -> None:
     """All fields arrive; an absent page size is ten rows."""
     request = pb.FilterRequest(item=RUN, all_plugins=True, page_token=NEXT)
-    want = FilterQuestion(TRAIN, all_plugins=True, page_size=10, page_token=NEXT)
+    want = FilterRequest(TRAIN, all_plugins=True, page_size=10, page_token=NEXT)
     assert decode.filter_question(request, deadline=None) == want
     assert decode.filter_question(pb.FilterRequest(item=RUN, page_size=1000), deadline=None).page_size == 1000
 
@@ -92,7 +92,7 @@ def test_decodes_a_filter() -> None:
 def test_decodes_a_score() -> None:
     """Names keep their order and are looked at once."""
     request = pb.ScoreRequest(item=RUN, limit=3, candidates=["b", "a", "b"])
-    assert decode.score_question(request, deadline=None) == ScoreQuestion(TRAIN, limit=3, candidates=("b", "a"))
+    assert decode.score_question(request, deadline=None) == ScoreRequest(TRAIN, limit=3, candidates=("b", "a"))
     assert decode.score_question(pb.ScoreRequest(item=RUN), deadline=None).limit == 10
 
 
@@ -122,7 +122,7 @@ def test_decodes_a_hold(hold: Duration | None, want: float) -> None:
 def test_decodes_the_owner(identity: str, token: str, want: str) -> None:
     """The owner is who calls, told apart further by the token."""
     request = pb.PlanRequest(item=RUN_WITH_UID, owner_token=token, attempt_id="a1")
-    want_question = PlanQuestion(ExistingItem("Run", "default", "train", "u"), owner=want, attempt_id="a1")
+    want_question = PlanRequest(ExistingItem("Run", "default", "train", "u"), owner=want, attempt_id="a1")
     assert decode.plan_question(request, identity=identity, deadline=None) == want_question
 
 
@@ -136,7 +136,7 @@ def test_decodes_a_hypothetical_run_for_a_dry_run() -> None:
 def test_decodes_a_reserve() -> None:
     """All fields arrive; an absent hold is thirty seconds."""
     request = pb.ReserveRequest(item=RUN_WITH_UID, candidate=PY_1, profile="p", owner_token=NEXT)
-    want = ReserveQuestion(
+    want = ReserveRequest(
         ExistingItem("Run", "default", "train", "u"), CandidateRef("py-1", "c"), "unix/t", 30.0, "p", deadline=9.0
     )
     assert decode.reserve_question(request, identity="unix", deadline=9.0) == want
@@ -145,7 +145,7 @@ def test_decodes_a_reserve() -> None:
 def test_decodes_a_release() -> None:
     """A reservation is named by its id, and given back by its owner."""
     request = pb.ReleaseRequest(reservation_id="r", owner_token=NEXT)
-    assert decode.release_question(request, identity="local") == ReleaseQuestion("r", "local/t")
+    assert decode.release_question(request, identity="local") == ReleaseRequest("r", "local/t")
 
 
 @pytest.mark.parametrize(
@@ -162,7 +162,7 @@ def test_decodes_a_release() -> None:
 def test_decodes_a_bind(what: Any, want: Any) -> None:
     """What is bound is a reservation, or an item and a candidate."""
     request = pb.BindRequest(**what, attempt_id="a", owner_token=NEXT)
-    assert decode.bind_question(request, identity="unix", deadline=9.0) == BindQuestion(want, "unix/t", "a", 9.0)
+    assert decode.bind_question(request, identity="unix", deadline=9.0) == BindRequest(want, "unix/t", "a", 9.0)
 
 
 def test_a_wrong_plan_of_a_batch_fails_in_its_place() -> None:
@@ -172,7 +172,7 @@ def test_a_wrong_plan_of_a_batch_fails_in_its_place() -> None:
     request = pb.PlanBatchRequest(plans=[right, wrong, right])
     first, second, third = decode.plan_batch(request, identity="unix", deadline=9.0)
     assert (
-        first == third == PlanQuestion(ExistingItem("Run", "default", "train", "u"), "unix", ReadOptions(deadline=9.0))
+        first == third == PlanRequest(ExistingItem("Run", "default", "train", "u"), "unix", ReadOptions(deadline=9.0))
     )
     assert isinstance(second, Failure)
     assert (second.reason, second.metadata) == (Reason.UID_REQUIRED, {"field": "item.run.uid"})

@@ -6,10 +6,10 @@ from typing import Any
 import pytest
 from google.protobuf.json_format import MessageToDict
 
-from berth_server.framework.standing import AlreadyAssigned, Ineligible, IneligibleReason, Invalid, Violation
+from berth_server.api import results
+from berth_server.api.errors import Reason
+from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, IneligibleReason, Invalid, Violation
 from berth_server.objects.candidate import PoolKey
-from berth_server.placement import answers
-from berth_server.placement.failures import Reason
 from berth_server.rpc.codec import encode, encode_inspection
 from tests.fakes.placement_service import (
     EVALUATED_AT,
@@ -100,8 +100,8 @@ async def test_encodes_a_ranking() -> None:
 def test_nothing_chosen_is_unset() -> None:
     """No candidate is not a candidate without a name; what is always there is there, also when it is zero."""
     snapshot = make_snapshot(view_age=0.0)
-    nothing = answers.Diagnosis(0, 0, (), "")
-    response = encode.score_response(answers.ScoreAnswer(snapshot, PoolKey("Run", "", ""), nothing, None, ()))
+    nothing = results.Diagnosis(0, 0, (), "")
+    response = encode.score_response(results.ScoreResult(snapshot, PoolKey("Run", "", ""), nothing, None, ()))
     assert not response.HasField("chosen")
     assert response.HasField("pool")
     assert response.HasField("diagnosis")
@@ -110,27 +110,27 @@ def test_nothing_chosen_is_unset() -> None:
 
 def test_a_raw_score_saturates() -> None:
     """Raw scores are unbounded inside and int64 outside."""
-    scored = answers.ScoredCandidate(make_pod(1), 1, [answers.PluginScore("P", 2**70, 1, 1)])
-    response = encode.score_response(answers.ScoreAnswer(make_snapshot(), POOL, make_diagnosis(), None, [scored]))
+    scored = results.ScoredCandidate(make_pod(1), 1, [results.PluginScore("P", 2**70, 1, 1)])
+    response = encode.score_response(results.ScoreResult(make_snapshot(), POOL, make_diagnosis(), None, [scored]))
     assert response.rows[0].scores[0].raw == 2**63 - 1
 
 
 @pytest.mark.parametrize(
     ("result", "want"),
     [
-        pytest.param(answers.Reserved(make_reservation()), {"reserved": RESERVATION}, id="reserved"),
+        pytest.param(results.Reserved(make_reservation()), {"reserved": RESERVATION}, id="reserved"),
         pytest.param(
-            answers.AlreadyReserved(make_reservation()), {"alreadyReserved": RESERVATION}, id="already-reserved"
+            results.AlreadyReserved(make_reservation()), {"alreadyReserved": RESERVATION}, id="already-reserved"
         ),
-        pytest.param(answers.Fits(make_pod(1)), {"fits": {"candidate": POD_1}}, id="fits"),
+        pytest.param(results.Fits(make_pod(1)), {"fits": {"candidate": POD_1}}, id="fits"),
         pytest.param(
-            answers.Fits(make_pod(1), make_reservation(), "gang"),
+            results.Fits(make_pod(1), make_reservation(), "gang"),
             {"fits": {"candidate": POD_1, "reservation": RESERVATION, "group": "gang"}},
             id="fits-but",
         ),
-        pytest.param(answers.Unschedulable(), {"unschedulable": {}}, id="unschedulable"),
+        pytest.param(results.Unschedulable(), {"unschedulable": {}}, id="unschedulable"),
         pytest.param(
-            answers.Unschedulable(make_reservation(), "gang"),
+            results.Unschedulable(make_reservation(), "gang"),
             {"unschedulable": {"reservation": RESERVATION, "group": "gang"}},
             id="unschedulable-and",
         ),
@@ -157,17 +157,17 @@ def test_a_raw_score_saturates() -> None:
         pytest.param(Invalid([]), {"invalid": {}}, id="invalid-without-list"),
     ],
 )
-def test_encodes_every_outcome_of_a_plan(result: answers.PlanResult, want: dict[str, Any]) -> None:
+def test_encodes_every_outcome_of_a_plan(result: results.PlanOutcome, want: dict[str, Any]) -> None:
     """Each outcome sets its own arm of the oneof, also when it has nothing more to say."""
-    answer = answers.PlanAnswer(make_snapshot(), POOL, make_diagnosis(), result, [make_scored(1)])
+    answer = results.PlanResult(make_snapshot(), POOL, make_diagnosis(), result, [make_scored(1)])
     assert MessageToDict(encode.plan_response(answer)) == HEAD | {"best": [SCORED_1]} | want
 
 
-@pytest.mark.parametrize("state", answers.ReservationState)
-def test_encodes_every_state_of_a_reservation(state: answers.ReservationState) -> None:
+@pytest.mark.parametrize("state", results.ReservationState)
+def test_encodes_every_state_of_a_reservation(state: results.ReservationState) -> None:
     """The wire has a value for each state; only what is held has an end."""
-    result = answers.Reserved(make_reservation(state=state, held_until=None))
-    response = encode.plan_response(answers.PlanAnswer(make_snapshot(), POOL, make_diagnosis(), result))
+    result = results.Reserved(make_reservation(state=state, held_until=None))
+    response = encode.plan_response(results.PlanResult(make_snapshot(), POOL, make_diagnosis(), result))
     got = MessageToDict(response.reserved)
     assert got["state"] == f"RESERVATION_STATE_{state.value}"
     assert "heldUntil" not in got
@@ -176,14 +176,14 @@ def test_encodes_every_state_of_a_reservation(state: answers.ReservationState) -
 @pytest.mark.parametrize("why", IneligibleReason)
 def test_encodes_every_ineligibility(why: IneligibleReason) -> None:
     """The wire has a value for each reason."""
-    answer = answers.PlanAnswer(make_snapshot(), POOL, make_diagnosis(), Ineligible(why))
+    answer = results.PlanResult(make_snapshot(), POOL, make_diagnosis(), Ineligible(why))
     assert MessageToDict(encode.plan_response(answer))["ineligible"]["why"] == f"INELIGIBLE_REASON_{why.name}"
 
 
 async def test_encodes_a_batch() -> None:
     """One result for each plan, in order; a failure has what a unary call would have answered."""
-    fine = answers.PlanAnswer(make_snapshot(), POOL, make_diagnosis(), answers.Fits(make_pod(1)))
-    failure = answers.Failure(Reason.STALE_ITEM, "Another uid.", {"name": "train"})
+    fine = results.PlanResult(make_snapshot(), POOL, make_diagnosis(), results.Fits(make_pod(1)))
+    failure = results.Failure(Reason.STALE_ITEM, "Another uid.", {"name": "train"})
     want = {
         "results": [
             {"response": HEAD | {"fits": {"candidate": POD_1}}},
@@ -202,15 +202,15 @@ async def test_encodes_a_batch() -> None:
 
 def test_encodes_the_room_taken() -> None:
     """A reservation comes with what it was decided on."""
-    answer = answers.ReserveAnswer(make_snapshot(), make_reservation())
+    answer = results.ReserveResult(make_snapshot(), make_reservation())
     assert MessageToDict(encode.reserve_response(answer)) == {"snapshot": SNAPSHOT, "reservation": RESERVATION}
 
 
-@pytest.mark.parametrize("outcome", answers.BindOutcome)
-def test_encodes_an_assignment(outcome: answers.BindOutcome) -> None:
+@pytest.mark.parametrize("outcome", results.BindOutcome)
+def test_encodes_an_assignment(outcome: results.BindOutcome) -> None:
     """The wire has a value for each outcome."""
     want = {"outcome": f"BIND_OUTCOME_{outcome.value}", "candidate": POD_1, "resourceVersion": "43"}
-    assert MessageToDict(encode.bind_response(answers.BindAnswer(outcome, make_pod(1), 43))) == want
+    assert MessageToDict(encode.bind_response(results.BindResult(outcome, make_pod(1), 43))) == want
 
 
 async def test_encodes_reservations() -> None:
@@ -220,11 +220,11 @@ async def test_encodes_reservations() -> None:
     assert MessageToDict(encode_inspection.reservations_response(page)) == want
 
 
-@pytest.mark.parametrize("state", answers.PendingState)
-async def test_encodes_what_waits(state: answers.PendingState) -> None:
+@pytest.mark.parametrize("state", results.PendingState)
+async def test_encodes_what_waits(state: results.PendingState) -> None:
     """A key of the queue says where it stands and why; the wire has a value for each state."""
     page = await FakeService().list_pending(namespace="", page_size=1, page_token="")
-    response = encode_inspection.pending_response(answers.Page([replace(page.rows[0], state=state)], "more"))
+    response = encode_inspection.pending_response(results.Page([replace(page.rows[0], state=state)], "more"))
     want = {
         "item": {"namespace": "default", "name": "train", "uid": "run-uid"},
         "kind": "Run",
@@ -260,7 +260,7 @@ async def test_encodes_runs() -> None:
     }
     assert MessageToDict(encode_inspection.runs_response(page)) == want
     waiting = replace(page.rows[0], assigned=None, created_at=None)
-    row = encode_inspection.runs_response(answers.Page([waiting])).runs[0]
+    row = encode_inspection.runs_response(results.Page([waiting])).runs[0]
     assert not row.HasField("assigned")
     assert not row.HasField("created_at")
 
@@ -313,7 +313,7 @@ async def test_a_number_beyond_its_type_costs_nobody_the_answer(number: int) -> 
     """One odd Run is shown with the bound that its number is beyond, and the others as they are."""
     page = await FakeService().list_items(kind="Run", namespace="", phases=(), page_size=1, page_token="")
     row = page.rows[0]
-    response = encode_inspection.runs_response(answers.Page([row, replace(row, attempt=number)]))
+    response = encode_inspection.runs_response(results.Page([row, replace(row, attempt=number)]))
     assert [each.attempt for each in response.runs] == [1, 2**31 - 1 if number > 0 else -(2**31)]
 
 
@@ -329,7 +329,7 @@ async def test_encodes_pods() -> None:
         "priority": 7,
         "createdAt": "2026-03-01T12:00:00.250Z",
     }
-    assert MessageToDict(encode_inspection.pods_response(answers.Page([pod], "more"))) == {
+    assert MessageToDict(encode_inspection.pods_response(results.Page([pod], "more"))) == {
         "pods": [want],
         "nextPageToken": "more",
     }
@@ -338,5 +338,5 @@ async def test_encodes_pods() -> None:
 def test_encodes_what_is_not_judged() -> None:
     """A caveat says so in its first word."""
     diagnosis = replace(make_diagnosis(), caveats=("VolumeBinding (1 unbound claim)",))
-    answer = answers.PlanAnswer(make_snapshot(), POOL, diagnosis, answers.Fits(make_pod(1)))
+    answer = results.PlanResult(make_snapshot(), POOL, diagnosis, results.Fits(make_pod(1)))
     assert list(encode.plan_response(answer).diagnosis.caveats) == ["not_judged: VolumeBinding (1 unbound claim)"]

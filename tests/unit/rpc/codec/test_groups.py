@@ -4,17 +4,17 @@ import pytest
 from google.protobuf.json_format import MessageToDict, ParseDict
 
 from berth.v1 import group_service_pb2 as pb
-from berth_server.placement.failures import PlacementError, Reason
-from berth_server.placement.group_answers import (
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.group_results import (
     Counts,
-    DomainAnswer,
-    GroupAnswer,
+    DomainResult,
     GroupName,
     GroupOutcome,
-    MemberAnswer,
-    PlanGroupAnswer,
+    GroupResult,
+    MemberResult,
+    PlanGroupResult,
 )
-from berth_server.placement.questions import Consistency, ExistingItem, GroupRef, PlanGroupQuestion, ReadOptions
+from berth_server.api.requests import Consistency, ExistingItem, GroupRef, PlanGroupRequest, ReadOptions
 from berth_server.rpc.codec.decode_groups import plan_group_question
 from berth_server.rpc.codec.encode_groups import plan_group_response
 from tests.fakes.placement_service import make_diagnosis, make_pod, make_snapshot
@@ -37,7 +37,7 @@ def test_what_is_asked_about(what: dict[str, object], want: GroupRef | ExistingI
     """A group or a member, with all that names it."""
     request = ParseDict({**what, "read": {"profile": "p", "consistency": "CONSISTENCY_ANY"}}, pb.PlanGroupRequest())
     read = ReadOptions("p", consistency=Consistency.ANY, deadline=5.0)
-    assert plan_group_question(request, deadline=5.0) == PlanGroupQuestion(want, read)
+    assert plan_group_question(request, deadline=5.0) == PlanGroupRequest(want, read)
 
 
 @pytest.mark.parametrize(
@@ -62,7 +62,7 @@ def test_wrong_requests(what: dict[str, object], field: str) -> None:
 
 def test_a_tree_that_fits_in_part() -> None:
     """Every field of every level finds its place."""
-    leaf = GroupAnswer(
+    leaf = GroupResult(
         GroupName("PodGroup", "ml", "g", "u"),
         GroupOutcome.UNSCHEDULABLE,
         Counts(3, 1, 2, 0),
@@ -70,21 +70,21 @@ def test_a_tree_that_fits_in_part() -> None:
         "rack",
         "r1",
         [
-            DomainAnswer("r1", GroupOutcome.FITS, 2, score=0),
-            DomainAnswer("r2", GroupOutcome.HELD, 0, "x", "h", None, make_diagnosis(0)),
+            DomainResult("r1", GroupOutcome.FITS, 2, score=0),
+            DomainResult("r2", GroupOutcome.HELD, 0, "x", "h", None, make_diagnosis(0)),
         ],
         [
-            MemberAnswer("Run", "ml", "a", "ua", make_pod(1), scheduled=True, caveats=["VolumeBinding"]),
-            MemberAnswer("Run", "ml", "b", "ub", message="full", diagnosis=make_diagnosis(0)),
+            MemberResult("Run", "ml", "a", "ua", make_pod(1), scheduled=True, caveats=["VolumeBinding"]),
+            MemberResult("Run", "ml", "b", "ub", message="full", diagnosis=make_diagnosis(0)),
         ],
     )
-    root = GroupAnswer(
+    root = GroupResult(
         GroupName("CompositePodGroup", "ml", "c", "uc"),
         GroupOutcome.UNRESOLVABLE,
         Counts(2**40, 1, 2, 0),
         children=[leaf],
     )
-    answer = PlanGroupAnswer(make_snapshot(), GroupOutcome.UNRESOLVABLE, "Unresolvable", "too few", root)
+    answer = PlanGroupResult(make_snapshot(), GroupOutcome.UNRESOLVABLE, "Unresolvable", "too few", root)
     found = MessageToDict(plan_group_response(answer), preserving_proto_field_name=True)
     diagnosis = found["root"]["children"][0]["domains"][1].pop("diagnosis")
     assert diagnosis["message"] == "0/3 runtime pods: 3 InsufficientCapacity"
@@ -141,5 +141,5 @@ def test_every_outcome_has_its_number() -> None:
     names = {name.removeprefix("GROUP_OUTCOME_") for name in pb.GroupOutcome.keys()}  # noqa: SIM118 - no mapping
     assert names - {"UNSPECIFIED"} == {each.name for each in GroupOutcome}
     for each in GroupOutcome:
-        response = plan_group_response(PlanGroupAnswer(make_snapshot(), each))
+        response = plan_group_response(PlanGroupResult(make_snapshot(), each))
         assert pb.GroupOutcome.Name(response.outcome) == f"GROUP_OUTCOME_{each.name}"

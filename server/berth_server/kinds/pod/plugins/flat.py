@@ -8,15 +8,15 @@ from berth_server.state.view import Rows, View
 
 
 class Flat:
-    """A filter whose reasons say it all. `WORDS`: for each reason, what kube-scheduler writes in its messages."""
+    """A filter whose reasons say it all. `MESSAGES`: for each reason, what kube-scheduler writes in its messages."""
 
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
-    WORDS: ClassVar[tuple[str, ...]] = ()
+    MESSAGES: ClassVar[tuple[str, ...]] = ()
 
     def words(self, prepared: Any, view: View, row: int, code: int) -> tuple[str, ...]:
         """Return the reasons of one row as kube-scheduler counts them; NodeResourcesFit alone can give several."""
         del prepared, view, row
-        return (self.WORDS[code - 1],)
+        return (self.MESSAGES[code - 1],)
 
     def detail(self, prepared: Any, view: View, row: int, code: int) -> str:
         """Return the reasons in one line."""

@@ -13,14 +13,14 @@ from typing import Any, ClassVar
 import numpy as np
 
 from berth_server.framework.contracts import MAX_NODE_SCORE, Codes
-from berth_server.kinds.pod.plugins.cures import TARGETS
 from berth_server.kinds.pod.plugins.flat import Flat
+from berth_server.kinds.pod.plugins.hints import TARGETS
 from berth_server.kinds.pod.related import NAMESPACE, namespace_labels
 from berth_server.kinds.pod.spec import needs_of
-from berth_server.kinds.pod.terms import Affinities, Bearing, Role, Term
+from berth_server.kinds.pod.terms import Affinities, PlacedTerm, Term, TermRole
 from berth_server.objects.item import Item
 from berth_server.objects.selectors import EVERYTHING
-from berth_server.queue.events import Cures
+from berth_server.queue.events import QueueingHints
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
@@ -44,12 +44,12 @@ class InterPodAffinity(Flat):
     ROW_LOCAL: ClassVar[bool] = False
     DEFAULT_WEIGHT: ClassVar[int] = 2
     REASONS: ClassVar[tuple[str, ...]] = ("PodAffinity", "PodAntiAffinity", "ExistingPodAntiAffinity")
-    WORDS: ClassVar[tuple[str, ...]] = (
+    MESSAGES: ClassVar[tuple[str, ...]] = (
         "node(s) didn't match pod affinity rules",
         "node(s) didn't match pod anti-affinity rules",
         "node(s) didn't satisfy existing pods anti-affinity rules",
     )
-    CURES: ClassVar[Cures] = dict.fromkeys(REASONS, TARGETS)
+    HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, TARGETS)
 
     def prepare(self, item: Item, view: View) -> _Judged | None:
         """Find who matches the Pod's terms, and whose terms match the Pod."""
@@ -59,7 +59,7 @@ class InterPodAffinity(Flat):
             return None
         codes = np.zeros(len(view.columns), np.uint8)
         for bears, counts in bearing:
-            if bears.role is Role.REPELS:
+            if bears.role is TermRole.REPELS:
                 codes[_in_domains(bears.term.topology_key, counts, view)] = _EXISTING
         for term in own.repelled:
             codes[_in_domains(term.topology_key, _count((term,), view), view)] = _ANTI_AFFINITY
@@ -71,7 +71,7 @@ class InterPodAffinity(Flat):
         """The terms, and what the terms of others look at."""
         return needs_of(item).affinities, item.namespace, frozenset(item.labels.items())
 
-    def likeness(self, item: Item, view: View) -> Hashable:
+    def signature(self, item: Item, view: View) -> Hashable:
         """The same, if the Pod has terms or is selected by somebody's."""
         moot = needs_of(item).affinities == _NONE and not (view.bears_anywhere and _bearing(item, view))
         return None if moot else self.class_key(item)
@@ -102,24 +102,24 @@ class InterPodAffinity(Flat):
 _NONE = Affinities()
 
 
-def _bearing(item: Item, view: View) -> list[tuple[Bearing, Int64s]]:
+def _bearing(item: Item, view: View) -> list[tuple[PlacedTerm, Int64s]]:
     """Return the terms of Pods that are there which match this Pod, and how often each is on which row."""
     labels, namespace = item.labels, item.namespace
     around = namespace_labels(view, namespace)
 
     def bears(term: Any) -> bool:
-        return isinstance(term, Bearing) and term.term.matches(namespace, around, labels)
+        return isinstance(term, PlacedTerm) and term.term.matches(namespace, around, labels)
 
     return view.terms(bears, (namespace, frozenset(labels.items()), frozenset(around.items())))
 
 
-def _sums(own: Affinities, bearing: Iterable[tuple[Bearing, Int64s]], view: View) -> Int64s:
+def _sums(own: Affinities, bearing: Iterable[tuple[PlacedTerm, Int64s]], view: View) -> Int64s:
     sums = np.zeros(len(view.columns), np.int64)
     weighted = [(term, weight, _count((term,), view)) for weight, term in own.preferred]
     weighted += [
-        (bears.term, _HARD_WEIGHT if bears.role is Role.REQUIRES else bears.weight, counts)
+        (bears.term, _HARD_WEIGHT if bears.role is TermRole.REQUIRES else bears.weight, counts)
         for bears, counts in bearing
-        if bears.role is not Role.REPELS
+        if bears.role is not TermRole.REPELS
     ]
     for term, weight, counts in weighted:
         domains = view.domains(term.topology_key)

@@ -7,12 +7,12 @@ from typing import ClassVar
 import numpy as np
 
 from berth_server.framework.contracts import MAX_NODE_SCORE, Codes
-from berth_server.kinds.pod.plugins.cures import CHANGED
 from berth_server.kinds.pod.plugins.flat import Flat
+from berth_server.kinds.pod.plugins.hints import CHANGED
 from berth_server.kinds.pod.plugins.nodes import Mask, selected, term_rows
 from berth_server.kinds.pod.spec import needs_of
 from berth_server.objects.item import Item
-from berth_server.queue.events import Cures
+from berth_server.queue.events import QueueingHints
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
@@ -32,8 +32,8 @@ class NodeAffinity(Flat):
     SCALED: ClassVar[bool] = True
     DEFAULT_WEIGHT: ClassVar[int] = 2
     REASONS: ClassVar[tuple[str, ...]] = ("NodeAffinity",)
-    WORDS: ClassVar[tuple[str, ...]] = ("node(s) didn't match Pod's node affinity/selector",)
-    CURES: ClassVar[Cures] = {"NodeAffinity": CHANGED}
+    MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) didn't match Pod's node affinity/selector",)
+    HINTS: ClassVar[QueueingHints] = {"NodeAffinity": CHANGED}
 
     def prepare(self, item: Item, view: View) -> _Judged | None:
         """Match every term."""

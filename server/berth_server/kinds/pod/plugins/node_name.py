@@ -8,7 +8,7 @@ import numpy as np
 from berth_server.framework.contracts import Codes
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.objects.item import Item
-from berth_server.queue.events import ADDED, Cures
+from berth_server.queue.events import ADDED, QueueingHints
 from berth_server.state.view import Rows, View
 
 
@@ -19,8 +19,8 @@ class NodeName(Flat):
     ROW_LOCAL: ClassVar[bool] = True
     FIXED: ClassVar[bool] = True
     REASONS: ClassVar[tuple[str, ...]] = ("OtherNode",)
-    WORDS: ClassVar[tuple[str, ...]] = ("node(s) didn't match the requested node name",)
-    CURES: ClassVar[Cures] = {"OtherNode": frozenset({ADDED})}
+    MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) didn't match the requested node name",)
+    HINTS: ClassVar[QueueingHints] = {"OtherNode": frozenset({ADDED})}
 
     def prepare(self, item: Item, view: View) -> str | None:
         """Return the name, if there is one."""

@@ -6,12 +6,12 @@ from typing import ClassVar
 import numpy as np
 
 from berth_server.framework.contracts import Codes
-from berth_server.kinds.pod.plugins.cures import GONE
 from berth_server.kinds.pod.plugins.flat import Flat
+from berth_server.kinds.pod.plugins.hints import GONE
 from berth_server.kinds.pod.plugins.nodes import Mask
 from berth_server.kinds.pod.spec import HostPort, needs_of
 from berth_server.objects.item import Item
-from berth_server.queue.events import Cures
+from berth_server.queue.events import QueueingHints
 from berth_server.state.view import Rows, View
 
 
@@ -21,8 +21,8 @@ class NodePorts(Flat):
     NAME: ClassVar[str] = "NodePorts"
     ROW_LOCAL: ClassVar[bool] = False
     REASONS: ClassVar[tuple[str, ...]] = ("PortsTaken",)
-    WORDS: ClassVar[tuple[str, ...]] = ("node(s) didn't have free ports for the requested pod ports",)
-    CURES: ClassVar[Cures] = {"PortsTaken": GONE}
+    MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) didn't have free ports for the requested pod ports",)
+    HINTS: ClassVar[QueueingHints] = {"PortsTaken": GONE}
 
     def prepare(self, item: Item, view: View) -> Mask | None:
         """Find the Nodes on which a port is taken."""

@@ -7,8 +7,8 @@ from typing import ClassVar, Final
 import numpy as np
 
 from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Lack, Nearest
-from berth_server.kinds.pod.plugins.cures import ROOM
 from berth_server.kinds.pod.plugins.flat import Flat
+from berth_server.kinds.pod.plugins.hints import ROOM
 from berth_server.kinds.pod.plugins.shares import (
     Float64s,
     by_use,
@@ -21,7 +21,7 @@ from berth_server.kinds.pod.plugins.shares import (
 from berth_server.kinds.pod.requests import CPU, EPHEMERAL_STORAGE, MEMORY, PODS, written
 from berth_server.kinds.pod.spec import needs_of
 from berth_server.objects.item import Item, Requests
-from berth_server.queue.events import Cures
+from berth_server.queue.events import QueueingHints
 from berth_server.state.pool import Int64s, of_rows
 from berth_server.state.view import Rows, View
 
@@ -60,7 +60,7 @@ class NodeResourcesFit(Flat):
         "InsufficientEphemeralStorage",
         "InsufficientResource",
     )
-    CURES: ClassVar[Cures] = dict.fromkeys(REASONS, ROOM)
+    HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, ROOM)
 
     def __init__(self, scoringStrategy: str = LEAST) -> None:  # noqa: N803 -- an argument's name in a profile
         """`scoringStrategy`: as in kube-scheduler's NodeResourcesFitArgs, for cpu and memory of weight 1 each.

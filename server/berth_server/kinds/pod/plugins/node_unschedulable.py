@@ -7,13 +7,13 @@ import numpy as np
 
 from berth_server.framework.contracts import Codes
 from berth_server.kinds.pod.candidate import facts_of
-from berth_server.kinds.pod.plugins.cures import CHANGED, READABLE
 from berth_server.kinds.pod.plugins.flat import Flat
+from berth_server.kinds.pod.plugins.hints import CHANGED, READABLE
 from berth_server.kinds.pod.plugins.nodes import any_unschedulable, unschedulable
 from berth_server.kinds.pod.spec import needs_of
 from berth_server.kinds.pod.taints import UNSCHEDULABLE, tolerated
 from berth_server.objects.item import Item
-from berth_server.queue.events import Cures
+from berth_server.queue.events import QueueingHints
 from berth_server.state.view import Rows, View
 
 _INVALID, _UNSCHEDULABLE = 1, 2
@@ -26,8 +26,8 @@ class NodeUnschedulable(Flat):
     ROW_LOCAL: ClassVar[bool] = True
     FIXED: ClassVar[bool] = True
     REASONS: ClassVar[tuple[str, ...]] = ("InvalidNode", "NodeUnschedulable")
-    WORDS: ClassVar[tuple[str, ...]] = ("node(s) can't be read", "node(s) were unschedulable")
-    CURES: ClassVar[Cures] = {"InvalidNode": READABLE, "NodeUnschedulable": CHANGED}
+    MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) can't be read", "node(s) were unschedulable")
+    HINTS: ClassVar[QueueingHints] = {"InvalidNode": READABLE, "NodeUnschedulable": CHANGED}
 
     def prepare(self, item: Item, view: View) -> bool | None:
         """Return whether the Pod tolerates a cordon; None where no Node has anything to say."""

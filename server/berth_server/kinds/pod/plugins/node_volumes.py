@@ -10,13 +10,13 @@ from typing import ClassVar, Final
 import numpy as np
 
 from berth_server.framework.contracts import Codes
-from berth_server.kinds.pod.plugins.cures import VOLUMES
 from berth_server.kinds.pod.plugins.flat import Flat
+from berth_server.kinds.pod.plugins.hints import VOLUMES
 from berth_server.kinds.pod.plugins.nodes import Mask, any_term
 from berth_server.kinds.pod.related import VolumeFacts, attach_limits, is_missing, volume_of
 from berth_server.kinds.pod.spec import ClaimUse, needs_of
 from berth_server.objects.item import Item
-from berth_server.queue.events import Cures
+from berth_server.queue.events import QueueingHints
 from berth_server.state.view import Rows, View
 
 _LIMIT, _MISSING, _AFFINITY, _ZONE = 1, 2, 3, 4
@@ -32,13 +32,13 @@ class NodeVolumes(Flat):
     NAME: ClassVar[str] = "NodeVolumes"
     ROW_LOCAL: ClassVar[bool] = False
     REASONS: ClassVar[tuple[str, ...]] = ("TooManyVolumes", "ClaimNotFound", "VolumeNodeAffinity", "VolumeZone")
-    WORDS: ClassVar[tuple[str, ...]] = (
+    MESSAGES: ClassVar[tuple[str, ...]] = (
         "node(s) exceed max volume count",
         "persistentvolumeclaim not found",
         "node(s) didn't match PersistentVolume's node affinity",
         "node(s) had no available volume zone",
     )
-    CURES: ClassVar[Cures] = dict.fromkeys(REASONS, VOLUMES)
+    HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, VOLUMES)
 
     def prepare(self, item: Item, view: View) -> Codes | None:
         """Judge all Nodes."""

@@ -12,13 +12,13 @@ from typing import ClassVar
 import numpy as np
 
 from berth_server.framework.contracts import MAX_NODE_SCORE, Codes
-from berth_server.kinds.pod.plugins.cures import CHANGED, TARGETS
 from berth_server.kinds.pod.plugins.flat import Flat
+from berth_server.kinds.pod.plugins.hints import CHANGED, TARGETS
 from berth_server.kinds.pod.plugins.nodes import Mask, selected, tolerated
 from berth_server.kinds.pod.spec import PodNeeds, needs_of
 from berth_server.kinds.pod.terms import HOSTNAME, Spread
 from berth_server.objects.item import Item
-from berth_server.queue.events import Cures
+from berth_server.queue.events import QueueingHints
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
@@ -43,8 +43,8 @@ class PodTopologySpread(Flat):
     ROW_LOCAL: ClassVar[bool] = False
     DEFAULT_WEIGHT: ClassVar[int] = 2
     REASONS: ClassVar[tuple[str, ...]] = ("MissingTopologyLabel", "TopologySpread")
-    WORDS: ClassVar[tuple[str, ...]] = (f"{_WORDS} (missing required label)", _WORDS)
-    CURES: ClassVar[Cures] = {"MissingTopologyLabel": CHANGED, "TopologySpread": TARGETS}
+    MESSAGES: ClassVar[tuple[str, ...]] = (f"{_WORDS} (missing required label)", _WORDS)
+    HINTS: ClassVar[QueueingHints] = {"MissingTopologyLabel": CHANGED, "TopologySpread": TARGETS}
 
     def prepare(self, item: Item, view: View) -> _Spreading | None:
         """Count the matching Pods of every constraint."""

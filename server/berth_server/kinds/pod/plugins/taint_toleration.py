@@ -7,14 +7,14 @@ from typing import ClassVar
 import numpy as np
 
 from berth_server.framework.contracts import MAX_NODE_SCORE, Codes
-from berth_server.kinds.pod.plugins.cures import CHANGED
 from berth_server.kinds.pod.plugins.flat import Flat
+from berth_server.kinds.pod.plugins.hints import CHANGED
 from berth_server.kinds.pod.plugins.nodes import Mask, by_taints
 from berth_server.kinds.pod.plugins.nodes import tolerated as tolerated_rows
 from berth_server.kinds.pod.spec import needs_of
 from berth_server.kinds.pod.taints import PREFER_NO_SCHEDULE, Taint, Toleration, first_untolerated, tolerated
 from berth_server.objects.item import Item
-from berth_server.queue.events import Cures
+from berth_server.queue.events import QueueingHints
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
@@ -37,8 +37,8 @@ class TaintToleration(Flat):
     SCALED: ClassVar[bool] = True
     DEFAULT_WEIGHT: ClassVar[int] = 3
     REASONS: ClassVar[tuple[str, ...]] = ("UntoleratedTaint",)
-    WORDS: ClassVar[tuple[str, ...]] = ("node(s) had untolerated taint(s)",)
-    CURES: ClassVar[Cures] = {"UntoleratedTaint": CHANGED}
+    MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) had untolerated taint(s)",)
+    HINTS: ClassVar[QueueingHints] = {"UntoleratedTaint": CHANGED}
 
     def prepare(self, item: Item, view: View) -> _Judged:
         """Judge every distinct list of taints."""

@@ -11,7 +11,7 @@ import numpy as np
 from berth_server.framework.contracts import Codes, Nearest
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
-from berth_server.queue.events import ADDED, Cure, Cures, Scope
+from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
 from berth_server.state.view import Rows, View
 
 
@@ -23,8 +23,8 @@ class ExistingRunAntiAffinity:
     ROW_LOCAL: ClassVar[bool] = False
     REASONS: ClassVar[tuple[str, ...]] = ("ExistingRunAntiAffinity",)
 
-    CURES: ClassVar[Cures] = {
-        "ExistingRunAntiAffinity": frozenset({ADDED, Cure(ChangeKind.TARGET_REMOVED, Scope.NAMESPACE)})
+    HINTS: ClassVar[QueueingHints] = {
+        "ExistingRunAntiAffinity": frozenset({ADDED, QueueingHint(ChangeKind.TARGET_REMOVED, Scope.NAMESPACE)})
     }
 
     def prepare(self, item: Item, view: View) -> Rows | None:
@@ -39,7 +39,7 @@ class ExistingRunAntiAffinity:
         """The labels."""
         return frozenset(item.labels.items())
 
-    def likeness(self, item: Item, view: View) -> Hashable:
+    def signature(self, item: Item, view: View) -> Hashable:
         """The labels, if they are selected by somebody's terms."""
         return None if self.prepare(item, view) is None else self.class_key(item)
 

@@ -63,7 +63,7 @@ class LeastLoaded:
         return prepared.masked(rows, feasible)
 
     def measure_row(self, prepared: LoadOrder, view: View, row: int, code: int) -> Sequence[float]:
-        """See RowLeading."""
+        """See RowArgmaxScore."""
         del view
         return prepared.masked_row(row, feasible=not code)
 

@@ -17,7 +17,7 @@ from berth_server.kinds.run.spec import parsed
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
 from berth_server.objects.selectors import Selector
-from berth_server.queue.events import ADDED, Cure, Cures, Scope
+from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
 from berth_server.state.view import Rows, View
 
 _AFFINITY, _ANTI_AFFINITY = 1, 2
@@ -41,10 +41,10 @@ class RunAffinity:
     ROW_LOCAL: ClassVar[bool] = False
     REASONS: ClassVar[tuple[str, ...]] = ("UnsatisfiedRunAffinity", "UnsatisfiedRunAntiAffinity")
 
-    CURES: ClassVar[Cures] = {
+    HINTS: ClassVar[QueueingHints] = {
         # Targets come and go with their Pods, too, in any pool of the namespace: the last one to go allows seeding.
         "UnsatisfiedRunAffinity": frozenset(
-            Cure(kind, Scope.NAMESPACE)
+            QueueingHint(kind, Scope.NAMESPACE)
             for kind in (
                 ChangeKind.TARGET_ADDED,
                 ChangeKind.TARGET_REMOVED,
@@ -52,7 +52,7 @@ class RunAffinity:
                 ChangeKind.CANDIDATE_REMOVED,
             )
         ),
-        "UnsatisfiedRunAntiAffinity": frozenset({ADDED, Cure(ChangeKind.TARGET_REMOVED, Scope.NAMESPACE)}),
+        "UnsatisfiedRunAntiAffinity": frozenset({ADDED, QueueingHint(ChangeKind.TARGET_REMOVED, Scope.NAMESPACE)}),
     }
 
     def prepare(self, item: Item, view: View) -> _Terms | None:

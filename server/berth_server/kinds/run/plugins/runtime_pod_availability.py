@@ -10,17 +10,17 @@ import numpy as np
 from msgspec import Struct
 
 from berth_server.framework.contracts import Codes, Lack, Nearest
-from berth_server.kinds.run.words import UNAVAILABLE, Availability
+from berth_server.kinds.run.messages import UNAVAILABLE, Availability
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import amount
-from berth_server.queue.events import ADDED, Cure, Cures, Scope
+from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
 from berth_server.state.pool import of_rows
 from berth_server.state.view import Rows, View
 
 _NOT_ADVERTISED = len(Availability)
 _INSUFFICIENT = _NOT_ADVERTISED + 1
-_CAPACITY = Cure(ChangeKind.CANDIDATE_CAPACITY, Scope.POOL)
+_CAPACITY = QueueingHint(ChangeKind.CANDIDATE_CAPACITY, Scope.POOL)
 
 
 class _Wanted(Struct, frozen=True):
@@ -42,10 +42,10 @@ class RuntimePodAvailability:
         "InsufficientCapacity",
     )
 
-    CURES: ClassVar[Cures] = {
-        **dict.fromkeys(REASONS[:5], frozenset({ADDED, Cure(ChangeKind.CANDIDATE_AVAILABLE, Scope.POOL)})),
+    HINTS: ClassVar[QueueingHints] = {
+        **dict.fromkeys(REASONS[:5], frozenset({ADDED, QueueingHint(ChangeKind.CANDIDATE_AVAILABLE, Scope.POOL)})),
         "ResourceNotAdvertised": frozenset({ADDED, _CAPACITY}),
-        "InsufficientCapacity": frozenset({ADDED, _CAPACITY, Cure(ChangeKind.CAPACITY_RELEASED, Scope.POOL)}),
+        "InsufficientCapacity": frozenset({ADDED, _CAPACITY, QueueingHint(ChangeKind.CAPACITY_RELEASED, Scope.POOL)}),
     }
 
     def prepare(self, item: Item, view: View) -> _Wanted:

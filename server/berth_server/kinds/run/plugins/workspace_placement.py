@@ -12,7 +12,7 @@ from berth_server.kinds.run.spec import parsed
 from berth_server.kinds.run.workspace import Workspace
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
-from berth_server.queue.events import Cure, Cures, Scope
+from berth_server.queue.events import QueueingHint, QueueingHints, Scope
 from berth_server.state.view import Rows, View
 
 _MISMATCH, _LOST, _PINNED, _NOT_FOUND, _PENDING = range(1, 6)
@@ -46,11 +46,11 @@ class WorkspacePlacement:
         "WorkspacePending",
     )
 
-    CURES: ClassVar[Cures] = dict.fromkeys(
+    HINTS: ClassVar[QueueingHints] = dict.fromkeys(
         REASONS,
         # A Pod may come or go in another pool of the namespace and still be the one that the workspace is bound to.
         frozenset(
-            Cure(kind, Scope.NAMESPACE)
+            QueueingHint(kind, Scope.NAMESPACE)
             for kind in (ChangeKind.RELATED_CHANGED, ChangeKind.CANDIDATE_ADDED, ChangeKind.CANDIDATE_REMOVED)
         ),
     )

@@ -244,7 +244,7 @@ def test_details(others: list[Item], affinity: Json | None, want: str) -> None:
 @pytest.mark.parametrize("plugin", ["RunAffinity", "ExistingRunAntiAffinity", "PreferredRunAffinity"])
 def test_silent_without_anything_to_say(plugin: str) -> None:
     """A Run without terms, among Runs without terms, keeps every affinity plugin out of its cycle."""
-    assert plugin in {silent.NAME for silent in cycle_with(web(), labels=WEB).speakers.silent}
+    assert plugin in {silent.NAME for silent in cycle_with(web(), labels=WEB).cycle_state.silent}
 
 
 # --- preferred affinity --------------------------------------------------------------------------------------------

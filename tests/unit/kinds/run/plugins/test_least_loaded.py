@@ -101,7 +101,7 @@ def test_use_beyond_measure_is_shown_as_it_can_be() -> None:
 def test_it_leads_alone() -> None:
     """Where it alone scores it names the best row without ranking; that is the row that ranks best."""
     cycle = cycle_of(state_of(candidate("p1"), candidate("p2"), item("o", on="p1")), item("judged"))
-    leading = cycle.speakers.leading
+    leading = cycle.cycle_state.leading
     assert leading is not None
     assert isinstance(leading[0], LeastLoaded)
     assert cycle.choose() == cycle.score(np.arange(2)).best() == 1
@@ -109,4 +109,4 @@ def test_it_leads_alone() -> None:
 
 def test_an_empty_pool_has_no_load() -> None:
     """Nothing to compare: it is left out."""
-    assert cycle_of(state_of(), item("judged")).speakers.leading is None
+    assert cycle_of(state_of(), item("judged")).cycle_state.leading is None

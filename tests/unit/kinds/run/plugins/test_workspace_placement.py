@@ -73,7 +73,7 @@ def test_a_workspace_that_is_not_bound(found: Related | None, want: str, unbound
 
 def test_without_a_workspace_it_is_silent() -> None:
     """A Run that names none is not asked about."""
-    assert "WorkspacePlacement" in {plugin.NAME for plugin in cycle_with(workspace(), name=None).speakers.silent}
+    assert "WorkspacePlacement" in {plugin.NAME for plugin in cycle_with(workspace(), name=None).cycle_state.silent}
 
 
 @pytest.mark.parametrize(

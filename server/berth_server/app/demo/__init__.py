@@ -1,0 +1,1 @@
+"""The living example: simulated workers and kubelets, and the console of `--show`."""

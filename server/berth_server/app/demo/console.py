@@ -1,0 +1,246 @@
+"""What `--show` prints for a person at a terminal: where everything is, who waits and why, and a line to paste.
+
+It asks as any caller would and changes nothing.
+"""
+
+import asyncio
+import json
+import os
+import shutil
+import sys
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from berth_server.api import results
+from berth_server.api.group_results import GroupSummary
+from berth_server.api.requests import ExistingItem, PlanRequest
+from berth_server.app.demo.amounts import use_of
+from berth_server.app.demo.console_groups import roots, started, waiting_row
+from berth_server.app.demo.layout import WIDTH, paragraph, some, table
+from berth_server.app.wiring import Parts
+from berth_server.config.addresses import ListenAddress, TcpAddress
+from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Invalid
+from berth_server.kinds.pod.candidate import facts_of
+from berth_server.kinds.pod.objects import POD
+from berth_server.kinds.run.objects import RUN
+
+TICK_SECONDS: Final = 1.0
+QUIET_SECONDS: Final = 0.05
+QUIET_LIMIT: Final = 10.0
+"""A busy cluster may never be quiet; then it is shown as it is."""
+ROWS: Final = 60
+PAGE: Final = 1000
+READER: Final = "console"
+_WHERE_OR_WHY: Final = "WHERE IT WOULD GO, OR WHY IT WAITS"
+_OVER: Final = frozenset({"Succeeded", "Failed", "Timeout", "Cancelled"})
+
+Items = Sequence[results.ItemSummary]
+_HEADS: Final = {RUN: ("RUNTIME POD", "RUNS", "RUN"), POD: ("NODE", "PODS", "POD")}
+"""Kind -> what its candidates, many of its items, and one of them are called in a table."""
+
+
+def say(line: str) -> None:
+    """Print a line at once, also into a pipe."""
+    print(line, flush=True)  # noqa: T201 -- this is what --show is for
+
+
+class Console:
+    """Prints through `out`. Start it once."""
+
+    def __init__(self, parts: Parts, addresses: Sequence[ListenAddress], out: Callable[[str], None] = say) -> None:
+        self._parts = parts
+        self._service = parts.service
+        self._addresses = addresses
+        self._out = out
+
+    async def run(self, *, driven: bool) -> None:
+        """Print the whole picture once it is quiet, then, where the cluster lives, a line or two at each change.
+
+        `driven`: keys are taken from the queue. If not, each waiting Run is told where it would go.
+        """
+        if driven:
+            await self._quiet()
+        items, groups = await self._items(), await roots(self._service)
+        await self._picture(items, groups, driven=driven)
+        while self._parts.play is not None:
+            await asyncio.sleep(TICK_SECONDS)
+            before, items = items, await self._items()
+            groups_before, groups = groups, await roots(self._service)
+            clock = time.strftime("%H:%M:%S")
+            for line in (*news(before, items, clock), *(f"{clock}  {each}" for each in started(groups_before, groups))):
+                self._out(line)
+
+    async def _quiet(self) -> None:
+        """Wait until nothing is left to be tried at once."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(QUIET_LIMIT):
+                while self._busy():  # noqa: ASYNC110 -- being quiet is no event of anybody
+                    await asyncio.sleep(QUIET_SECONDS)
+
+    def _busy(self) -> bool:
+        counts = self._service.work.counts()
+        return bool(counts["active"] or counts["in_flight"] or len(self._service.core.reservations))
+
+    async def _items(self) -> Items:
+        found: list[results.ItemSummary] = []
+        for kind in self._service.core.kinds:
+            token, more = "", True
+            while more:
+                page = await self._service.inspector.list_items(
+                    kind=kind.NAME, namespace="", phases=(), page_size=PAGE, page_token=token
+                )
+                found.extend(page.rows)
+                token = page.next_page_token
+                more = bool(token)
+        return found
+
+    # --- the picture ----------------------------------------------------------------------------------------------
+
+    async def _picture(self, items: Items, groups: Sequence[GroupSummary], *, driven: bool) -> None:
+        self._out(f"\n{paragraph(f'Berth serves {self._parts.origin}')}\n")
+        for kind in self._service.core.kinds:
+            await self._picture_of(kind.NAME, [item for item in items if item.kind == kind.NAME], driven=driven)
+        trees = [each for each in groups if each.pending]
+        rows = [await waiting_row(self._service, each) for each in trees[:ROWS]]
+        self._table(("WAITING GROUP", "MEMBERS", _WHERE_OR_WHY), rows, left_out=len(trees) - len(rows))
+        runs = [item for item in items if item.kind == RUN] or items
+        waiting = [item for item in runs if item.phase == "Pending"]
+        if runs:
+            self._out(self._invitation((waiting or runs)[0], waits=bool(waiting)))
+
+    async def _picture_of(self, kind: str, items: Items, *, driven: bool) -> None:
+        candidate, many, one = _HEADS[kind]
+        rows, total = await self._placements(kind, items)
+        self._table((candidate, "USE", many), rows, left_out=total - len(rows), widest=60)
+        waiting = [item for item in items if item.phase == "Pending" and item.assigned is None]
+        # Pods of other schedulers wait, too, whoever takes keys here.
+        why = "WHY IT WAITS" if driven and kind == RUN else _WHERE_OR_WHY
+        verdicts = [(_key(item), await self._verdict(item)) for item in waiting[:ROWS]]
+        self._table((f"WAITING {one}", why), verdicts, left_out=len(waiting) - len(verdicts))
+        failed = [(_key(item), item.message) for item in items if item.phase == "Failed" and item.message]
+        self._table((f"FAILED {one}", "WHY"), failed[:ROWS], left_out=len(failed) - ROWS)
+
+    async def _placements(self, kind: str, items: Items) -> tuple[list[tuple[str, str, Sequence[str] | str]], int]:
+        """Return a row for each of the first candidates, and how many there are."""
+        page = await self._service.inspector.list_candidates(
+            kind=kind, namespace="", pool="", page_size=ROWS, page_token=""
+        )
+        there: dict[tuple[str, str], list[str]] = {}
+        for item in items:
+            if item.assigned is not None:
+                place = item.pool.namespace, item.assigned.name
+                there.setdefault(place, []).append(item.name if item.pool.namespace else _key(item))
+        rows: list[tuple[str, str, Sequence[str] | str]] = []
+        for row in page.rows:
+            namespace, name = row.pool.namespace, row.candidate.name
+            names = there.get((namespace, name), [])
+            rows.append(
+                (f"{namespace}/{name}" if namespace else name, use_of(row), [*self._remarks(row), *names] or "-")
+            )
+        candidates = self._service.core.state.candidates.values()
+        return rows, sum(each.pool.kind == kind for each in candidates)
+
+    def _remarks(self, row: results.CandidateSummary) -> Iterator[str]:
+        """Yield what keeps a candidate from taking more."""
+        if row.reason:
+            yield f"({row.reason})"
+        candidate = self._service.core.state.candidates.get(row.candidate.uid)
+        if candidate is not None and row.pool.kind == POD and facts_of(candidate).unschedulable:
+            yield "(cordoned)"
+        if row.overcommitted:
+            yield "(overcommitted)"
+
+    async def _verdict(self, item: results.ItemSummary) -> str:
+        request = PlanRequest(ExistingItem(item.kind, item.namespace, item.name, item.uid), READER, dry_run=True)
+        answer = await self._service.plan(request)
+        match answer.result:
+            case results.Fits(candidate=candidate, group=group):
+                caveats = answer.diagnosis.caveats
+                where = f"waits with its group {group}" if group else f"would go to {candidate.name}"
+                return self._held_back(item) + where + (f" (not judged: {', '.join(caveats)})" if caveats else "")
+            case results.Unschedulable():
+                return answer.diagnosis.message
+            case Ineligible(why=why, detail=detail, until=until):
+                return f"{why.value}: {detail}" + (f" until {until:%H:%M:%S} UTC" if until is not None else "")
+            case Invalid(violations=violations):
+                return f"{violations[0].reason}: {violations[0].message}"
+            case AlreadyAssigned(candidate=candidate):
+                return f"on {candidate.name}"
+            case _:
+                return ""
+
+    def _held_back(self, item: results.ItemSummary) -> str:
+        """Say what keeps an item from being placed where it would go; empty: nothing does."""
+        core = self._service.core
+        why = core.ineligibility(core.state.items[item.uid])
+        return f"{why.why.value}: " if isinstance(why, Ineligible) else ""
+
+    def _invitation(self, item: results.ItemSummary, *, waits: bool) -> str:
+        command, missing = _grpcurl()
+        ask = json.dumps(
+            {"item": {item.kind.lower(): {"namespace": item.namespace, "name": item.name}}}, separators=(",", ":")
+        )
+        why = f"Ask why {_key(item)} waits" if waits else f"Ask what is best for {_key(item)}"
+        hint = "  (grpcurl is not installed; in a checkout, `make grpcurl` puts it into .venv/bin)\n" if missing else ""
+        return (
+            f"{why}. Ctrl-C ends the server.\n{hint}\n"
+            f"  {command} -plaintext -d '{ask}' \\\n"
+            f"    {self._target()} berth.v1.PlacementService/Score\n"
+        )
+
+    def _target(self) -> str:
+        for address in self._addresses:
+            if isinstance(address, TcpAddress):
+                return str(address)
+        return str(self._addresses[0])
+
+    def _table(
+        self, head: Sequence[str], rows: Sequence[Sequence[str | Sequence[str]]], *, left_out: int, widest: int = 40
+    ) -> None:
+        if not rows:
+            return
+        for line in table(head, rows, widest=widest):
+            self._out(line)
+        self._out(f"and {left_out} more\n" if left_out > 0 else "")
+
+
+def news(before: Items, after: Items, clock: str) -> Iterator[str]:
+    """Yield what changed between two looks: how many items are where, who was placed, who ended. Else nothing."""
+    known = {item.uid: item for item in before}
+    changed = [item for item in after if item.uid not in known or known[item.uid].phase != item.phase]
+    if not changed and len(before) == len(after):
+        return
+    phases = Counter("over" if item.phase in _OVER else item.phase for item in after)
+    running = phases.total() - phases["Pending"] - phases["Scheduled"] - phases["over"]
+    yield (
+        f"{clock} {phases['Pending']:4} waiting {phases['Scheduled']:4} starting {running:4} running"
+        f" {phases['over']:4} over"
+    )
+    placed = [
+        f"{_key(item)} on {item.assigned.name}" for item in changed if item.assigned and _waited(known.get(item.uid))
+    ]
+    over = [_key(item) for item in changed if item.phase in _OVER]
+    for what, names in (("placed", placed), ("over", over)):
+        if names:
+            head = f"{'':{len(clock)}}  {what}: "
+            yield head + some(names, WIDTH - len(head))
+
+
+def _waited(item: results.ItemSummary | None) -> bool:
+    return item is None or item.assigned is None
+
+
+def _key(item: results.ItemSummary) -> str:
+    return f"{item.namespace}/{item.name}"
+
+
+def _grpcurl() -> tuple[str, bool]:
+    """Return how grpcurl is called here, and whether it is missing. The environment's own comes first."""
+    own = Path(sys.executable).parent / "grpcurl"
+    if os.access(own, os.X_OK):
+        return (str(own.relative_to(Path.cwd())) if own.is_relative_to(Path.cwd()) else str(own)), False
+    return "grpcurl", shutil.which("grpcurl") is None

@@ -1,0 +1,50 @@
+"""What `--show` says about trees of groups: which ones wait and why, and when one starts. It must not print."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from typing import Final
+
+from berth_server.api.errors import PlacementError
+from berth_server.api.group_results import GroupOutcome, GroupState, GroupSummary
+from berth_server.api.requests import GroupRef, PlanGroupRequest
+from berth_server.objects.group import POD_GROUP
+from berth_server.placement.service import PlacementService
+
+_PAGE: Final = 1000
+
+
+async def roots(service: PlacementService) -> list[GroupSummary]:
+    """List the root of every tree; none if the server follows no groups."""
+    found: list[GroupSummary] = []
+    token, more = "", POD_GROUP in service.core.kinds.followed
+    while more:
+        page = await service.inspector.list_groups(namespace="", page_size=_PAGE, page_token=token)
+        found += [row for row in page.rows if not row.group.parent]
+        token, more = page.next_page_token, bool(page.next_page_token)
+    return found
+
+
+async def waiting_row(service: PlacementService, row: GroupSummary) -> tuple[str, str, str]:
+    """Return the name of a tree, how many of its members wait, and where it would go or what it lacks."""
+    group, verdict = row.group, ""
+    with suppress(PlacementError):  # deleted since it was listed
+        plan = await service.plan_group(PlanGroupRequest(GroupRef(group.kind, group.namespace, group.name)))
+        root, verdict = plan.root, plan.message
+        if root is not None and root.nearest_miss is not None:
+            verdict = root.nearest_miss.message
+        elif root is not None and plan.outcome is GroupOutcome.FITS:
+            verdict = f"would go to {root.domain}" if root.domain else "would fit"
+    return _key(row), str(row.pending), verdict
+
+
+def started(before: Sequence[GroupSummary], after: Sequence[GroupSummary]) -> Iterator[str]:
+    """Yield a sentence for each tree that got its minimum between two looks."""
+    had_it = {row.group.uid for row in before if row.state is GroupState.SCHEDULED}
+    for row in after:
+        if row.state is GroupState.SCHEDULED and row.group.uid not in had_it:
+            members = row.assigned + row.reserved + row.pending
+            yield f"group {_key(row)} starts with {row.assigned} of {members} members"
+
+
+def _key(row: GroupSummary) -> str:
+    return f"{row.group.namespace}/{row.group.name}"

@@ -1,0 +1,90 @@
+"""Changes to the cluster of an embedded server, for `berth.testing`. Each returns when the server has reacted."""
+
+import asyncio
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any, Final
+
+import msgspec
+
+from berth_server.api.ports import KubeError, ObjectRef
+from berth_server.kube.memory.store import EmbeddedStore
+from berth_server.kube.scheme import Scheme
+from berth_server.objects.decode import DecodeError
+from berth_server.placement.service import PlacementService
+
+Manifest = Mapping[str, Any]
+_POLL_SECONDS: Final = 0.01
+
+
+class EmbeddedCluster:
+    """Belongs to the server's event loop. Raises ValueError where an API server would refuse."""
+
+    def __init__(self, target: str, service: PlacementService, *, driver: bool) -> None:
+        core = service.core
+        assert isinstance(core.store, EmbeddedStore)
+        self.target = target
+        self._service = service
+        self._store = core.store
+        self._scheme = Scheme(core.kinds.followed, core.kinds.decoder)
+        self._driver = driver
+
+    async def get(self, manifest: Manifest) -> dict[str, Any]:
+        """Return the stored object of the same kind, namespace and name."""
+        with _refusals():
+            return self._store.get(self._ref(manifest))
+
+    async def create(self, manifest: Manifest) -> None:
+        """Store an object with its status."""
+        ref = self._ref(manifest)
+        whole = {**manifest, "metadata": {**manifest["metadata"], "namespace": ref.namespace}}
+        with _refusals():
+            self._scheme.decoder.decode(ref.kind, msgspec.json.encode(whole))
+            self._store.load([whole])
+        await self._reacted(ref.kind, self._store.version)
+
+    async def patch_status(self, manifest: Manifest, status: Manifest) -> None:
+        """Merge into the status of the newest version."""
+        ref, version = self._ref(manifest), int((await self.get(manifest))["metadata"]["resourceVersion"])
+        with _refusals():
+            stored = await self._store.patch_status(ref, status, version=version)
+        await self._reacted(ref.kind, stored.metadata.version)
+
+    async def delete(self, manifest: Manifest) -> None:
+        """Remove an object."""
+        ref, version = self._ref(manifest), self._store.version + 1
+        with _refusals():
+            await self._store.delete(ref)
+        await self._reacted(ref.kind, version)
+
+    async def until_idle(self, *states: str) -> None:
+        """Wait until no item is active or in flight, or in one of these further states of the queue."""
+        while True:
+            await asyncio.sleep(_POLL_SECONDS)
+            counts = self._service.work.counts()
+            if not any(counts[state] for state in ("active", "in_flight", *states)):
+                return
+
+    async def _reacted(self, kind: str, version: int) -> None:
+        await self._service.core.ingest.catch_up(kind, version, patience=1.0)
+        if self._driver:
+            await self.until_idle("backoff")
+            await self._service.drain()
+
+    def _ref(self, manifest: Manifest) -> ObjectRef:
+        metadata = manifest.get("metadata")
+        if "kind" not in manifest or not isinstance(metadata, Mapping) or not metadata.get("name"):
+            raise ValueError("an object needs kind and metadata.name")
+        kind = self._scheme.store_name(dict(manifest))
+        if kind not in self._scheme.followed:
+            raise ValueError(f"kind: the server does not read {kind}, only {', '.join(self._scheme.followed)}")
+        namespace = (metadata.get("namespace") or "default") if self._scheme.api(kind).namespaced else ""
+        return ObjectRef(kind, namespace, metadata["name"])
+
+
+@contextmanager
+def _refusals() -> Iterator[None]:
+    try:
+        yield
+    except (KubeError, DecodeError) as error:
+        raise ValueError(str(error)) from None

@@ -1,0 +1,148 @@
+"""Wires a service around a dump, for `berth replay` and `--cluster dump.json`. It reaches no cluster."""
+
+import io
+import logging
+import re
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+import structlog
+from prometheus_client import CollectorRegistry
+
+from berth_server.api.decisions import Result
+from berth_server.api.errors import PlacementError
+from berth_server.app.dump_records import RECORDS
+from berth_server.app.wiring import Parts, StartError, engines_of, groups_of, kinds_of, metrics_of
+from berth_server.config.faults import ConfigError
+from berth_server.config.file import Config, ProfileConfig, parse_config
+from berth_server.config.settings import Settings
+from berth_server.framework.contracts import PluginError
+from berth_server.framework.kinds import Kinds
+from berth_server.inspection.replay.dump import FORMAT_KEY, Dump, DumpError, Header, read
+from berth_server.inspection.replay.replay import Replayed, replay
+from berth_server.inspection.replay.restore import Restored
+from berth_server.kube.memory.store import EmbeddedStore
+from berth_server.kube.scheme import Scheme
+from berth_server.kube.writer import StatusWriter
+from berth_server.objects.clock import StoppedClock
+from berth_server.objects.timestamps import instant
+from berth_server.placement.context.reader import Replica
+from berth_server.placement.service import Dependencies, PlacementService
+
+_START: Final = re.compile(rb'\s*\{\s*"%b"' % FORMAT_KEY.encode())
+_START_BYTES: Final = 64
+_logger: Final = logging.getLogger(__name__)
+
+
+def is_dump(source: str) -> bool:
+    """Whether a regular file, or standard input (`-`), starts like a dump. Consumes no input."""
+    try:
+        if source != "-":
+            if not Path(source).is_file():
+                return False
+            with Path(source).open("rb") as file:
+                start = file.read(_START_BYTES)
+        elif isinstance(stdin := sys.stdin.buffer, io.BufferedReader):
+            start = stdin.peek(_START_BYTES)
+        else:
+            start = stdin.read(_START_BYTES)
+            stdin.seek(-len(start), io.SEEK_CUR)
+    except OSError:
+        return False  # the reader of manifests reports it
+    return _START.match(start) is not None
+
+
+def restored_parts(source: str, log: Any) -> Parts:
+    """Build a service that answers reads as the dumped one did. Its clock stands still. Raises StartError."""
+    with _reading(source):
+        dump = _load(source)
+        header = dump.header
+        parts = _parts(header, header.config, StoppedClock(header.wall, header.monotonic), log)
+        Restored(parts.service.core, dump)
+    if header.redacted:
+        _logger.warning("note: this dump is redacted, so -l and the selectors of manifests do not see its labels")
+    return parts
+
+
+async def replay_file(
+    source: str, config: str, progress: Callable[[int, int], None], warn: Callable[[str], None]
+) -> list[dict[str, Any]]:
+    """See `berth.embedded.replay`. Raises StartError."""
+    profiles = _profiles(config) if config else ()
+    with _reading(source):
+        dump = _load(source)
+        if note := dump.version_note():
+            warn(note)
+        header = dump.header
+        clock = StoppedClock(header.wall, header.monotonic)
+        used = replace(header.config, profiles=profiles or header.config.profiles)
+        core = _parts(header, used, clock, structlog.get_logger()).service.core
+        return [_row(each) for each in await replay(core, clock, dump, progress)]
+
+
+def _profiles(path: str) -> tuple[ProfileConfig, ...]:
+    with _reading(path):
+        return parse_config(Path(path).read_text(encoding="utf-8", errors="replace")).profiles
+
+
+def _load(source: str) -> Dump:
+    return read(sys.stdin.buffer.read() if source == "-" else Path(source).read_bytes(), RECORDS)
+
+
+@contextmanager
+def _reading(source: str) -> Iterator[None]:
+    name = "stdin" if source == "-" else source
+    try:
+        yield
+    except OSError as error:
+        raise StartError(f"{name}: {error.strerror}") from None
+    except (DumpError, ConfigError, PlacementError) as error:
+        raise StartError(f"{name}: {error}") from None
+    except (AttributeError, LookupError, TypeError, ValueError, PluginError) as error:
+        # Decoding does not check the types of fields, or that records agree with each other.
+        raise StartError(f"{name}: the dump is inconsistent ({error!r}); was it edited?") from error
+
+
+def _parts(header: Header, config: Config, clock: StoppedClock, log: Any) -> Parts:
+    settings = Settings(cluster="-")
+    kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
+    engines, registry = engines_of(config, kinds), CollectorRegistry()
+    store, metrics = EmbeddedStore(Scheme(kinds.followed, kinds.decoder)), metrics_of(registry, kinds, engines)
+    surroundings = Dependencies(
+        store=store,
+        writer=StatusWriter(store, lambda: instant(clock.wall())),
+        kinds=kinds,
+        engines=engines,
+        clock=clock,
+        metrics=metrics,
+        log=log,
+        jitter=lambda: 0.0,
+        identity=Replica(header.instance),
+        dump_records=RECORDS,
+        standing_at=header.as_of or header.wall,
+        as_of=instant(header.as_of or header.wall),
+        config=config,
+    )
+    return Parts(PlacementService(surroundings), metrics, registry, f"a dump of {header.instance}", background={})
+
+
+def _row(replayed: Replayed) -> dict[str, Any]:
+    decision = replayed.decision
+    return {
+        "id": decision.id,
+        "kind": decision.kind,
+        "namespace": decision.namespace,
+        "name": decision.name,
+        "comparison": replayed.comparison.value,
+        "recorded": _result(decision.result),
+        "replayed": None if replayed.result is None else _result(replayed.result),
+    }
+
+
+def _result(result: Result) -> dict[str, Any]:
+    return {"summary": str(result), **msgspec.json.decode(msgspec.json.encode(result))}

@@ -1,0 +1,99 @@
+"""An embedded server on a snapshot of a real cluster, for `berth --cluster kubernetes`.
+
+The connection to the API server is closed before the service is built, so the service cannot write.
+"""
+
+from collections.abc import AsyncIterator, Callable, Collection
+from contextlib import asynccontextmanager
+from datetime import UTC, datetime
+from importlib.metadata import version as version_of
+from typing import Final
+
+from berth_server.api.ports import KubeError, RefusedError
+from berth_server.app.embedded.gaps import GapError, Gaps
+from berth_server.app.embedded.server import Log, listening
+from berth_server.app.wiring import Cluster, StartError, build_parts, groups_of, kinds_of
+from berth_server.config.file import Config
+from berth_server.config.groups import OFF, VERSIONS, GroupsConfig
+from berth_server.config.settings import Settings
+from berth_server.framework.kinds import Kinds
+from berth_server.groups.model.objects import API_GROUP
+from berth_server.kube.checkup import Checkup
+from berth_server.kube.client.connection import Connection
+from berth_server.kube.client.credentials import CredentialsError, Source
+from berth_server.kube.client.discovery import serves
+from berth_server.kube.scheme import Scheme
+from berth_server.kube.snapshot import Lister
+from berth_server.objects.followed import Api
+from berth_server.objects.timestamps import instant
+
+_USER_AGENT: Final = f"berth/{version_of('berth-scheduler')}"
+_SETTINGS: Final = Settings(cluster="-", metrics_listen=None, driver="off")
+"""Those of a cluster from files: every kind is evaluated, and there is no election."""
+
+
+def namespace_of(kubeconfig: str, context: str) -> str:
+    """Return the namespace of a kubeconfig context; empty if it has none. Raises StartError."""
+    try:
+        return Source(kubeconfig, context).context_namespace()
+    except CredentialsError as error:
+        raise StartError(str(error)) from None
+
+
+@asynccontextmanager
+async def serving(
+    kubeconfig: str,
+    context: str,
+    *,
+    namespace: str,
+    subjects: Collection[str],
+    seconds: float,
+    progress: Callable[[str], None],
+) -> AsyncIterator[tuple[str, list[str]]]:
+    """See `berth.embedded.snapshot`. Raises StartError."""
+    source, total = Source(kubeconfig, context), 0
+
+    def count(objects: int) -> None:
+        nonlocal total
+        total += objects
+        progress(f"listing the cluster: {total:,} objects")
+
+    progress("")  # an exec plugin may prompt on the terminal
+    try:
+        async with Connection(source, _USER_AGENT, may_write=lambda: False) as connection:
+            progress(f"connecting to {connection.server}")
+            _, server_time = await Checkup(connection).version()
+            config = Config(groups=await _served_groups(connection))
+            kinds = Kinds(kinds_of(_SETTINGS, config), groups_of(_SETTINGS, config))
+            scheme = Scheme(kinds.followed, kinds.decoder)
+            store = await Lister(connection, scheme, namespace, seconds, count).snapshot()
+        warnings = Gaps(kinds, store.listed).warnings(subjects)
+    except (CredentialsError, GapError) as error:
+        raise StartError(str(error)) from None
+    except KubeError as error:
+        is_unauthorized = isinstance(error, RefusedError) and error.code == 401
+        fix = "log in again" if is_unauthorized else "check that kubectl reaches it"
+        raise StartError(f"cannot read the cluster of {source}: {error}; {fix}") from None
+    progress(f"evaluating {total:,} objects")
+    # Heartbeats must not expire while a large cluster is listed, or because this machine's clock is wrong.
+    as_of = datetime.now(UTC) if server_time is None else instant(server_time)
+    parts = build_parts(_SETTINGS, config, Log(), cluster=Cluster(store, f"a snapshot of {source}", as_of))
+    try:
+        async with listening(parts, grace=1.0) as server:
+            await server.set_synced(synced=True)
+            yield str(server.addresses[0]), warnings
+    finally:
+        await parts.service.drain()
+        await parts.service.stop()
+
+
+async def _served_groups(connection: Connection) -> GroupsConfig:
+    """Return the newest served version of each kind of group; None for a kind that is not served."""
+
+    async def newest(field: str) -> str | None:
+        for version in VERSIONS[field]:
+            if version != OFF and await serves(connection, Api(field, API_GROUP, version, f"{field.lower()}s")):
+                return version
+        return None
+
+    return GroupsConfig(await newest("podGroup"), await newest("compositePodGroup"))

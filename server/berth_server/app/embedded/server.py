@@ -1,0 +1,112 @@
+"""A whole server inside another program, on a cluster of its own: for tests of callers, and for asking a dump.
+
+It is the server that `berth-server serve --cluster FILE` runs, without its process: no signals, no metrics port, no log
+but of failures. `embedded_kubernetes` serves a snapshot of a real cluster.
+"""
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, Final
+
+from berth_server.app.embedded.cluster import EmbeddedCluster
+from berth_server.app.embedded.dumps import is_dump, restored_parts
+from berth_server.app.wiring import Parts, StartError, build_parts
+from berth_server.config.addresses import UnixAddress
+from berth_server.config.file import Config
+from berth_server.config.settings import KUBERNETES, Settings
+from berth_server.driver.loop import Driver
+from berth_server.kube.memory.documents import ManifestError
+from berth_server.rpc.deadlines import Deadlines
+from berth_server.rpc.server import RpcServer, build_server
+
+_logger: Final = logging.getLogger(__name__)
+
+
+class Log:
+    """Passes failures on to the logging of the program around."""
+
+    def info(self, event: str, **values: Any) -> None:
+        """Say nothing."""
+
+    def warning(self, event: str, **values: Any) -> None:
+        """Pass it on, as something that the program around may well not care for."""
+        _logger.info("%s %s", event, values)
+
+    def error(self, event: str, **values: Any) -> None:
+        """Pass it on."""
+        _logger.error("%s %s", event, values)
+
+    def exception(self, event: str, **values: Any) -> None:
+        """Pass it on, with what is raised just now."""
+        _logger.exception("%s %s", event, values)  # noqa: LOG004 - it is called from handlers
+
+
+@asynccontextmanager
+async def serving(cluster: str, *, driver: bool = False) -> AsyncIterator[EmbeddedCluster]:
+    """Serve a cluster from files (a path, or `-` for standard input) until the block ends.
+
+    With `driver` what can be placed is placed before the block begins, and goes on being placed. Raises StartError for
+    what can't be read.
+    """
+    parts = _build(cluster, driver=driver)
+    tasks: list[asyncio.Task[None]] = []
+    placing = Driver(parts.service, Log()) if driver else None
+    driving = None
+    try:
+        async with listening(parts) as server:
+            tasks += [asyncio.create_task(begin(), name=name) for name, begin in parts.background.items()]
+            served = EmbeddedCluster(str(server.addresses[0]), parts.service, driver=driver)
+            if placing is not None:
+                driving = asyncio.create_task(placing.run(), name="driver")
+                await served.until_idle()
+            await server.set_synced(synced=True)
+            yield served
+    finally:
+        if placing is not None and driving is not None:
+            driving.cancel()
+            await placing.settle()
+        await parts.service.drain()
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+        await parts.service.stop()
+
+
+@asynccontextmanager
+async def listening(parts: Parts, *, grace: float = 0.0) -> AsyncIterator[RpcServer]:
+    """Start the service and serve it on a private socket until the block ends. The caller stops the service.
+
+    `grace`: seconds that clients get to disconnect. gRPC logs a line in a client whose connection is cut.
+    """
+    with TemporaryDirectory(prefix="berth-") as folder:
+        server = build_server(
+            [UnixAddress(Path(folder) / "s")],
+            parts.service,
+            parts.service.inspector,
+            parts.metrics,
+            deadlines=Deadlines(clock=parts.service.core.clock),
+            audit=Log(),
+        )
+        await server.start()
+        try:
+            await parts.service.start()
+            yield server
+        finally:
+            await server.stop(grace)
+
+
+def _build(cluster: str, *, driver: bool) -> Parts:
+    if cluster == KUBERNETES:
+        raise StartError("an embedded server has a cluster of its own: name a file, a folder, or -")
+    if is_dump(cluster):
+        if driver:
+            raise StartError(f"{cluster}: a dump is read-only; serve it without a driver")
+        return restored_parts(cluster, Log())
+    try:
+        return build_parts(Settings(cluster=cluster, metrics_listen=None, driver="off"), Config(), Log())
+    except ManifestError as error:
+        raise StartError(str(error)) from None

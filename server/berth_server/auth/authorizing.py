@@ -1,0 +1,276 @@
+"""Placement as outside callers get it: each question is asked only if its caller may, and tells only what it may know.
+
+It stands between the servicers and placement, behind the decoding, so the namespace that is judged is the one that is
+then used. The driver of this process does not pass through here.
+"""
+
+from collections.abc import AsyncGenerator, Sequence
+from dataclasses import replace
+
+from berth_server.api import explanation, group_results, requests, results, simulation
+from berth_server.api.decisions import DecisionsRequest, DecisionsResult
+from berth_server.api.ports import LEASE_SECONDS, Inspection, Service
+from berth_server.auth import rights
+from berth_server.auth.doorman import Doorman
+from berth_server.auth.redaction import counts, decided, simulated
+from berth_server.objects.access import Right
+from berth_server.objects.candidate import PoolKey
+from berth_server.objects.selectors import EVERYTHING, Selector
+
+
+class AuthorizingService:
+    """Implements `ports.Service` over another one. Raises PERMISSION_DENIED before anything is done."""
+
+    def __init__(self, service: Service, doorman: Doorman) -> None:
+        self._service = service
+        self._doorman = doorman
+
+    async def filter(self, request: requests.FilterRequest) -> results.FilterResult:
+        """See ports.Service. Without the right to list candidates no rows: counts alone."""
+        await self._check(rights.READ, request.item.namespace)
+        answer = await self._service.filter(request)
+        if await self._shows(answer.pool):
+            return answer
+        return replace(answer, diagnosis=counts(answer.diagnosis), rows=(), next_page_token="")
+
+    async def score(self, request: requests.ScoreRequest) -> results.ScoreResult:
+        """See ports.Service. Without the right to list candidates no rows: counts alone."""
+        await self._check(rights.READ, request.item.namespace)
+        answer = await self._service.score(request)
+        if await self._shows(answer.pool):
+            return answer
+        # Which of the names that were asked for are there is what a list would tell.
+        return replace(answer, diagnosis=counts(answer.diagnosis), chosen=None, rows=(), unknown_candidates=())
+
+    async def plan(self, request: requests.PlanRequest) -> results.PlanResult:
+        """See ports.Service."""
+        await self._check(_planning(request), request.item.namespace)
+        return await self._known(await self._service.plan(request))
+
+    async def plan_batch(
+        self, batch: Sequence[requests.PlanRequest | results.Failure], *, independent: bool = False
+    ) -> Sequence[results.PlanResult | results.Failure]:
+        """See ports.Service. The whole batch is refused if one of it would be."""
+        plans = [each for each in batch if isinstance(each, requests.PlanRequest)]
+        for right in dict.fromkeys(_planning(each).within(each.item.namespace) for each in plans):
+            await self._doorman.check(right)
+        outcomes = await self._service.plan_batch(batch, independent=independent)
+        return [each if isinstance(each, results.Failure) else await self._known(each) for each in outcomes]
+
+    async def plan_group(self, request: requests.PlanGroupRequest) -> group_results.PlanGroupResult:
+        """See ports.Service. Groups and their members are of one namespace."""
+        await self._check(rights.READ, request.what.namespace)
+        answer = await self._service.plan_group(request)
+        for pool in answer.pools:
+            if not await self._shows(pool):
+                return decided(answer)
+        return answer
+
+    async def reserve_group(self, request: requests.ReserveGroupRequest) -> group_results.ReserveGroupResult:
+        """See ports.Service. As `plan_group`."""
+        await self._check(rights.RESERVE, request.what.namespace)
+        answer = await self._service.reserve_group(request)
+        for pool in answer.plan.pools:
+            if not await self._shows(pool):
+                return replace(answer, plan=decided(answer.plan))
+        return answer
+
+    async def bind_group(self, request: requests.BindGroupRequest) -> group_results.BindGroupResult:
+        """See ports.Service."""
+        await self._check(rights.BIND, request.what.namespace)
+        return await self._service.bind_group(request)
+
+    async def release_group(self, request: requests.ReleaseGroupRequest) -> int:
+        """See ports.Service. Unlike the id of a reservation a name can be guessed, so one's own takes a right too."""
+        await self._check(rights.RESERVE, request.what.namespace)
+        of_others = await self._doorman.allows(rights.DELETE.within(request.what.namespace))
+        return await self._service.release_group(replace(request, of_others=of_others))
+
+    async def reserve(self, request: requests.ReserveRequest) -> results.ReserveResult:
+        """See ports.Service."""
+        await self._check(rights.RESERVE, request.item.namespace)
+        return await self._service.reserve(request)
+
+    async def release(self, request: requests.ReleaseRequest) -> bool:
+        """See ports.Service. Of another owner's it takes a right."""
+        held = self._service.reservation(request.reservation_id)
+        if held is None or held.owner == request.owner:
+            return await self._service.release(request)
+        await self._check(rights.DELETE, held.namespace)
+        return await self._service.release(replace(request, of_others=True))
+
+    async def bind(self, request: requests.BindRequest) -> results.BindResult:
+        """See ports.Service."""
+        if isinstance(request.what, str):
+            # Of one that nobody knows, placement says so.
+            held = self._service.reservation(request.what)
+            namespace = None if held is None else held.namespace
+        else:
+            namespace = request.what[0].namespace
+        if namespace is not None:
+            await self._check(rights.BIND, namespace)
+        return await self._service.bind(request)
+
+    def reservation(self, reservation_id: str) -> results.ReservationInfo | None:
+        """See ports.Service. For the server itself: no caller is told."""
+        return self._service.reservation(reservation_id)
+
+    async def pop(self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS) -> Sequence[results.PoppedItem]:
+        """See ports.Service. The queue is the whole cluster's."""
+        await self._doorman.check(rights.QUEUE)
+        return await self._service.pop(max_items=max_items, wait=wait, lease=lease)
+
+    async def done(self, attempt_id: str) -> None:
+        """See ports.Service."""
+        await self._doorman.check(rights.QUEUE)
+        await self._service.done(attempt_id)
+
+    def abandon(self, attempt_ids: Sequence[str]) -> None:
+        """See ports.Service. For the server itself, which knows what it gave to whom."""
+        self._service.abandon(attempt_ids)
+
+    async def _check(self, right: Right, namespace: str) -> None:
+        await self._doorman.check(right.within(namespace))
+
+    async def _known(self, answer: results.PlanResult) -> results.PlanResult:
+        """What was decided is the caller's to know; what else there is, whoever may list candidates."""
+        if await self._shows(answer.pool):
+            return answer
+        return replace(answer, diagnosis=counts(answer.diagnosis), best=())
+
+    async def _shows(self, pool: PoolKey) -> bool:
+        return await self._doorman.allows(rights.CANDIDATES.within(pool.namespace))
+
+
+class AuthorizingInspection:
+    """Implements `ports.Inspection` over another one. A list of all namespaces takes the right in the whole cluster."""
+
+    def __init__(self, inspection: Inspection, doorman: Doorman) -> None:
+        self._inspection = inspection
+        self._doorman = doorman
+
+    async def explain(self, request: explanation.ExplainRequest) -> explanation.ExplainResult:
+        """See ports.Inspection. Without the right to list candidates the reason alone, with counts."""
+        await self._doorman.check(rights.READ.within(request.item.namespace))
+        answer = await self._inspection.explain(request)
+        if await self._doorman.allows(rights.CANDIDATES.within(answer.plan.pool.namespace)):
+            return answer
+        plan = replace(answer.plan, diagnosis=counts(answer.plan.diagnosis), best=())
+        return replace(answer, plan=plan, would_fit_if=(), matrix=None)
+
+    async def simulate(self, request: simulation.SimulateRequest) -> simulation.SimulateResult:
+        """See ports.Inspection. Without the right to list candidates: counts alone, and no changes to candidates."""
+        named = [*(step.what for step in request.steps), *(change.what for change in request.changes)]
+        for right in dict.fromkeys(
+            (rights.CANDIDATES if isinstance(what, simulation.CandidateKey) else rights.READ).within(what.namespace)
+            for what in named
+        ):
+            await self._doorman.check(right)
+        answer = await self._inspection.simulate(request)
+        outcomes = []
+        for each in answer.results:
+            shown = [await self._doorman.allows(rights.CANDIDATES.within(pool.namespace)) for pool in each.pools]
+            outcomes.append(each if all(shown) else simulated(each))
+        return replace(answer, results=outcomes)
+
+    async def list_items(
+        self,
+        *,
+        kind: str,
+        namespace: str,
+        phases: Sequence[str],
+        names: Sequence[str] = (),
+        selector: Selector = EVERYTHING,
+        page_size: int,
+        page_token: str,
+    ) -> results.Page[results.ItemSummary]:
+        """See ports.Inspection."""
+        await self._doorman.check(rights.ITEMS.within(namespace))
+        return await self._inspection.list_items(
+            kind=kind,
+            namespace=namespace,
+            phases=phases,
+            names=names,
+            selector=selector,
+            page_size=page_size,
+            page_token=page_token,
+        )
+
+    async def list_groups(
+        self,
+        *,
+        namespace: str,
+        names: Sequence[str] = (),
+        selector: Selector = EVERYTHING,
+        page_size: int,
+        page_token: str,
+    ) -> results.Page[group_results.GroupSummary]:
+        """See ports.Inspection."""
+        await self._doorman.check(rights.ITEMS.within(namespace))
+        return await self._inspection.list_groups(
+            namespace=namespace, names=names, selector=selector, page_size=page_size, page_token=page_token
+        )
+
+    async def list_candidates(
+        self,
+        *,
+        kind: str,
+        namespace: str,
+        pool: str,
+        names: Sequence[str] = (),
+        selector: Selector = EVERYTHING,
+        page_size: int,
+        page_token: str,
+    ) -> results.Page[results.CandidateSummary]:
+        """See ports.Inspection."""
+        await self._doorman.check(rights.CANDIDATES.within(namespace))
+        return await self._inspection.list_candidates(
+            kind=kind,
+            namespace=namespace,
+            pool=pool,
+            names=names,
+            selector=selector,
+            page_size=page_size,
+            page_token=page_token,
+        )
+
+    async def list_reservations(
+        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
+    ) -> results.Page[results.ReservationInfo]:
+        """See ports.Inspection."""
+        await self._doorman.check(rights.RESERVATIONS.within(namespace))
+        return await self._inspection.list_reservations(
+            namespace=namespace, selector=selector, page_size=page_size, page_token=page_token
+        )
+
+    async def list_pending(
+        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
+    ) -> results.Page[results.PendingItem]:
+        """See ports.Inspection."""
+        await self._doorman.check(rights.PENDING.within(namespace))
+        return await self._inspection.list_pending(
+            namespace=namespace, selector=selector, page_size=page_size, page_token=page_token
+        )
+
+    async def queue_stats(self) -> results.QueueStats:
+        """See ports.Inspection. It is of the whole cluster."""
+        await self._doorman.check(rights.PENDING)
+        return await self._inspection.queue_stats()
+
+    async def decisions(self, request: DecisionsRequest) -> DecisionsResult:
+        """See ports.Inspection. A decision has counts, and names no candidate but those that were chosen."""
+        await self._doorman.check(rights.DECISIONS.within(request.namespace))
+        return await self._inspection.decisions(request)
+
+    async def dump(self, *, redact: bool) -> AsyncGenerator[str, None]:
+        """See ports.Inspection. It shows every tenant, so the right is cluster-wide."""
+        await self._doorman.check(rights.DUMPS)
+        return await self._inspection.dump(redact=redact)
+
+    async def server_info(self) -> results.ServerInfo:
+        """See ports.Inspection. Every caller who is known may know it."""
+        return await self._inspection.server_info()
+
+
+def _planning(request: requests.PlanRequest) -> Right:
+    return rights.READ if request.dry_run else rights.RESERVE

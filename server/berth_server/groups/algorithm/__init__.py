@@ -1,0 +1,1 @@
+"""Finds a placement for a tree of groups."""

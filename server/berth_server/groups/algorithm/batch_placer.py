@@ -1,0 +1,142 @@
+"""Places members in many topology domains at once, each exactly where it would go if it were tried there alone.
+
+Domains share no rows, so one array holds the use of all of them and one call to a plugin serves all. The domains are
+the lines of a grid whose cells are rows of the pool. This module knows nothing of minimums, and explains nothing.
+"""
+
+from collections.abc import Iterator, Sequence
+from itertools import groupby
+from typing import Final
+
+import numpy as np
+
+from berth_server.groups.algorithm.context import PlacementContext
+from berth_server.groups.algorithm.shapes import INFEASIBLE, IncomparableError, Shape
+from berth_server.state.pool import Int64s
+from berth_server.state.view import Rows
+
+NO_ROW: Final = -1
+MIN_MERGED: Final = 8
+"""Fewer members than this are placed faster one after another."""
+_MAX_MERGED: Final = 16_384
+"""Members times domains that are sorted at once: a few milliseconds."""
+
+
+class BatchPlacer:
+    """Some domains of one pool. It adds what it places to the use that the shapes share."""
+
+    def __init__(self, context: PlacementContext, domains: Sequence[Rows]) -> None:
+        """`domains`: the rows of each, ascending."""
+        self._context = context
+        self._width = max(1, *map(len, domains))
+        grid = np.full((len(domains), self._width), NO_ROW, np.intp)
+        for line, rows in zip(grid, domains, strict=True):
+            line[: len(rows)] = rows
+        self._rows = grid.ravel()
+        self._starts = np.arange(len(domains)) * self._width
+        self._changed: list[Rows] = []
+        """A log of the cells that got members."""
+        self._keys: dict[Shape, tuple[Int64s, int]] = {}
+        """The keys of every cell, and the length of the log when they were current."""
+
+    def batches(self, shapes: Sequence[int]) -> Iterator[slice]:
+        """Cut a list of members, given by their shapes, into the pieces that `place` takes."""
+        start, most = 0, max(_MAX_MERGED // len(self._starts), 1)
+        for _, run in groupby(shapes):
+            end = start + len(list(run))
+            step = most if end - start >= MIN_MERGED else 1
+            yield from (slice(at, min(at + step, end)) for at in range(start, end, step))
+            start = end
+
+    async def place(self, shape: Shape, count: int) -> Rows:
+        """Place so many members in every domain, and return their rows as [domains, count]; NO_ROW: it is full.
+
+        Raises IncomparableError and PluginError.
+        """
+        await self._context.pause()
+        return self._one(shape) if count == 1 else await self._many(shape, count)
+
+    def _one(self, shape: Shape) -> Rows:
+        keys = self._current(shape)
+        best = keys[0].reshape(-1, self._width)
+        cells = best.argmin(axis=1) + self._starts
+        for part in keys[1:]:
+            best = np.where(best == best.take(cells)[:, np.newaxis], part.reshape(best.shape), INFEASIBLE)
+            cells = best.argmin(axis=1) + self._starts
+        rows, fits = self._rows[cells], keys[0].take(cells) != INFEASIBLE
+        shape.add(rows[fits])
+        self._changed.append(cells[fits])
+        return np.where(fits, rows, NO_ROW)[:, np.newaxis]
+
+    async def _many(self, shape: Shape, count: int) -> Rows:
+        """Merge the offers of each domain's rows: its members take the best ones, in order."""
+        cells, keys = await self._offers(shape, count)
+        cells = cells[np.lexsort((cells, *keys[::-1], cells // self._width))]
+        lines = cells // self._width
+        offers = np.bincount(lines, minlength=len(self._starts))
+        turns = np.arange(len(cells)) - (offers.cumsum() - offers)[lines]
+        taken = turns < count
+        chosen = np.full((len(self._starts), count), NO_ROW, np.intp)
+        chosen[lines[taken], turns[taken]] = self._rows[cells[taken]]
+        members = np.bincount(cells[taken])
+        changed = np.flatnonzero(members)
+        shape.add(self._rows[changed], members[changed])
+        self._changed.append(changed)
+        return chosen
+
+    async def _offers(self, shape: Shape, count: int) -> tuple[Rows, Int64s]:
+        """Return cells, once for each member that they may get, and the keys that order those choices.
+
+        A row that a member makes better is taken again at once, so its worst key so far decides its turn. A row is
+        followed only while that key is among the best `count` of its domain.
+        """
+        used = shape.cycle.view.used
+        before = used.copy()
+        cells, keys = np.arange(len(self._rows)), self._current(shape)
+        best = np.full((len(self._starts), count + self._width), INFEASIBLE - 1, np.int64)
+        all_cells, all_keys = [], []
+        for _ in range(count):
+            lines, columns = np.divmod(cells, self._width)
+            best[lines, count + columns] = keys[0]
+            best.partition(count - 1, axis=1)
+            followed = np.flatnonzero(keys[0] <= best[lines, count - 1])
+            cells, keys = cells[followed], keys.take(followed, axis=1)
+            all_cells.append(cells)
+            all_keys.append(keys)
+            if not len(cells):
+                break
+            await self._context.pause()
+            shape.add(self._rows[cells])
+            keys = _worse(keys, shape.keys(self._rows[cells]))
+        used[:] = before
+        cells, keys = np.concatenate(all_cells), np.concatenate(all_keys, axis=1)
+        left = np.flatnonzero(keys[0] <= best[cells // self._width, count - 1])
+        return cells[left], keys.take(left, axis=1)
+
+    def _current(self, shape: Shape) -> Int64s:
+        """Return the keys of all cells for the next member. Only cells that changed are judged again."""
+        keys, seen = self._keys.get(shape) or (self._initial(shape), len(self._changed))
+        if seen < len(self._changed):
+            cells = np.concatenate(self._changed[seen:])
+            keys[:, cells] = shape.keys(self._rows[cells])
+        self._keys[shape] = keys, len(self._changed)
+        return keys
+
+    def _initial(self, shape: Shape) -> Int64s:
+        cells = np.flatnonzero(self._rows != NO_ROW)
+        found = shape.keys(self._rows[cells])
+        feasible = cells[found[0] != INFEASIBLE]
+        for raw in shape.scaled(self._rows[feasible]):
+            if np.diff(raw)[np.diff(feasible // self._width) == 0].any():
+                raise IncomparableError
+        keys = np.full((len(found), len(self._rows)), INFEASIBLE, np.int64)
+        keys[:, cells] = found
+        return keys
+
+
+def _worse(one: Int64s, other: Int64s) -> Int64s:
+    """Return the larger keys of each column; the first part that differs decides."""
+    is_larger = one[-1] > other[-1]
+    for left, right in zip(one[-2::-1], other[-2::-1], strict=True):
+        is_larger = (left > right) | ((left == right) & is_larger)
+    return np.where(is_larger, one, other)

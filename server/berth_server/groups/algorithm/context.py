@@ -1,0 +1,146 @@
+"""What groups are placed on: the candidates of a state as a trial shows them, cut into topology domains.
+
+One ground serves one evaluation. Between two members that may pause, so that others get their turn on the loop: no view
+is kept over a pause, and what is remembered of rows ends with it.
+"""
+
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Final, TypeVar
+
+import numpy as np
+
+from berth_server.framework.cycle import Cycle
+from berth_server.framework.engine import Engine
+from berth_server.framework.kinds import Kinds
+from berth_server.groups.model.outcome import Region
+from berth_server.groups.model.tree import Leaf, Tree, leaves, seats
+from berth_server.objects.item import Item
+from berth_server.state.cluster import ClusterState
+from berth_server.state.domains import topology_value
+from berth_server.state.trial import Trial
+from berth_server.state.view import Rows, View
+
+if TYPE_CHECKING:
+    from berth_server.objects.candidate import PoolKey
+
+
+T = TypeVar("T")
+CHUNK: Final = 64
+"""Members, or domains, that are handled between two chances to pause."""
+_NOWHERE: Final = np.zeros(0, np.intp)
+Pause = Callable[[], Awaitable[bool]]
+"""Lets others have their turn if it is time for that, and says whether they had it."""
+
+
+async def never() -> bool:
+    """Do not pause: for whoever decides in one step."""
+    return False
+
+
+def chunks(things: Sequence[T]) -> Iterator[Sequence[T]]:
+    """Cut a sequence into pieces that each take a few milliseconds at most."""
+    return (things[start : start + CHUNK] for start in range(0, len(things), CHUNK))
+
+
+class PinnedError(Exception):
+    """Members of one group are where its topology constraint can't hold: nothing of it is placed."""
+
+
+class PlacementContext:
+    """Reads the state; what is placed in `trial` counts."""
+
+    def __init__(
+        self,
+        state: ClusterState,
+        engines: Mapping[str, Engine],
+        kinds: Kinds,
+        trial: Trial,
+        pause: Pause = never,
+    ) -> None:
+        """`engines`: those of one profile, by kind of the items."""
+        self.trial = trial
+        self.kinds = kinds
+        self._state = state
+        self._engines = engines
+        self._pause = pause
+        self._rows: dict[tuple[PoolKey, int, Region, str], Mapping[str, Rows]] = {}
+
+    async def pause(self) -> None:
+        """Let others have their turn now and then."""
+        generation = self._state.generation
+        if await self._pause() and generation != self._state.generation:
+            self._rows.clear()
+
+    def cycle(self, item: Item) -> Cycle:
+        """Prepare a decision on one member."""
+        return self._engines[item.kind].cycle(item, self.trial.view(item))
+
+    def rows(self, view: View, region: Region) -> Rows:
+        """Return the rows of a pool that are in the region, ascending."""
+        if not region:
+            return np.arange(len(view.columns))
+        label, value = region[-1]
+        return self._domains(view, region[:-1], label).get(value, _NOWHERE)
+
+    def _domains(self, view: View, region: Region, label: str) -> Mapping[str, Rows]:
+        """Return the rows of each domain of a label that has any in the region."""
+        key = (view.pool.key, view.columns.epoch, region, label)
+        found = self._rows.get(key)
+        if found is None:
+            inside, domains = self.rows(view, region), view.topology(label)
+            codes = domains.codes[inside]
+            order = np.argsort(codes, kind="stable")
+            edges = np.searchsorted(codes[order], np.arange(len(domains.values) + 1)).tolist()
+            found = self._rows[key] = {
+                value: inside[order[edges[code] : edges[code + 1]]]
+                for value, code in domains.values.items()
+                if edges[code] < edges[code + 1]
+            }
+        return found
+
+    def placements(self, group: Tree, region: Region) -> list[Region]:
+        """Return where the group may be tried, in name order: each domain of its key within the region.
+
+        Without a key that is the region itself; with members that are scheduled, their domain alone. Raises
+        PinnedError.
+        """
+        if not group.key:
+            return [region]
+        views = [self.trial.view(item) for item in _one_a_pool(group)]
+        pinned = self._pinned(group)
+        found: set[str] = set()
+        for view in views:
+            found.update(self._domains(view, region, group.key))
+        if pinned is not None:
+            # With nobody to place the group is where it is, and needs no candidate there.
+            found = {pinned} if pinned in found or not views else set()
+        return [(*region, (group.key, value)) for value in sorted(found)]
+
+    def nominated(self, leaf: Leaf, places: Sequence[Region]) -> Region | None:
+        """Return the one place that has candidates on which room was made for members; None: no place, or several."""
+        found: set[Region] = set()
+        for pool, name in {(item.pool, self.kinds.of(item).nominated(item)) for item in leaf.pending}:
+            candidate = self._state.candidate_named(pool, name)
+            value = None if candidate is None else topology_value(candidate, leaf.key, self._state.related)
+            if value is not None:
+                found.add(((leaf.key, value),))
+        found.intersection_update(places)
+        return found.pop() if len(found) == 1 else None
+
+    def _pinned(self, group: Tree) -> str | None:
+        """Return the domain that scheduled members are in; None: there are none."""
+        found: set[str] = set()
+        for uid in set(seats(group)):
+            candidate = self._state.candidates.get(uid)
+            value = None if candidate is None else topology_value(candidate, group.key, self._state.related)
+            if value is None:
+                raise PinnedError(f"a scheduled member is on a candidate that is gone or has no label {group.key}")
+            found.add(value)
+        if len(found) > 1:
+            raise PinnedError(f"scheduled members are in {len(found)} domains of {group.key}")
+        return found.pop() if found else None
+
+
+def _one_a_pool(group: Tree) -> Iterable[Item]:
+    """Return one pending member for each pool that the members are compared on."""
+    return {item.pool: item for leaf in leaves(group) for item in leaf.pending}.values()

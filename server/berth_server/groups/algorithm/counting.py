@@ -1,0 +1,106 @@
+"""Tries a PodGroup whose members all have one shape by counting, with the result of `filling`.
+
+A row takes a fixed number of such members, whatever happens on other rows, so a domain takes the sum of its rows. A few
+passes over the pool give that for all domains. Members are placed only in the domain that is chosen.
+"""
+
+from typing import Final
+
+import numpy as np
+
+from berth_server.framework.contracts import Codes
+from berth_server.framework.cycle import ALL
+from berth_server.groups.algorithm.batch_placer import NO_ROW, BatchPlacer
+from berth_server.groups.algorithm.domain_evaluator import Subject
+from berth_server.groups.algorithm.scores import Load
+from berth_server.groups.algorithm.shapes import Shapes
+from berth_server.groups.algorithm.shortfall import leaf_outcome
+from berth_server.groups.model.outcome import Outcome, Refused
+from berth_server.state.pool import Int64s
+from berth_server.state.view import Rows
+
+_FEW: Final = 8
+"""A row that is picked by index costs as much as so many in a slice."""
+
+
+class CountingEvaluator:
+    """A `Survey` of members of one shape."""
+
+    def __init__(self, subject: Subject) -> None:
+        self._subject = subject
+        (self._shape,) = subject.shapes.distinct
+
+    async def outcomes(self) -> list[tuple[Outcome, Load]]:
+        """See Survey."""
+        subject, leaf, cycle = self._subject, self._subject.leaf, self._shape.cycle
+        size, everywhere = len(cycle.view.columns), np.concatenate(list(subject.places.values()))
+        where = np.sort(everywhere) if len(everywhere) * _FEW < size else ALL
+        takes, codes = np.zeros(size, np.int64), np.zeros(size, np.uint8)
+        takes[where] = room(subject.shapes, where)
+        codes[where] = judge_after(subject.shapes, where, takes[where])
+        outcomes = []
+        for place, rows in subject.places.items():
+            await subject.context.pause()
+            found = min(int(takes[rows].sum()), len(leaf.pending))
+            first: tuple[Refused, ...] = ()
+            if found < len(leaf.pending):
+                first = (Refused(leaf.pending[found], subject.explain(cycle, rows, codes[rows], True)),)
+            outcome, load = leaf_outcome(leaf, place, found, self._refusals(found), first), Load()
+            if outcome.fits and found:
+                load.add(subject.context, cycle.item, found)
+            outcomes.append((outcome, load))
+        return outcomes
+
+    async def completed(self, outcome: Outcome) -> Outcome:
+        """See Survey."""
+        subject, cycle = self._subject, self._shape.cycle
+        rows, refusals = subject.places[outcome.region], self._refusals(outcome.found)
+        why = subject.explain(cycle, rows, cycle.filter(rows), False) if refusals > 1 else None
+        # Members that do not go need no rows of their own.
+        chosen = await self._place(rows, outcome.found) if outcome.fits else [0] * outcome.found
+        return await subject.with_members(outcome, chosen + [NO_ROW] * refusals, {0: why})
+
+    async def _place(self, rows: Rows, count: int) -> list[int]:
+        self._subject.shapes.reset()
+        grid = BatchPlacer(self._subject.context, [rows])
+        chosen: list[int] = []
+        for batch in grid.batches([0] * count):
+            chosen += (await grid.place(self._shape, batch.stop - batch.start))[0].tolist()
+        return chosen
+
+    def _refusals(self, found: int) -> int:
+        """Count the members that are tried in vain. Those that fit come first."""
+        return min(len(self._subject.leaf.pending) - found, self._subject.slack + 1)
+
+
+def room(shapes: Shapes, rows: Rows | slice) -> Int64s:
+    """Return how many members of the one shape each of `rows` takes, at most as many as there are.
+
+    The filters are asked about the number that capacity allows; where they disagree, bisection finds theirs.
+    """
+    likely = _by_capacity(shapes, rows)
+    low, high = np.zeros(len(likely), np.int64), np.full(len(likely), len(shapes.of_member), np.int64)
+    probes = iter((likely, likely + 1))
+    while (unsettled := low < high).any():
+        middle = np.minimum(np.maximum(next(probes, (low + high + 1) // 2), low + 1), high)
+        takes = judge_after(shapes, rows, np.maximum(middle - 1, 0)) == 0
+        low, high = np.where(takes, middle, low), np.where(takes | ~unsettled, high, middle - 1)
+    return low
+
+
+def judge_after(shapes: Shapes, rows: Rows | slice, counts: Int64s) -> Codes:
+    """Put exactly `counts` members of the one shape on `rows`, and return what the filters say of another one."""
+    (shape,) = shapes.distinct
+    shapes.reset()
+    shape.add(rows, counts)
+    return shape.cycle.filter(rows)
+
+
+def _by_capacity(shapes: Shapes, rows: Rows | slice) -> Int64s:
+    columns = shapes.view.columns
+    found = np.full(len(columns) if isinstance(rows, slice) else len(rows), len(shapes.of_member), np.int64)
+    for resource, amount in shapes.distinct[0].cycle.item.requests:
+        index = columns.resources.get(resource)
+        if index is not None:
+            np.minimum(found, (columns.capacity[index, rows] - shapes.base[index, rows]) // amount, out=found)
+    return found

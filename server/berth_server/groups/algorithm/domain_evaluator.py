@@ -1,0 +1,140 @@
+"""Tries a PodGroup whose members have several shapes in all its domains at once, with the result of `filling`.
+
+A survey counts the members that each domain takes. Only the domain that is chosen gets the full list of who goes where.
+"""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, Final, Protocol
+
+import numpy as np
+
+from berth_server.groups.algorithm.batch_placer import NO_ROW, BatchPlacer
+from berth_server.groups.algorithm.context import PlacementContext, chunks
+from berth_server.groups.algorithm.filling import Explain
+from berth_server.groups.algorithm.scores import Load
+from berth_server.groups.algorithm.shapes import Shapes
+from berth_server.groups.algorithm.shortfall import leaf_outcome
+from berth_server.groups.model.outcome import Outcome, Placed, Refused, Region
+from berth_server.groups.model.tree import Leaf
+from berth_server.state.view import Rows
+
+_MAX_CELLS: Final = 2**18
+"""Of one grid: domains times the rows of the largest, or times members."""
+
+
+class DomainEvaluator(Protocol):
+    """A way to try one leaf in many places. Both methods raise PluginError, and IncomparableError to give up."""
+
+    async def outcomes(self) -> list[tuple[Outcome, Load]]:
+        """Return the outcome in each place, without placements and with the first refusal only, and what it adds."""
+        ...
+
+    async def completed(self, outcome: Outcome) -> Outcome:
+        """Return one of those outcomes with all its placements and refusals."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class Subject:
+    """What a survey is of. `places`: the rows of each in `shapes.view`, in name order."""
+
+    context: PlacementContext
+    leaf: Leaf
+    shapes: Shapes
+    places: dict[Region, Rows]
+    explain: Explain
+
+    @property
+    def slack(self) -> int:
+        """How many members may be refused. After one more, the rest is not tried."""
+        return len(self.leaf.seats) + len(self.leaf.pending) - self.leaf.minimum
+
+    async def with_members(self, outcome: Outcome, rows: Sequence[int], whys: dict[int, Any]) -> Outcome:
+        """Fill in an outcome from the row of each member that was tried. `whys`: why each shape is refused."""
+        uids, members, shapes = self.shapes.view.columns.uids, self.leaf.pending, self.shapes.of_member
+        placed: list[Placed] = []
+        refused: list[Refused] = []
+        for some in chunks(range(len(rows))):
+            await self.context.pause()
+            refused += [Refused(members[at], whys[shapes[at]]) for at in some if rows[at] == NO_ROW]
+            if outcome.fits:
+                placed += [Placed(members[at], uids[rows[at]]) for at in some if rows[at] != NO_ROW]
+        return replace(outcome, placed=tuple(placed), refused=(*outcome.refused, *refused[1:]))
+
+
+class MixedEvaluator:
+    """A `DomainEvaluator` that places every member in every domain. Members of one shape share the reason of their refusal."""
+
+    def __init__(self, subject: Subject) -> None:
+        self._subject = subject
+        self._shapes = np.array(subject.shapes.of_member)
+        self._chosen: dict[Region, Rows] = {}
+        self._whys: dict[Region, dict[int, Any]] = {place: {} for place in subject.places}
+
+    async def outcomes(self) -> list[tuple[Outcome, Load]]:
+        """See DomainEvaluator."""
+        for places in self._grids():
+            await self._fill(places)
+        found = []
+        for place in self._subject.places:
+            await self._subject.context.pause()
+            found.append(self._outcome(place))
+        return found
+
+    async def completed(self, outcome: Outcome) -> Outcome:
+        """See DomainEvaluator."""
+        place = outcome.region
+        return await self._subject.with_members(outcome, self._tried(place).tolist(), self._whys[place])
+
+    def _grids(self) -> Iterator[list[Region]]:
+        """Group the places, largest first, so that a large one does not widen the lines of many small ones."""
+        rows = self._subject.places
+        left = sorted(rows, key=lambda place: -len(rows[place]))
+        while left:
+            lines = max(_MAX_CELLS // max(len(rows[left[0]]), len(self._shapes)), 1)
+            yield sorted(left[:lines])
+            left = left[lines:]
+
+    async def _fill(self, places: Sequence[Region]) -> None:
+        subject, shapes = self._subject, self._subject.shapes
+        grid = BatchPlacer(subject.context, [subject.places[place] for place in places])
+        chosen = [np.zeros((len(places), 0), np.intp)]
+        refusals = np.zeros(len(places), np.int64)
+        unexplained = np.ones((len(shapes.distinct), len(places)), np.bool_)
+        for batch in grid.batches(shapes.of_member):
+            shape = shapes.of_member[batch.start]
+            chosen.append(await grid.place(shapes.distinct[shape], batch.stop - batch.start))
+            if chosen[-1].min() > NO_ROW:
+                continue
+            refused = (chosen[-1] == NO_ROW).sum(axis=1)
+            for line in np.flatnonzero((refused > 0) & (refusals <= subject.slack) & unexplained[shape]).tolist():
+                unexplained[shape, line] = False
+                await self._explain(places[line], shape)
+            refusals += refused
+            if refusals.min() > subject.slack:
+                break
+        self._chosen.update(zip(places, np.concatenate(chosen, axis=1), strict=True))
+
+    async def _explain(self, place: Region, shape: int) -> None:
+        subject, whys = self._subject, self._whys[place]
+        await subject.context.pause()
+        cycle, rows = subject.shapes.distinct[shape].cycle, subject.places[place]
+        whys[shape] = subject.explain(cycle, rows, cycle.filter(rows), not whys)
+
+    def _tried(self, place: Region) -> Rows:
+        """Return the row of each member up to the refusal that makes the place hopeless."""
+        rows, slack = self._chosen[place], self._subject.slack
+        refused = np.flatnonzero(rows == NO_ROW)
+        return rows if len(refused) <= slack else rows[: refused[slack] + 1]
+
+    def _outcome(self, place: Region) -> tuple[Outcome, Load]:
+        subject, leaf = self._subject, self._subject.leaf
+        fits = self._tried(place) != NO_ROW
+        refused = np.flatnonzero(~fits)
+        first = tuple(Refused(leaf.pending[at], self._whys[place][self._shapes[at]]) for at in refused[:1].tolist())
+        load = Load()
+        for shape, count in enumerate(np.bincount(self._shapes[: len(fits)][fits]).tolist()):
+            if count:
+                load.add(subject.context, subject.shapes.distinct[shape].cycle.item, count)
+        return leaf_outcome(leaf, place, len(fits) - len(refused), len(refused), first), load

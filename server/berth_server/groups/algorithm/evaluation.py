@@ -1,0 +1,208 @@
+"""Evaluates a tree of groups: each in every domain that it may go to, the best of those that are feasible is taken.
+
+A child is tried within the place of its parent, and sees its earlier siblings there. Whatever is tried is taken back;
+what was decided is in the outcome, and nowhere else. Greedy on every level: exact where all members and all children
+are needed.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Final
+
+from berth_server.framework.contracts import PluginError
+from berth_server.groups.algorithm.context import CHUNK, PinnedError, PlacementContext, chunks
+from berth_server.groups.algorithm.counting import CountingEvaluator
+from berth_server.groups.algorithm.domain_evaluator import DomainEvaluator, MixedEvaluator, Subject
+from berth_server.groups.algorithm.feasibility import Prospect, is_unresolvable, prospect
+from berth_server.groups.algorithm.filling import Explain, fill, unexplained
+from berth_server.groups.algorithm.scores import Load, best_of, load_of, scores
+from berth_server.groups.algorithm.shapes import IncomparableError, shapes_of
+from berth_server.groups.algorithm.shortfall import failed, leaf_outcome, short
+from berth_server.groups.model.outcome import Outcome, Placed, Region, Tried, Verdict
+from berth_server.groups.model.tree import Composite, Leaf, Tree, seats
+
+NOBODY: Final = "no pods were schedulable"
+NOWHERE: Final = "no feasible placements found"
+
+
+async def evaluate(context: PlacementContext, root: Tree, explain: Explain = unexplained) -> Outcome:
+    """Decide on a whole tree. The trial is afterwards what it was before.
+
+    It waits only where the ground pauses, and then goes on with the state as it is by then.
+
+    `explain` is asked about the members that a place refuses, at least once for each shape.
+    """
+    mark = context.trial.mark()
+    try:
+        outcome = await _Evaluation(context, explain).root(root)
+    except (PinnedError, PluginError) as error:
+        return Outcome(root, Verdict.ERROR, message=str(error))
+    finally:
+        context.trial.undo(mark)
+    if outcome.fits and not outcome.placed:
+        # At the root alone: a child that needs nobody more does not fail its parent.
+        return _without_places(outcome, Verdict.UNSCHEDULABLE, NOBODY)
+    return outcome
+
+
+class _Evaluation:
+    def __init__(self, context: PlacementContext, explain: Explain) -> None:
+        self._context = context
+        self._explain = explain
+
+    async def root(self, root: Tree) -> Outcome:
+        """Decide on a tree, and leave nothing of it in the trial."""
+        mark = self._context.trial.mark()
+        outcome = await self._nominated(root) or await self.group(root, (), keep=False)
+        await self._undo(mark)
+        return outcome
+
+    async def _nominated(self, root: Tree) -> Outcome | None:
+        """Try a PodGroup without a parent in the domain where room was made for it. That comes before all scores."""
+        if not (isinstance(root, Leaf) and root.key and any(item.nominated for item in root.pending)):
+            return None
+        place = self._context.nominated(root, self._context.placements(root, ()))
+        outcome = None if place is None else await self._within(root, place)
+        return replace(outcome, tried=_tried([outcome], {})) if outcome is not None and outcome.placed else None
+
+    async def group(self, group: Tree, region: Region, *, keep: bool = True) -> Outcome:
+        """Decide on one group within a region. With `keep`, what it places stays in the trial."""
+        await self._context.pause()
+        places = self._context.placements(group, region)
+        if not places:
+            return failed(group, NOWHERE)
+        taken = await self._surveyed(group, places) if isinstance(group, Leaf) else None
+        if taken is None:
+            if not group.key:
+                return await self._within(group, region)
+            taken = await self._taken(group, [await self._tentative(group, place) for place in places])
+        for some in chunks(taken.placed if keep else ()):
+            await self._context.pause()
+            for each in some:
+                self._context.trial.place(each.item, each.candidate)
+        return taken
+
+    async def _surveyed(self, leaf: Leaf, places: list[Region]) -> Outcome | None:
+        """Decide on a leaf in all places at once, without the trial; None: its members must be tried one by one."""
+        context = self._context
+        shapes = None if is_unresolvable(leaf) else await shapes_of(context, leaf.pending)
+        if shapes is None:
+            return None
+        rows = {place: context.rows(shapes.view, place) for place in places}
+        subject = Subject(context, leaf, shapes, rows, self._explain)
+        evaluator: DomainEvaluator = (
+            CountingEvaluator(subject) if len(shapes.distinct) == 1 else MixedEvaluator(subject)
+        )
+        try:
+            found = await evaluator.outcomes()
+        except IncomparableError:
+            return None
+        taken = await self._taken(leaf, found) if leaf.key else found[0][0]
+        try:
+            return await evaluator.completed(taken)
+        except IncomparableError:
+            # The counts hold, and so does the choice of the place.
+            outcome, _ = await self._tentative(leaf, taken.region)
+            return replace(outcome, tried=taken.tried)
+
+    async def _tentative(self, group: Tree, place: Region) -> tuple[Outcome, Load]:
+        """Try a group in one place, and take it out of the trial again."""
+        await self._context.pause()
+        mark = self._context.trial.mark()
+        outcome = await self._within(group, place)
+        await self._undo(mark)
+        return outcome, await load_of(self._context, outcome.placed)
+
+    async def _undo(self, mark: int) -> None:
+        trial = self._context.trial
+        while trial.mark() > mark:
+            trial.undo(max(trial.mark() - CHUNK, mark))
+            await self._context.pause()
+
+    async def _taken(self, group: Tree, found: Sequence[tuple[Outcome, Load]]) -> Outcome:
+        """Return the outcome of the best place, else of the first, with all that were tried."""
+        outcomes = [outcome for outcome, _ in found]
+        feasible = [number for number, each in enumerate(outcomes) if each.fits]
+        if not feasible:
+            first = outcomes[0]
+            message = f"0/{len(outcomes)} placements are available, first placement status: {first.message}"
+            return replace(first, message=message, tried=_tried(outcomes, {}))
+        if len(feasible) == 1:
+            return replace(outcomes[feasible[0]], tried=_tried(outcomes, {}))
+        there = len(seats(group))
+        points = await scores(
+            self._context,
+            [there + outcomes[number].found for number in feasible],
+            {outcomes[number].region: found[number][1] for number in feasible},
+        )
+        best = outcomes[feasible[best_of(points)]]
+        return replace(best, tried=_tried(outcomes, dict(zip(feasible, points, strict=True))))
+
+    async def _within(self, group: Tree, region: Region) -> Outcome:
+        """Decide on one group in one place. Unless it fits, nothing of it stays in the trial."""
+        mark = self._context.trial.mark()
+        outcome = await (self._leaf(group, region) if isinstance(group, Leaf) else self._composite(group, region))
+        if not outcome.fits:
+            await self._undo(mark)
+        return outcome
+
+    async def _leaf(self, leaf: Leaf, region: Region) -> Outcome:
+        filled = await fill(self._context, leaf, region, self._explain)
+        outcome = leaf_outcome(leaf, region, len(filled.placed), len(filled.refused), tuple(filled.refused))
+        return replace(outcome, placed=tuple(filled.placed)) if outcome.fits else outcome
+
+    async def _composite(self, group: Composite, region: Region) -> Outcome:
+        succeeded, left = 0, len(group.children)
+        children: list[Outcome] = []
+        so_far = prospect(group.minimum, succeeded, left)
+        for child in group.children:
+            if so_far is Prospect.HOPELESS:
+                break
+            outcome = await self.group(child, region, keep=left > 1 or not group.key)
+            children.append(outcome)
+            left -= 1
+            succeeded += outcome.fits
+            so_far = prospect(group.minimum, succeeded, left)
+        if so_far is not Prospect.ENOUGH:
+            return _short_of_groups(group, region, children, left)
+        placed: tuple[Placed, ...] = tuple(each for child in children for each in child.placed)
+        return Outcome(group, Verdict.FITS, region, found=len(placed), placed=placed, children=tuple(children))
+
+
+def _tried(outcomes: list[Outcome], points: Mapping[int, int]) -> tuple[Tried, ...]:
+    return tuple(
+        Tried(
+            each.region,
+            each.verdict,
+            each.found,
+            each.message,
+            each.refused[0] if each.refused else None,
+            each.blocker,
+            points.get(number),
+            each.children,
+        )
+        for number, each in enumerate(outcomes)
+    )
+
+
+def _without_places(outcome: Outcome, verdict: Verdict, message: str) -> Outcome:
+    """Return the outcome of a group that fits and yet is not placed."""
+    children = tuple(_without_places(each, verdict, message) if each.fits else each for each in outcome.children)
+    return replace(outcome, verdict=verdict, message=message, placed=(), children=children)
+
+
+def _short_of_groups(group: Composite, region: Region, children: list[Outcome], left: int) -> Outcome:
+    succeeded = sum(each.fits for each in children)
+    message = short(group.minimum, succeeded, len(children) - succeeded, left)
+    below = f'ancestor composite pod group "{group.name}" is unschedulable'
+    outcome = failed(
+        group,
+        message,
+        region,
+        found=sum(each.found for each in children),
+        children=tuple(_without_places(each, Verdict.UNSCHEDULABLE, below) if each.fits else each for each in children),
+    )
+    first = next((each for each in children if not each.fits), None)
+    if first is None:
+        return outcome
+    return replace(outcome, refused=first.refused, blocker=first.blocker or first.group.name)

@@ -1,0 +1,117 @@
+"""Checks that a decision on a tree of groups still holds. It was made in steps, and the cluster went on between them.
+
+Only what the decision rests on is checked: each member on its own candidate, and the shape of the tree. A heartbeat, or
+room that others took elsewhere, must never undo it, or a large group would never be placed.
+"""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+import numpy as np
+
+from berth_server.groups.algorithm.context import PlacementContext, chunks
+from berth_server.groups.algorithm.counting import judge_after
+from berth_server.groups.algorithm.shapes import Shapes
+from berth_server.groups.model.assembly import seat_of
+from berth_server.groups.model.outcome import Outcome, Placed, Region
+from berth_server.groups.model.tree import Leaf, leaves
+from berth_server.objects.group import Group
+from berth_server.objects.item import Item
+from berth_server.state.cluster import ClusterState
+from berth_server.state.domains import topology_value
+
+
+def placed_leaves(outcome: Outcome) -> Iterator[Outcome]:
+    """Yield the outcomes of the leaves that a decision counts on, in order."""
+    if isinstance(outcome.group, Leaf):
+        yield outcome
+    for child in outcome.children:
+        if child.fits:
+            yield from placed_leaves(child)
+
+
+def tree_holds(state: ClusterState, objects: Mapping[str, Group], outcome: Outcome) -> bool:
+    """Whether the groups are unchanged, no other member got a place, and enough keep theirs, in the same domain.
+
+    `objects`: the groups that were evaluated, by UID. The members that the outcome places are not looked at.
+    """
+    for group in objects.values():
+        now = state.groups.get(group.uid)
+        if now is None or replace(now, version=group.version) != group:
+            return False
+        if any(child.uid not in objects for child in state.groups.children(group)):
+            return False
+    ours = {each.item.uid for each in outcome.placed}
+    needed = {leaf.group.uid: leaf.group.minimum - len(leaf.placed) for leaf in placed_leaves(outcome)}
+    regions = {leaf.group.uid: leaf.region for leaf in placed_leaves(outcome)}
+    for leaf in leaves(outcome.group):
+        seats = Counter(seat_of(state, state.items[uid]) for uid in state.groups.linked(objects[leaf.uid]) - ours)
+        del seats[None]
+        if seats.total() < needed.get(leaf.uid, 0) or seats.keys() - set(leaf.seats):
+            return False
+        if not all(_is_within(state, seat or "", regions.get(leaf.uid, ())) for seat in seats):
+            return False
+    return True
+
+
+def _is_within(state: ClusterState, uid: str, region: Region) -> bool:
+    candidate = state.candidates.get(uid)
+    return all(
+        candidate is not None and topology_value(candidate, key, state.related) == value for key, value in region
+    )
+
+
+def is_same(now: Item, then: Item) -> bool:
+    """Whether a member still is what was decided on. Our own message on it is no change."""
+    return now is then or (
+        (now.spec, now.labels, now.requests, now.pool, now.attempt, now.group)
+        == (then.spec, then.labels, then.requests, then.pool, then.attempt, then.group)
+    )
+
+
+def still_fit(context: PlacementContext, members: Sequence[tuple[Region, Placed]]) -> bool:
+    """Whether one or more members fit their candidates now, in their order, and each candidate is in its region.
+
+    Raises PluginError. The trial is of no use afterwards.
+    """
+    (region, *others), placed = {region for region, _ in members}, [each for _, each in members]
+    shapes = Shapes(context, placed[0].item)
+    if not others and shapes.extend(each.item for each in placed) and len(shapes.distinct) == 1:
+        counts = Counter(shapes.view.columns.row_of_uid.get(each.candidate, -1) for each in placed)
+        if not counts.keys() <= set(context.rows(shapes.view, region).tolist()):
+            return False
+        return not judge_after(shapes, np.array(list(counts)), np.array(list(counts.values())) - 1).any()
+    for region, each in members:
+        cycle = context.cycle(each.item)
+        row = cycle.view.columns.row_of_uid.get(each.candidate)
+        if row is None or row not in context.rows(cycle.view, region) or cycle.judge(row):
+            return False
+        context.trial.place(each.item, each.candidate)
+    return True
+
+
+async def caused_by_later(context: PlacementContext, placed: Sequence[Placed]) -> dict[str, tuple[int, ...]]:
+    """Return, by UID, the codes of the rejections that members get once all others are in place.
+
+    Affinity and spread must hold at a member's turn only: a later member may end its right to seed, or raise its skew.
+    Raises PluginError. The trial is of no use afterwards.
+    """
+    dependent = [each for each in placed if not context.kinds.of(each.item).is_independent(each.item)]
+    for some in chunks(placed if dependent else ()):
+        await context.pause()
+        for each in some:
+            context.trial.place(each.item, each.candidate)
+    found = {}
+    for each in dependent:
+        await context.pause()
+        context.trial.unplace(each.item.uid)
+        cycle = context.cycle(each.item)
+        row = cycle.view.columns.row_of_uid.get(each.candidate)
+        if row is not None:
+            # A lack of room is never waived: it can only come from a change since the evaluation.
+            local = {plugin.NAME for plugin in cycle.profile.filters if plugin.ROW_LOCAL}
+            codes = cycle.filter_all(row)
+            found[each.item.uid] = tuple(code for code in codes if cycle.profile.reasons[code - 1][0] not in local)
+        context.trial.place(each.item, each.candidate)
+    return found

@@ -1,0 +1,169 @@
+"""Sorts the members of a PodGroup into shapes: classes of members that every plugin treats alike.
+
+This works where each verdict and score depends on one row alone. The plugins can then be asked about many rows, in many
+domains, in one call. Shapes share a snapshot of their pool, so they may be used after a pause; nothing here changes the
+state or a trial.
+"""
+
+from collections.abc import Hashable, Iterable, Iterator, Sequence
+from functools import cached_property
+from typing import Final, cast
+
+import numpy as np
+
+from berth_server.framework.contracts import Comparable, IncrementalScore, Prepared
+from berth_server.framework.cycle import Cycle
+from berth_server.framework.cycle_state import guarded
+from berth_server.groups.algorithm.context import PlacementContext, chunks
+from berth_server.objects.item import Item
+from berth_server.objects.quantity import MAX_UNITS
+from berth_server.state.pool import Int64s
+from berth_server.state.view import Rows
+
+INFEASIBLE: Final = 2**63 - 1
+"""The first key of a row that a filter rejects."""
+MAX_SHAPES: Final = 32
+"""Each shape keeps keys for the whole pool, and each member is compared with the shapes so far."""
+
+
+class IncomparableError(Exception):
+    """The order of two rows depends on other rows, or does not fit in integers. Members must be tried one by one."""
+
+
+class Shape:
+    """One class of members. `cycle` is that of its first member; `cycle.view.used` is scratch space."""
+
+    def __init__(self, cycle: Cycle) -> None:
+        self.cycle = cycle
+        asked: dict[int, int] = {}
+        for resource, amount in (*cycle.item.requests, *cycle.item.tally):
+            index = cycle.view.columns.resources.get(resource)
+            if index is not None and amount:
+                asked[index] = min(asked.get(index, 0) + amount, MAX_UNITS)
+        self._asked = [(cycle.view.used[index], amount) for index, amount in asked.items()]
+
+    @property
+    def is_row_local(self) -> bool:
+        """Whether feasibility and score of a row depend on that row alone."""
+        cycle_state = self.cycle.cycle_state
+        if not cycle_state.row_local:
+            return False
+        if cycle_state.leading is not None:
+            return isinstance(cycle_state.leading[0], Comparable)
+        speaking = sum(prepared is not None for _, _, prepared in cycle_state.scores)
+        return sum(plugin.FIXED or not plugin.SCALED for plugin, _, _ in self._scores) == speaking
+
+    def has(self, item: Item) -> bool:
+        """Whether an item with the same pool and requests is of this shape."""
+        first = self.cycle.item
+        if item.labels == first.labels and (item.spec is first.spec or item.spec == first.spec):
+            return True
+        cycle_state, view = self.cycle.cycle_state, self.cycle.view
+        return self._class_keys_of(item) == self._class_keys and all(
+            guarded(plugin.NAME, plugin.prepare, item, view) is None for plugin in cycle_state.silent
+        )
+
+    def add(self, rows: Rows | slice, counts: Int64s | None = None) -> None:
+        """Add the use of one member, or of `counts` members, to each of `rows`, which are distinct. Sums saturate."""
+        for used, amount in self._asked:
+            added = amount if counts is None else np.minimum(counts, MAX_UNITS // amount) * amount
+            used[rows] = np.minimum(used[rows], MAX_UNITS - added) + added
+
+    def keys(self, rows: Rows) -> Int64s:
+        """Return int64[parts, rows]: the next member takes the row with the smallest keys, then the first by name.
+
+        Scores that are scaled by other rows are left out: see `scaled`. Raises IncomparableError and PluginError.
+        """
+        cycle_state, view = self.cycle.cycle_state, self.cycle.view
+        if cycle_state.leading is None:
+            # Scores tie often. With the row in the key, fewer rows have to be followed and sorted.
+            keys = (rows - self._total(rows) * len(view.columns))[np.newaxis]
+        else:
+            plugin, prepared = cycle_state.leading
+            # `is_row_local` has checked this; a test against a Protocol is slow.
+            parts = guarded(plugin.NAME, cast("Comparable", plugin).comparables, prepared, view, rows)
+            if parts is None:
+                raise IncomparableError
+            keys = np.array(parts)
+        for judge, _, prepared in cycle_state.filters:
+            np.putmask(keys[0], guarded(judge.NAME, judge.filter, prepared, view, rows), INFEASIBLE)
+        return keys
+
+    def scaled(self, rows: Rows) -> Iterator[Int64s]:
+        """Yield the raw scores that `keys` leaves out. They decide nothing among rows for which they are equal."""
+        for plugin, _, prepared in self._scores:
+            if plugin.SCALED:
+                yield guarded(plugin.NAME, plugin.score, prepared, self.cycle.view, rows)
+
+    def _total(self, rows: Rows) -> Int64s:
+        total = np.zeros(len(rows), np.int64)
+        for plugin, weight, prepared in self._scores:
+            if not plugin.SCALED:
+                raw = guarded(plugin.NAME, plugin.score, prepared, self.cycle.view, rows)
+                total += guarded(plugin.NAME, plugin.scale, raw, 0, 0) * weight
+        return total
+
+    @cached_property
+    def _scores(self) -> list[tuple[IncrementalScore, int, Prepared]]:
+        both = zip(self.cycle.profile.patched, self.cycle.cycle_state.scores, strict=True)
+        return [(plugin, weight, prepared) for plugin, (_, weight, prepared) in both if plugin and prepared is not None]
+
+    @cached_property
+    def _class_keys(self) -> list[Hashable]:
+        return self._class_keys_of(self.cycle.item)
+
+    def _class_keys_of(self, item: Item) -> list[Hashable]:
+        return [guarded(plugin.NAME, plugin.class_key, item) for plugin in self.cycle.cycle_state.speaking]
+
+
+class Shapes:
+    """The shapes of some members of one PodGroup. `of_member`: the index in `distinct` of each member, in order."""
+
+    def __init__(self, context: PlacementContext, first: Item) -> None:
+        cycle = context.cycle(first)
+        self._profile = cycle.profile
+        self._kind = context.kinds.of(first)
+        self._by_requests: dict[Hashable, list[int]] = {}
+        self.view = cycle.view.detached()
+        self.base = self.view.used.copy()
+        """The use of every row without the members."""
+        self.distinct: list[Shape] = []
+        self.of_member: list[int] = []
+
+    def extend(self, members: Iterable[Item]) -> bool:
+        """Classify more members; False: they must be tried one by one. Raises PluginError."""
+        pool = self.view.pool.key
+        for item in members:
+            index = None if item.terms or item.pool != pool or self._kind.nominated(item) else self._index(item)
+            if index is None:
+                return False
+            self.of_member.append(index)
+        return True
+
+    def reset(self) -> None:
+        """Take all members off the rows again."""
+        self.view.used[:] = self.base
+
+    def _index(self, item: Item) -> int | None:
+        known = self._by_requests.setdefault((item.requests, item.tally), [])
+        for index in known:
+            if self.distinct[index].has(item):
+                return index
+        shape = Shape(Cycle(self._profile, item, self.view))
+        if len(self.distinct) == MAX_SHAPES or not shape.is_row_local:
+            return None
+        known.append(len(self.distinct))
+        self.distinct.append(shape)
+        return known[-1]
+
+
+async def shapes_of(context: PlacementContext, members: Sequence[Item]) -> Shapes | None:
+    """Classify the members; None: there are none, or they must be tried one by one. Raises PluginError."""
+    if not members:
+        return None
+    shapes = Shapes(context, members[0])
+    for some in chunks(members):
+        await context.pause()
+        if not shapes.extend(some):
+            return None
+    return shapes

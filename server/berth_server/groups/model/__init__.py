@@ -1,0 +1,1 @@
+"""Group objects, the trees that they form, and the outcome of an evaluation."""

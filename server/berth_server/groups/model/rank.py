@@ -1,0 +1,20 @@
+"""How a tree of groups ranks in the queue besides its priority. Pure; it evaluates nothing."""
+
+from berth_server.framework.kinds import Kinds
+from berth_server.groups.model.assembly import fault_of, members_below
+from berth_server.groups.model.headcount import headcount
+from berth_server.objects.group import Group
+from berth_server.queue.key import Rank
+from berth_server.state.cluster import ClusterState
+
+
+def rank_of(state: ClusterState, kinds: Kinds, root: Group) -> Rank:
+    """Rank a tree: one that has a part of what it needs comes first. An invalid or incomplete one is like any other."""
+    if root.parent or fault_of(state, root):
+        return Rank.FRESH
+    members = map(state.items.__getitem__, members_below(state, root))
+    seated = [item for item in members if item.holds_capacity or item.uid in state.holds]
+    if not seated or headcount(state, root).enough_soon:
+        return Rank.FRESH
+    unclaimed = any(item.uid in state.holds or kinds.of(item).is_unclaimed(item) for item in seated)
+    return Rank.PARTLY_BOUND if unclaimed else Rank.DEGRADED

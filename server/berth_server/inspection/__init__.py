@@ -1,0 +1,1 @@
+"""Read-only tools: lists, Explain, Simulate, dumps and replay."""

@@ -1,0 +1,1 @@
+"""Explain: why an item waits, and what would help."""

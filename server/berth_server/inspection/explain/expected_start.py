@@ -1,0 +1,145 @@
+"""When an item that waits for capacity can expect to start, from declared maximum run times. It never guesses one.
+
+The range begins when those limits first free enough room on one candidate. From then on the item waits only while
+rivals, the other waiting items, fill every such candidate. That uses up their run time, so the range ends when all of
+it is spent. The end is a bound for any order of the rivals, and needs no simulation of the queue.
+"""
+
+from collections.abc import Iterator, Sequence
+from heapq import heappop, heappush
+from typing import Final
+
+import numpy as np
+
+from berth_server.api.explanation import ExpectedStart
+from berth_server.framework.cycle import Cycle
+from berth_server.objects.clock import SECOND
+from berth_server.objects.item import Item
+from berth_server.objects.timestamps import instant
+from berth_server.placement.context.core import Core
+from berth_server.placement.context.steps import ShortSteps
+from berth_server.state.view import Rows
+
+HORIZON_SECONDS: Final = 366 * 86400.0
+"""A limit beyond this stands for "unlimited"."""
+
+
+async def expected_start(core: Core, cycle: Cycle, now: int, *, queued: bool) -> ExpectedStart | None:
+    """Return the range for an item that fits nowhere, or None if declared limits do not bound its wait.
+
+    `now`: wall microseconds. An item that is not `queued` arrives last. The cycle is read before the first await.
+    """
+    item = cycle.item
+    # The end of another item can also break a required affinity, and a member needs room for its whole group.
+    rows = _short_of_room_only(cycle) if item.group is None and cycle.cycle_state.row_local else None
+    if rows is None or not len(rows):
+        return None
+    forecast, pause = _Forecast(cycle, rows, now, queued=queued), ShortSteps(core.clock)
+    async for other in pause.each(list(core.state.items.values())):
+        if other.pool != item.pool or other.uid == item.uid:
+            continue
+        where = core.state.occupancy.where(other.uid)
+        for uid in where:
+            forecast.add_occupant(other, uid)
+        if not where and core.kind(other).settled(other) is None:
+            forecast.add_waiting(other)
+    openings: list[tuple[float, int]] = []
+    async for opening in pause.each(forecast.openings()):
+        heappush(openings, opening)
+    if not openings:
+        return None
+    earliest, latest = openings[0][0], await _spent(forecast.rival_seconds, openings, pause)
+    if latest > HORIZON_SECONDS:
+        return None
+    assumption = f"every {item.kind} runs once, for its declared maximum time, and nothing else changes"
+    return ExpectedStart(instant(now + round(earliest * SECOND)), instant(now + round(latest * SECOND)), assumption)
+
+
+class _Forecast:
+    """What frees and what takes room on some candidates. Amounts are listed in the order of the item's requests."""
+
+    def __init__(self, cycle: Cycle, rows: Rows, now: int, *, queued: bool) -> None:
+        view, columns, item = cycle.view, cycle.view.columns, cycle.item
+        cells = np.ix_(np.array([columns.resources[resource] for resource, _ in item.requests], np.intp), rows)
+        free = columns.capacity - view.used - (0 if view.nominated is None else view.nominated)
+        self.rival_seconds = 0.0
+        self._item = item
+        self._class_keys = [(plugin, plugin.class_key(item)) for plugin in cycle.profile.filters]
+        self._now = now
+        self._turn = _turn(item) if queued else (-item.priority, float("inf"), "")
+        self._needs = self._amounts(item)
+        self._free: dict[str, list[int]] = dict(
+            zip((columns.uids[row] for row in rows), free[cells].T.tolist(), strict=True)
+        )
+        self._largest_capacity: list[int] = columns.capacity[cells].max(axis=1).tolist()
+        self._largest_rival = [0] * len(self._needs)
+        self._rivals_repel = False
+        self._ends: dict[str, list[tuple[float, list[int]]]] = {}
+
+    def add_occupant(self, other: Item, candidate: str) -> None:
+        """Note when an assigned or reserved item ends at the latest. One that has not started starts now."""
+        if other.max_run_time is not None and candidate in self._free:
+            ran = 0 if other.started is None else max(self._now - other.started, 0) / SECOND
+            self._ends.setdefault(candidate, []).append((max(other.max_run_time - ran, 0.0), self._amounts(other)))
+
+    def add_waiting(self, other: Item) -> None:
+        """Count a waiting item as a rival unless it must follow: one of another class can fit first."""
+        amounts = self._amounts(other)
+        follows = other.group is None and _turn(other) > self._turn and self._is_alike(other)
+        if not follows and _covers(self._largest_capacity, amounts):
+            self.rival_seconds += other.max_run_time or float("inf")
+            self._largest_rival = list(map(max, self._largest_rival, amounts))
+            self._rivals_repel |= bool(other.terms)
+
+    def openings(self) -> Iterator[tuple[float, int]]:
+        """Yield (seconds from now, how many more rivals it takes from then on to keep the item waiting)."""
+        for uid, ends in self._ends.items():
+            free, before = self._free[uid], 0
+            for end, amounts in sorted(ends):
+                free = [have + more for have, more in zip(free, amounts, strict=True)]
+                if _covers(free, self._needs):
+                    rivals = self._rivals_to_fill(free)
+                    yield end, rivals - before
+                    before = rivals
+
+    def _is_alike(self, other: Item) -> bool:
+        return all(plugin.class_key(other) == key for plugin, key in self._class_keys)
+
+    def _rivals_to_fill(self, free: Sequence[int]) -> int:
+        if self._rivals_repel:
+            return 1
+        each = zip(free, self._needs, self._largest_rival, strict=True)
+        return min(((have - needs) // rival + 1 for have, needs, rival in each if rival), default=1)
+
+    def _amounts(self, other: Item) -> list[int]:
+        requests = dict(other.requests)
+        return [requests.get(resource, 0) for resource, _ in self._item.requests]
+
+
+async def _spent(seconds: float, openings: list[tuple[float, int]], pause: ShortSteps) -> float:
+    """Return when `seconds` of run time are used up on the slots that open. It consumes the heap."""
+    at, slots = openings[0][0], 0
+    while openings and (openings[0][0] - at) * slots <= seconds:
+        then, more = heappop(openings)
+        seconds -= (then - at) * slots
+        at, slots = then, slots + more
+        await pause()
+    return at + seconds / slots
+
+
+def _short_of_room_only(cycle: Cycle) -> Rows | None:
+    """Return the rows that would take the item if they had the room; None if nobody offers a resource that it needs."""
+    if any(resource not in cycle.view.columns.resources for resource, _ in cycle.item.requests):
+        return None
+    verdicts = cycle.verdicts()
+    codes = np.where(np.count_nonzero(verdicts, axis=0) == 1, verdicts.max(axis=0, initial=0), 0)
+    nearest = {code: cycle.nearest(np.flatnonzero(codes == code), code) for code in set(codes.tolist()) if code}
+    return np.flatnonzero(np.isin(codes, [code for code, found in nearest.items() if found and found.lacks]))
+
+
+def _turn(item: Item) -> tuple[int, float, str]:
+    return -item.priority, item.arrival, item.uid
+
+
+def _covers(have: Sequence[int], needs: Sequence[int]) -> bool:
+    return all(more >= less for more, less in zip(have, needs, strict=True))

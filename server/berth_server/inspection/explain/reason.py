@@ -1,0 +1,100 @@
+"""The one reason why an item is where it is, as a word and as a sentence. Pure.
+
+Precedence: what keeps it from being tried at all; then what keeps it from fitting, the most frequent reason first; then
+what it still waits for though it fits. Names of candidates other than its own are never told: they may be another
+tenant's.
+"""
+
+from enum import Enum
+
+from berth_server.api.explanation import QueuePlace
+from berth_server.api.results import Diagnosis, Fits, PendingState, PlanResult, Unschedulable
+from berth_server.framework.eligibility import (
+    AlreadyAssigned,
+    Ineligibility,
+    Ineligible,
+    IneligibleReason,
+    Invalid,
+    Member,
+)
+from berth_server.framework.kind import Kind
+from berth_server.objects.item import Item
+from berth_server.placement.cycle.descriptions import not_eligible
+
+
+class WaitReason(Enum):
+    """What an item that fits waits for, and what there is to say of one that waits for nothing."""
+
+    ASSIGNED = "Assigned"
+    RESERVED = "Reserved"
+    MEMBER_OF_GROUP = "MemberOfGroup"
+    BRAKE = "Brake"
+    BACKING_OFF = "BackingOff"
+    IN_FLIGHT = "InFlight"
+    PENDING_EVALUATION = "PendingEvaluation"
+    FITS = "Fits"
+
+
+def reason_of(
+    kind: Kind,
+    item: Item,
+    plan: PlanResult,
+    standing: Ineligibility | None,
+    place: QueuePlace | None,
+    brake: str | None,
+    *,
+    blocked: bool,
+) -> tuple[str, str]:
+    """Return the word and the sentence.
+
+    `standing`: of an item of the cluster, as `Kind.ineligibility`. `brake`: why nobody takes from the queue; empty: they do;
+    None: the item is not in the cluster. `blocked`: it has a caveat that keeps Berth from placing it.
+    """
+    result = plan.result
+    why = standing if isinstance(standing, Ineligible | Invalid) else result
+    match why:
+        case AlreadyAssigned(candidate=candidate):
+            return WaitReason.ASSIGNED.value, f"{item.title} is on {candidate.name or candidate.uid or '(nobody)'}."
+        case Ineligible(why=word):
+            return word.value, not_eligible(item, why).message
+        case Invalid(violations=violations):
+            return violations[0].reason, not_eligible(item, why).message
+        case Unschedulable(reservation=None):
+            return _nowhere(kind, item, plan.diagnosis)
+    assert isinstance(result, Fits | Unschedulable)
+    if (held := result.reservation) is not None:
+        return WaitReason.RESERVED.value, f"{item.title} has room on {held.candidate.name}, reserved by {held.owner}."
+    assert isinstance(result, Fits)
+    if brake is None:
+        return WaitReason.FITS.value, f"{item.title} would go to {result.candidate.name}."
+    fits = f"{item.title} fits on {result.candidate.name}"
+    if blocked:
+        return IneligibleReason.NOT_JUDGED.value, f"{fits} as far as it is judged, and is not placed for what is not."
+    if isinstance(standing, Member):
+        return WaitReason.MEMBER_OF_GROUP.value, f"{fits}, and waits to be placed with its group {standing.group}."
+    if brake:
+        return WaitReason.BRAKE.value, f"{fits}, but nothing is placed at present: {brake}."
+    return _in_turn(fits, place)
+
+
+def _nowhere(kind: Kind, item: Item, diagnosis: Diagnosis) -> tuple[str, str]:
+    words = kind.MESSAGES
+    if not diagnosis.reasons:
+        return words.none, f"{item.title} waits for {kind.describe_member(item.pool)}: there is none."
+    listed = ", ".join(f"{each.count} {each.reason}" for each in diagnosis.reasons)
+    sentence = f"None of {diagnosis.considered} {words.candidates} takes {item.title}: {listed}."
+    return diagnosis.reasons[0].reason, sentence
+
+
+def _in_turn(fits: str, place: QueuePlace | None) -> tuple[str, str]:
+    if place is not None and place.item.state is PendingState.IN_FLIGHT:
+        return WaitReason.IN_FLIGHT.value, f"{fits}, and is being placed."
+    if place is not None and place.item.state is PendingState.BACKOFF:
+        left = f"{place.item.backoff_left:.0f} s more"
+        return WaitReason.BACKING_OFF.value, f"{fits}, and backs off for {left} after {_tries(place)}."
+    return WaitReason.PENDING_EVALUATION.value, f"{fits}, and is placed when its turn comes."
+
+
+def _tries(place: QueuePlace) -> str:
+    failed = place.item.attempts + place.item.errors
+    return "1 attempt" if failed == 1 else f"{failed} attempts"

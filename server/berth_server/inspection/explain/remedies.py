@@ -1,0 +1,90 @@
+"""What would help an item that nothing takes: each remedy is enough by itself.
+
+Candidates that a single reason keeps from taking it are looked at, and others only if there is none of these. Names of
+items are never told: they may be another tenant's.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+import numpy as np
+
+from berth_server.framework.contracts import Lack
+from berth_server.framework.cycle import Cycle
+from berth_server.framework.kind import Kind
+from berth_server.state.cluster import ClusterState
+from berth_server.state.view import Rows
+
+MOST: Final = 3
+
+
+def remedies(state: ClusterState, kind: Kind, cycle: Cycle) -> list[str]:
+    """Return what would help, that of the most candidates first, each once, at most 3. No candidate is feasible."""
+    if not len(cycle.view.columns):
+        return [f"{kind.describe_member(cycle.item.pool)} joins"]
+    verdicts = cycle.verdicts()
+    against = np.count_nonzero(verdicts, axis=0)
+    if against.min() > 1:
+        # What is in the way of the candidate that has the fewest reasons must go together.
+        row = int(against.argmin())
+        found = [next(_of(state, kind, cycle, np.array([row]), int(code)), "") for code in verdicts[:, row] if code]
+        return [" and ".join(dict.fromkeys(found))] if all(found) else []
+    alone = np.flatnonzero(against == 1)
+    codes = verdicts[:, alone].max(axis=0)
+    counts = np.bincount(codes)
+    order = sorted(np.flatnonzero(counts).tolist(), key=lambda code: (-counts[code], code))
+    every = (each for code in order for each in _of(state, kind, cycle, alone[codes == code], code))
+    return list(dict.fromkeys(every))[:MOST]
+
+
+def _of(state: ClusterState, kind: Kind, cycle: Cycle, rows: Rows, code: int) -> Iterator[str]:
+    """Yield what would help against one reason of some rows."""
+    rows = _with_room(cycle, rows)
+    if not len(rows):
+        return
+    nearest = cycle.nearest(rows, code)
+    if nearest is not None and nearest.lacks:
+        yield from _of_lacks(state, kind, cycle, nearest.row, nearest.lacks)
+        return
+    words = kind.MESSAGES.remedies.get(cycle.profile.reasons[code - 1][1])
+    if words:
+        yield words
+
+
+def _with_room(cycle: Cycle, rows: Rows) -> Rows:
+    """Leave out what takes nobody at present and would not have the room: nobody asks such a candidate about that."""
+    view = cycle.view
+    lacks = np.zeros(len(rows), np.bool_)
+    for resource, amount in cycle.item.requests:
+        index = view.columns.resources.get(resource)
+        lacks |= True if index is None else view.columns.capacity[index, rows] - view.used[index, rows] < amount
+    kept: Rows = rows[~(lacks & (view.columns.availability[rows] != 0))]
+    return kept
+
+
+def _of_lacks(state: ClusterState, kind: Kind, cycle: Cycle, row: int, lacks: Sequence[Lack]) -> Iterator[str]:
+    columns = cycle.view.columns
+    name, uid = columns.names[row], columns.uids[row]
+    capacity = state.candidates[uid].capacity or {}
+    # What is larger than the whole of it never fits there, whatever ends.
+    if all(lack.needs <= capacity.get(lack.resource, 0) for lack in lacks):
+        missing = [(lack.resource, lack.needs - lack.free) for lack in lacks]
+        if any(_frees(dict(requests), missing) for requests in state.occupancy.ledger.charges(uid)):
+            wanted = ", ".join(f"{resource}>={kind.format_quantity(resource, units)}" for resource, units in missing)
+            yield f"one {cycle.item.kind} with {wanted} on {name} ends"
+        else:
+            yield f"{_listed(kind, missing)} more gets free on {name}"
+        more = f"like {name}"
+    else:
+        more = f"with {_listed(kind, [(lack.resource, lack.needs) for lack in lacks])}"
+    # A new one is empty: whoever must be with others is not helped by it.
+    if cycle.cycle_state.row_local:
+        yield f"there is {kind.describe_member(cycle.item.pool).replace('a ', '1 more ', 1)} {more}"
+
+
+def _frees(requests: dict[str, int], missing: Sequence[tuple[str, int]]) -> bool:
+    return all(requests.get(resource, 0) >= units for resource, units in missing)
+
+
+def _listed(kind: Kind, amounts: Sequence[tuple[str, int]]) -> str:
+    return ", ".join(f"{resource}={kind.format_quantity(resource, units)}" for resource, units in amounts)

@@ -1,0 +1,92 @@
+"""ListGroups: each group with its state, read from its members and its conditions.
+
+It must not evaluate a tree or look at the queue. So a list is cheap, every replica can answer it, and it works for
+groups of another scheduler.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from berth_server.api.group_results import GroupState, GroupSummary
+from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, fault_of, missing, root_of
+from berth_server.groups.model.headcount import headcount
+from berth_server.groups.status.conditions import INITIALLY_SCHEDULED, MIN_COUNT_SATISFIED, SCHEDULED_IN_V1ALPHA2
+from berth_server.objects.clock import SECOND
+from berth_server.objects.conditions import FALSE, TRUE, OwnCondition, read_conditions, transition_time
+from berth_server.objects.group import POD_GROUP, Group
+from berth_server.objects.timestamps import instant
+from berth_server.placement.context.core import Core
+from berth_server.placement.context.steps import ShortSteps
+from berth_server.placement.groups.trees import Trees
+
+_NO_CONDITION: Final = OwnCondition("", "", "")
+
+
+async def summaries(core: Core, groups: Sequence[Group]) -> list[GroupSummary]:
+    """Describe the groups in short steps. One that is deleted meanwhile is left out."""
+    pause, rows = ShortSteps(core.clock), []
+    faults: dict[str, str] = {}  # by UID of the root; good for one step
+    for each in groups:
+        if await pause():
+            faults.clear()
+        if (group := core.state.groups.get(each.uid)) is not None:
+            rows.append(_summary(core, group, faults))
+    return rows
+
+
+def _summary(core: Core, group: Group, faults: dict[str, str]) -> GroupSummary:
+    stored = read_conditions(group.conditions)
+    first = stored.get(INITIALLY_SCHEDULED[group.kind]) or stored.get(SCHEDULED_IN_V1ALPHA2[group.kind], _NO_CONDITION)
+    state, message = _of_tree(core, group, faults) or _of_members(core, group, first)
+    since = _since(group, state, first)
+    # A set: in a cycle of parents the walk meets a group more than once.
+    leaves = [headcount(core.state, each) for each in set(Trees(core).below(group)) if each.kind == POD_GROUP]
+    return GroupSummary(
+        group=group,
+        state=state,
+        message=message,
+        state_age=None if since is None else max(core.clock.wall() - since, 0) / SECOND,
+        assigned=sum(each.active for each in leaves),
+        reserved=sum(each.coming for each in leaves),
+        pending=sum(each.waiting for each in leaves),
+        created_at=instant(group.arrival) if group.arrival else None,
+    )
+
+
+def _of_tree(core: Core, group: Group, faults: dict[str, str]) -> tuple[GroupState, str] | None:
+    """Return the state of a group whose tree is incomplete or invalid; None: the tree is valid."""
+    root = root_of(core.state, group)
+    if isinstance(root, IncompleteTree | InvalidTree):
+        return GroupState.INCOMPLETE if isinstance(root, IncompleteTree) else GroupState.INVALID, root.message
+    if root.uid not in faults:
+        faults[root.uid] = fault_of(core.state, root)
+    return (GroupState.INVALID, faults[root.uid]) if faults[root.uid] else None
+
+
+def _of_members(core: Core, group: Group, first: OwnCondition) -> tuple[GroupState, str]:
+    count = headcount(core.state, group)
+    if not (count.active or count.coming or count.waiting) and (count.enough or first.status == TRUE):
+        return GroupState.FINISHED, ""
+    if count.enough_soon:
+        return GroupState.SCHEDULED if count.enough else GroupState.RESERVED, ""
+    if count.active:
+        what = "members" if group.kind == POD_GROUP else "groups"
+        state = GroupState.DEGRADED if first.status == TRUE else GroupState.PARTIALLY_BOUND
+        return state, f"{count.there} of the {count.minimum} {what} that it needs are scheduled"
+    if message := missing(core.state, group, core.state.groups.size):
+        return GroupState.INCOMPLETE, message
+    return (GroupState.UNSCHEDULABLE, first.message) if first.status == FALSE else (GroupState.PENDING, "")
+
+
+def _since(group: Group, state: GroupState, first: OwnCondition) -> int | None:
+    """Return when the condition that records a state was set, in wall microseconds."""
+    match state:
+        case GroupState.PARTIALLY_BOUND | GroupState.DEGRADED:
+            return transition_time(group.conditions, MIN_COUNT_SATISFIED, FALSE)
+        case GroupState.UNSCHEDULABLE | GroupState.INVALID:
+            return transition_time(group.conditions, first.type, FALSE)
+        case GroupState.SCHEDULED:
+            again = transition_time(group.conditions, MIN_COUNT_SATISFIED, TRUE)
+            return again or transition_time(group.conditions, first.type, TRUE)
+        case _:
+            return None

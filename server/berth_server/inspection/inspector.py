@@ -1,0 +1,310 @@
+"""Lists of what is believed, for people. Changes nothing but the passing of time."""
+
+import asyncio
+from collections import Counter
+from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence
+from datetime import datetime
+from hashlib import sha256
+from importlib.metadata import version as version_of
+
+from berth_server.api import group_results, paging, results, simulation
+from berth_server.api.decisions import DecisionsRequest, DecisionsResult
+from berth_server.api.explanation import ExplainRequest, ExplainResult
+from berth_server.api.requests import ReadOptions
+from berth_server.framework.engine import Engine
+from berth_server.framework.profile import Profile
+from berth_server.inspection.explain.explainer import Explainer
+from berth_server.inspection.group_list import summaries
+from berth_server.inspection.replay import dump
+from berth_server.inspection.replay.registry import Registry
+from berth_server.inspection.simulate.simulator import Simulator
+from berth_server.objects.candidate import Candidate, CandidateRef
+from berth_server.objects.followed import Absence
+from berth_server.objects.item import Item
+from berth_server.objects.quantity import MAX_UNITS
+from berth_server.objects.selectors import EVERYTHING, Selector
+from berth_server.objects.timestamps import format_time, instant, micros
+from berth_server.placement.context.core import Core
+from berth_server.placement.context.steps import ShortSteps
+from berth_server.placement.cycle.descriptions import reservation_info
+from berth_server.placement.groups.trees import Trees
+from berth_server.placement.queueing.pending_rows import shown_row
+from berth_server.placement.queueing.work_queue import WorkQueue
+from berth_server.state.reservations import State
+
+
+class Inspector:
+    """Implements `ports.Inspection`."""
+
+    def __init__(self, core: Core, work: WorkQueue, as_of: datetime | None, dump_records: Registry) -> None:
+        """`as_of`: where the clock of a cluster from files stands still."""
+        self._core = core
+        self._work = work
+        self._as_of = as_of
+        self._dump_records = dump_records
+        self._simulator = Simulator(core)
+        self._explainer = Explainer(core, as_of)
+
+    async def explain(self, request: ExplainRequest) -> ExplainResult:
+        """See ports.Inspection."""
+        return await self._explainer.explain(request)
+
+    async def simulate(self, request: simulation.SimulateRequest) -> simulation.SimulateResult:
+        """See ports.Inspection."""
+        return await self._simulator.simulate(request)
+
+    async def list_items(
+        self,
+        *,
+        kind: str,
+        namespace: str,
+        phases: Iterable[str],
+        names: Sequence[str] = (),
+        selector: Selector = EVERYTHING,
+        page_size: int,
+        page_token: str,
+    ) -> results.Page[results.ItemSummary]:
+        """See ports.Inspection."""
+        self._core.reader.check_kind(kind, "kind")
+        wanted, named = {phase or "Pending" for phase in phases}, frozenset(names)
+
+        def wants(item: Item) -> bool:
+            return (
+                item.kind == kind
+                and (not namespace or item.namespace == namespace)
+                and (not wanted or (item.phase or "Pending") in wanted)
+                and (not named or item.name in named)
+                and selector.matches(item.labels)
+            )
+
+        scope = f"{kind}/{namespace}/{sorted(wanted)}{_short(named)}"
+        items, following = await paging.smallest(
+            self._core.state.items.values(), _by_name, wants, page_size, page_token, scope
+        )
+        return results.Page([self._item(item) for item in items], following)
+
+    async def list_groups(
+        self,
+        *,
+        namespace: str,
+        names: Sequence[str] = (),
+        selector: Selector = EVERYTHING,
+        page_size: int,
+        page_token: str,
+    ) -> results.Page[group_results.GroupSummary]:
+        """See ports.Inspection."""
+        Trees(self._core).check_followed()
+        self._core.reader.run_due_timers()
+        named = frozenset(names)
+        groups, following = await paging.smallest(
+            list(self._core.state.groups),
+            # The two kinds may share a name. A space sorts before every character of a name.
+            lambda each: f"{each.namespace}/{each.name} {each.kind}",
+            lambda each: (
+                namespace in ("", each.namespace)
+                and (not named or each.name in named)
+                and selector.matches(each.labels)
+            ),
+            page_size,
+            page_token,
+            f"groups/{namespace}{_short(named)}",
+        )
+        return results.Page(await summaries(self._core, groups), following)
+
+    async def list_candidates(
+        self,
+        *,
+        kind: str,
+        namespace: str,
+        pool: str,
+        names: Sequence[str] = (),
+        selector: Selector = EVERYTHING,
+        page_size: int,
+        page_token: str,
+    ) -> results.Page[results.CandidateSummary]:
+        """See ports.Inspection."""
+        self._core.reader.check_kind(kind, "kind")
+        self._core.reader.run_due_timers()
+        state, named = self._core.state, frozenset(names)
+
+        def wants(candidate: Candidate) -> bool:
+            return (
+                candidate.pool.kind == kind
+                and (not namespace or candidate.namespace == namespace)
+                and (not pool or candidate.pool.name == pool)
+                and (not named or candidate.name in named)
+                and selector.matches(candidate.labels or {})
+            )
+
+        scope = f"candidates/{kind}/{namespace}/{pool}{_short(named)}"
+        found, following = await paging.smallest(
+            state.candidates.values(), _by_name, wants, page_size, page_token, scope
+        )
+        # It may have gone while the others were looked at.
+        there = [state.candidates[each.uid] for each in found if each.uid in state.candidates]
+        return results.Page([self._candidate(candidate) for candidate in there], following)
+
+    async def list_reservations(
+        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
+    ) -> results.Page[results.ReservationInfo]:
+        """See ports.Inspection."""
+        self._core.reader.require_leader()
+        self._core.reader.run_due_timers()
+        held, following = await paging.smallest(
+            list(self._core.reservations),
+            lambda each: f"{each.created_at:020d}/{each.id}",
+            lambda each: namespace in ("", each.item.namespace) and selector.matches(each.item.labels),
+            page_size,
+            page_token,
+            f"reservations/{namespace}",
+        )
+        return results.Page([reservation_info(self._core, each) for each in held], following)
+
+    async def list_pending(
+        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
+    ) -> results.Page[results.PendingItem]:
+        """See ports.Inspection."""
+        self._core.reader.require_leader()
+        self._core.reader.run_due_timers()
+        scope, state = f"pending/{namespace}", self._core.state
+        start = paging.offset(page_token, scope)
+        shown: list[results.PendingItem] = []
+        number = 0
+        for found in self._core.queue.listed():
+            if found is None:
+                await asyncio.sleep(0)
+                continue
+            entry, position, pool_position = found
+            uid = entry.key.uid
+            item = state.groups.get(uid) if entry.key.is_group else state.items.get(uid)
+            if item is None or (namespace and item.namespace != namespace):
+                continue
+            if not selector.matches(item.labels):
+                continue
+            number += 1
+            if number > start + page_size:
+                return results.Page(shown, paging.encode(scope, str(number - 1)))
+            if number > start:
+                shown.append(shown_row(self._core, self._core.queue.row(entry, position, pool_position)))
+        return results.Page(shown)
+
+    async def queue_stats(self) -> results.QueueStats:
+        """See ports.Inspection."""
+        self._core.reader.require_leader()
+        self._core.reader.run_due_timers()
+        counts = {state.name.lower(): count for state, count in self._core.queue.counts().items()}
+        return results.QueueStats(counts, self._work.popped, self._work.ended, self._core.breaker.reason())
+
+    async def server_info(self) -> results.ServerInfo:
+        """See ports.Inspection."""
+        core = self._core
+        core.reader.run_due_timers()
+        counts = await self._counts()
+        views = [
+            results.ViewInfo(
+                kind,
+                len(view.held),
+                view.version,
+                core.ingest.age(kind),
+                view.undecodable,
+                view.absent,
+                core.kinds.followed[kind].limitation if view.absent is Absence.FORBIDDEN else "",
+            )
+            for kind, view in core.ingest.views.items()
+        ]
+        identity = core.reader.identity
+        return results.ServerInfo(
+            version=version_of("berth-scheduler"),
+            instance=identity.instance,
+            leader=identity.leader,
+            synced=core.ingest.synced,
+            generation=core.state.generation,
+            views=views,
+            profiles=[_profile(name, engines.values()) for name, engines in core.reader.engines.items()],
+            counts=counts,
+            brake=core.breaker.reason(),
+            as_of=self._as_of,
+        )
+
+    async def decisions(self, request: DecisionsRequest) -> DecisionsResult:
+        """See ports.Inspection."""
+        self._core.reader.require_leader()
+        return await self._core.decisions.read(request)
+
+    async def dump(self, *, redact: bool) -> AsyncGenerator[str, None]:
+        """See ports.Inspection."""
+        self._core.reader.check_view(ReadOptions())
+        as_of = None if self._as_of is None else micros(format_time(self._as_of))
+        return dump.write(await dump.take(self._core, as_of, redact=redact), self._dump_records)
+
+    async def _counts(self) -> dict[str, int]:
+        core = self._core
+        state = core.state
+        by_kind, uncompiled = Counter[str](), 0
+        async for item in ShortSteps(core.clock).each(list(state.items.values())):
+            by_kind[item.kind] += 1
+            if state.occupancy.where(item.uid):
+                uncompiled += core.kind(item).uncompiled(item)
+        by_state = dict.fromkeys((f"reservations_{each.value.lower()}" for each in State), 0)
+        for reservation in core.reservations:
+            by_state[f"reservations_{reservation.state.value.lower()}"] += 1
+        return {
+            "candidates": len(state.candidates),
+            **{kind.MESSAGES.items: by_kind[kind.NAME] for kind in core.kinds},
+            "overcommitted_candidates": len(state.overcommits),
+            "uncompiled_terms": uncompiled,
+            **by_state,
+            **{f"pending_{name}": count for name, count in self._work.counts().items()},
+        }
+
+    def _item(self, item: Item) -> results.ItemSummary:
+        fault = self._core.kind(item).fault(item)
+        assigned = CandidateRef(item.assigned_name, item.assigned_uid) if item.holds_capacity else None
+        return results.ItemSummary(
+            kind=item.kind,
+            namespace=item.namespace,
+            name=item.name,
+            uid=item.uid,
+            version=item.version,
+            pool=item.pool,
+            phase=item.phase or "Pending",
+            assigned=assigned,
+            requests=dict(item.requests),
+            attempt=item.attempt,
+            created_at=instant(item.arrival) if item.arrival else None,
+            message=item.message,
+            fault="" if fault is None else fault[0],
+            priority=item.priority,
+        )
+
+    def _candidate(self, candidate: Candidate) -> results.CandidateSummary:
+        state = self._core.state
+        use = state.occupancy.ledger.use(candidate.uid)
+        capacity = candidate.capacity or {}
+        return results.CandidateSummary(
+            candidate=candidate.ref,
+            pool=candidate.pool,
+            reason=self._core.kinds[candidate.pool.kind].MESSAGES.unavailable[state.availability(candidate)],
+            resources={name: (amount, min(use.get(name, 0), MAX_UNITS)) for name, amount in sorted(capacity.items())},
+            node=candidate.node,
+            overcommitted=any(use.get(name, 0) > amount for name, amount in capacity.items()),
+        )
+
+
+def _short(names: frozenset[str]) -> str:
+    """Return what a page token has in place of a thousand names; nothing for none."""
+    return f"/{sha256('/'.join(sorted(names)).encode()).hexdigest()}" if names else ""
+
+
+def _by_name(thing: Item | Candidate) -> str:
+    return f"{thing.namespace}/{thing.name}"
+
+
+def _profile(name: str, engines: Iterable[Engine]) -> results.ProfileInfo:
+    return results.ProfileInfo(name, [info for engine in engines for info in _plugins(engine.profile)])
+
+
+def _plugins(profile: Profile) -> Iterator[results.PluginInfo]:
+    weights = {plugin.NAME: weight for plugin, weight in profile.scores}
+    for name, given in profile.arguments.items():
+        yield results.PluginInfo(name, weights.get(name, 0), {key: str(value) for key, value in given.items()})

@@ -1,0 +1,1 @@
+"""Dumps of the state, and the replay of their decisions."""

@@ -1,0 +1,203 @@
+"""A dump: the whole state at one generation, the recent decisions, and the undo log that leads back to them.
+
+Taking one copies references in a single step. Encoding takes seconds on a large cluster and runs in short steps.
+"""
+
+import asyncio
+import re
+from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from importlib.metadata import version as version_of
+from itertools import chain
+from typing import Any, Final
+
+import msgspec
+
+from berth_server.api.decisions import Decision
+from berth_server.config.file import Config
+from berth_server.inspection.replay import format1
+from berth_server.inspection.replay.encoding import Encoder, UnknownNameError, decode
+from berth_server.inspection.replay.registry import Registry
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.faults import shown
+from berth_server.objects.group import Group
+from berth_server.objects.item import Item
+from berth_server.objects.related import Related
+from berth_server.placement.context.core import Core
+from berth_server.queue.key import PendingRow
+from berth_server.state.journal import Table, Undo
+from berth_server.state.reservations import Reservation
+
+FORMAT: Final = 2
+"""See docs/dump-format.md for the changes that need a new format."""
+FORMAT_KEY: Final = "berthDump"
+"""The first key of the document. Its value is the format version."""
+SECTIONS: Final = ("related", "candidates", "groups", "items", "reservations", "queue", "journal", "decisions")
+"""The keys of the document that hold lists of records. Each is also an attribute of `Dump`."""
+CHUNK_BYTES: Final = 32 * 1024
+"""About two milliseconds of encoding."""
+_RELEASE: Final = re.compile(r"([0-9]{1,9})\.([0-9]{1,9})\.([0-9]{1,9})")
+
+
+class DumpError(Exception):
+    """The input is not a dump that this version can use. The message is one sentence."""
+
+
+@dataclass(frozen=True, slots=True)
+class Header:
+    """Who wrote a dump, and when. `horizon`: see Journal. `as_of`: where the clock of a cluster from files stood."""
+
+    version: str
+    instance: str
+    generation: int
+    horizon: int
+    wall: int
+    monotonic: float
+    as_of: int | None
+    redacted: bool
+    config: Config
+
+
+@dataclass(frozen=True, slots=True)
+class Dump:
+    """Everything is of one generation except `queue`, which is listed in the steps that follow."""
+
+    header: Header
+    related: Sequence[Related]
+    candidates: Sequence[tuple[Candidate, int]]
+    groups: Sequence[Group]
+    items: Sequence[Item]
+    reservations: Sequence[Reservation]
+    queue: Sequence[PendingRow]
+    journal: Sequence[Undo]
+    decisions: Sequence[Decision]
+    format: int = FORMAT
+    """The format in which it was written."""
+
+    def version_note(self) -> str:
+        """Return a warning if another version of Berth wrote the dump; otherwise an empty string."""
+        theirs, ours = self.header.version, version_of("berth-scheduler")
+        if (self.format, theirs) == (FORMAT, ours):
+            return ""
+        is_older = (self.format, _release(theirs)) < (FORMAT, _release(ours))
+        return (
+            f"this dump comes from {'an older' if is_older else 'another'} version of Berth "
+            f"({shown(theirs)}, dump format {self.format}), whose scheduling rules may differ"
+        )
+
+
+async def take(core: Core, as_of: int | None, *, redact: bool) -> Dump:
+    """Capture the state as it is now."""
+    core.reader.run_due_timers()
+    state = core.state
+    header = Header(
+        version=version_of("berth-scheduler"),
+        instance=core.reader.identity.instance,
+        generation=state.generation,
+        horizon=state.journal.horizon,
+        wall=core.clock.wall(),
+        monotonic=core.clock.monotonic(),
+        as_of=as_of,
+        redacted=redact,
+        config=replace(core.config, settings={}, certificates={}),
+    )
+    queue: list[PendingRow] = []
+    dump = Dump(
+        header,
+        related=list(state.related.values()),
+        candidates=[(each, state.availability(each)) for each in state.candidates.values()],
+        groups=list(state.groups),
+        items=list(state.items.values()),
+        # Without the attempt's id, which would let a reader end the attempt.
+        reservations=[replace(each, attempt_id="") for each in core.reservations],
+        queue=queue,
+        journal=list(state.journal),
+        decisions=list(core.decisions),
+    )
+    for found in core.queue.listed():
+        if found is None:
+            await asyncio.sleep(0)
+        else:
+            queue.append(core.queue.row(*found))
+    return dump
+
+
+async def write(dump: Dump, registry: Registry) -> AsyncGenerator[str, None]:
+    """Yield one JSON document in chunks, with one record on each line. Other tasks run between chunks."""
+    chunk = bytearray()
+    for part in _parts(dump, registry):
+        chunk += part
+        if len(chunk) >= CHUNK_BYTES:
+            yield chunk.decode()
+            chunk.clear()
+            await asyncio.sleep(0)
+    yield chunk.decode()
+
+
+def read(data: bytes, registry: Registry) -> Dump:
+    """Parse a dump of this format or an earlier one. Raises DumpError."""
+    try:
+        raw = msgspec.json.decode(data)
+    except (ValueError, RecursionError) as error:
+        raise DumpError(f"not a complete dump ({error}); write one with `berth dump`") from None
+    if not isinstance(raw, dict) or FORMAT_KEY not in raw:
+        raise DumpError("not a dump; write one with `berth dump`")
+    written_in = raw.pop(FORMAT_KEY)
+    if type(written_in) is not int or not 1 <= written_in <= FORMAT:
+        problem = f"the dump has format {shown(written_in)}, and this version reads formats 1 to {FORMAT}"
+        raise DumpError(f"{problem}; upgrade Berth")
+    try:
+        if written_in == 1:
+            format1.migrate(raw)
+        return _decode(raw, registry, written_in)
+    except UnknownNameError as error:
+        raise DumpError(f"the dump is damaged or of a newer version ({error}); upgrade Berth") from None
+    except (LookupError, TypeError, ValueError, RecursionError) as error:
+        raise DumpError(f"the dump is damaged ({error}); write a new one with `berth dump`") from None
+
+
+def _decode(raw: dict[str, Any], registry: Registry, written_in: int) -> Dump:
+    header, shared = decode(raw.pop("header"), registry), decode(raw.pop("shared"), registry)
+    if unknown := raw.keys() - SECTIONS:
+        raise UnknownNameError("section", min(unknown))
+    # Popping frees the JSON of each section as soon as it is decoded.
+    return Dump(header, **{name: decode(raw.pop(name), registry, shared) for name in list(raw)}, format=written_in)
+
+
+def _release(version: str) -> tuple[int, ...]:
+    found = _RELEASE.match(version)
+    return tuple(map(int, found.groups())) if found else ()
+
+
+def _parts(dump: Dump, registry: Registry) -> Iterator[bytes]:
+    encoder = _Redacting(dump, registry) if dump.header.redacted else Encoder(registry, redact=False)
+    yield f'{{"{FORMAT_KEY}":{FORMAT},\n"header":'.encode() + msgspec.json.encode(encoder.encode(dump.header))
+    sections: list[tuple[str, Iterable[object]]] = [(name, getattr(dump, name)) for name in SECTIONS]
+    for name, records in (*sections, ("shared", encoder.shared)):
+        yield f',\n"{name}":['.encode()
+        for number, record in enumerate(records):
+            yield (b",\n" if number else b"\n") + msgspec.json.encode(encoder.encode(record))
+        yield b"]"
+    yield b"}\n"
+
+
+class _Redacting(Encoder):
+    """Also hides the tenants' labels that no mark on a field can cover, because Nodes use the same fields.
+
+    Labels of Nodes stay: selectors compare them as numbers, and topology domains are tried in the order of their names.
+    """
+
+    def __init__(self, dump: Dump, registry: Registry) -> None:
+        super().__init__(registry, redact=True)
+        earlier = (value for _, table, _, value in dump.journal if table is Table.GROUPS and value is not None)
+        self._topology_keys = {group.key for group in chain(dump.groups, earlier)}
+
+    def encode(self, value: Any) -> Any:
+        """See Encoder."""
+        if type(value) is Related and value.kind == "Namespace":
+            value = replace(value, value=self.pseudonyms(value.value))
+        elif type(value) is Candidate and value.namespace and value.labels:
+            value = replace(
+                value, labels={key: each for key, each in value.labels.items() if key in self._topology_keys}
+            )
+        return super().encode(value)

@@ -1,0 +1,136 @@
+"""Converts the server's values to tagged JSON and back, without loss.
+
+Each record carries its name from the registry. A dump is untrusted input, so decoding imports nothing and constructs
+only registered classes.
+"""
+
+import hmac
+import math
+import secrets
+from collections.abc import Mapping, Sequence
+from dataclasses import MISSING
+from typing import Any, Final
+
+from berth_server.inspection.replay.registry import Record, Registry
+from berth_server.objects.faults import shown
+from berth_server.objects.sensitive import OMITTED, PSEUDONYM
+
+TYPE_KEY: Final = "$type"
+_SCALARS: Final = frozenset({str, int, bool, type(None)})
+
+
+class UnknownNameError(ValueError):
+    """A dump contains a section, record, field or enum member that this version does not know."""
+
+    def __init__(self, what: str, name: object) -> None:
+        super().__init__(f"unknown {what} {shown(name)}")
+
+
+class Encoder:
+    """Encodes the values of one dump. `shared` collects the targets of `{"$ref": n}`; the caller writes them last."""
+
+    def __init__(self, registry: Registry, *, redact: bool) -> None:
+        self._records = registry.by_class
+        self.shared: list[object] = []
+        self._numbers: dict[int, int] = {}
+        # A new key for each dump: pseudonyms cannot be reversed by hashing guesses.
+        self._key = secrets.token_bytes(32) if redact else b""
+
+    def encode(self, value: Any) -> Any:
+        """Return JSON values. Raises TypeError for a value that could not be decoded again."""
+        if type(value) in _SCALARS:
+            return value
+        if type(value) is tuple:
+            return [self.encode(each) for each in value]
+        if (record := self._records.get(type(value))) is not None:
+            return self._record(value, record)
+        match value:
+            case Mapping() if all(type(key) is str and not key.startswith("$") for key in value):
+                return {key: self.encode(each) for key, each in value.items()}
+            case Mapping():
+                return {"$map": self.encode(tuple(value.items()))}
+            case frozenset():
+                return {"$set": sorted(map(self.encode, value), key=repr)}
+            case list():
+                return {"$list": self.encode(tuple(value))}
+            case bytes():
+                return {"$bytes": value.decode("latin-1")}
+            case float():
+                return value if math.isfinite(value) else {"$float": repr(value)}
+        raise TypeError(f"{type(value).__qualname__} is not a registered record of the dump format")
+
+    def pseudonyms(self, value: Any) -> Any:
+        """Return `value` with a pseudonym in place of every string in it."""
+        match value:
+            case str():
+                return hmac.digest(self._key, value.encode(), "sha256")[:8].hex()
+            case Mapping():
+                return dict(sorted(map(self.pseudonyms, value.items())))
+            case tuple() | frozenset():
+                return type(value)(map(self.pseudonyms, value))
+        return value
+
+    def _record(self, value: Any, record: Record) -> dict[str, Any]:
+        if record.is_enum:
+            return {TYPE_KEY: record.name, "name": record.names[value.name]}
+        encoded: dict[str, Any] = {TYPE_KEY: record.name}
+        for name, field in record.fields.items():
+            each = getattr(value, field.attribute)
+            if type(each) is type(field.default) and each == field.default:
+                continue
+            if field.redaction and self._key:
+                if field.redaction == OMITTED:
+                    continue
+                each = self.pseudonyms(each) if field.redaction == PSEUDONYM else each
+            encoded[name] = self._reference(each) if name == record.shared else self.encode(each)
+        return encoded
+
+    def _reference(self, value: object) -> dict[str, int]:
+        number = self._numbers.setdefault(id(value), len(self.shared))
+        if number == len(self.shared):
+            self.shared.append(value)
+        return {"$ref": number}
+
+
+def decode(raw: Any, registry: Registry, shared: Sequence[object] = ()) -> Any:
+    """Reverse `Encoder.encode`. Raises LookupError, TypeError or ValueError for input that it did not write."""
+    if type(raw) is list:
+        return tuple(decode(each, registry, shared) for each in raw)
+    if type(raw) is not dict:
+        return raw
+    values = {key: decode(each, registry, shared) for key, each in raw.items()}
+    if TYPE_KEY in values:
+        name = values.pop(TYPE_KEY)
+        if name not in registry.by_name:
+            raise UnknownNameError("record", name)
+        return _construct(registry.by_name[name], values)
+    match values:
+        case {"$ref": number}:
+            return shared[number]
+        case {"$map": pairs}:
+            return dict(pairs)
+        case {"$set": members}:
+            return frozenset(members)
+        case {"$list": members}:
+            return list(members)
+        case {"$bytes": str(text)}:
+            return text.encode("latin-1")
+        case {"$float": text}:
+            return float(text)
+    return values
+
+
+def _construct(record: Record, values: dict[str, Any]) -> Any:
+    fields = record.fields
+    if record.is_enum:
+        if values.get("name") not in fields:
+            raise UnknownNameError(record.name, values.get("name"))
+        return record.cls[fields[values["name"]].attribute]
+    if unknown := values.keys() - fields.keys():
+        raise UnknownNameError("field", f"{record.name}.{min(unknown)}")
+    try:
+        return record.cls(**{fields[name].attribute: each for name, each in values.items()})
+    except TypeError:
+        if missing := [name for name, field in fields.items() if field.default is MISSING and name not in values]:
+            raise ValueError(f"{record.name}.{missing[0]} is missing") from None
+        raise

@@ -1,0 +1,129 @@
+"""Makes the decisions of a dump again, each on the state that it was made on, and compares the results.
+
+Items take the full path through every plugin, not the class cache that the live server used, so a replay also tests
+that cache. Nothing is reserved: the next state comes from the undo log, and one difference does not cause others.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from enum import Enum
+from operator import itemgetter
+
+import msgspec
+import numpy as np
+
+from berth_server.api.decisions import Basis, Decision, Placement, Result
+from berth_server.api.results import Diagnosis
+from berth_server.groups.algorithm.context import PlacementContext
+from berth_server.groups.algorithm.evaluation import evaluate
+from berth_server.groups.model.assembly import ReadyTree
+from berth_server.inspection.replay.dump import Dump
+from berth_server.inspection.replay.restore import Restored
+from berth_server.objects.clock import StoppedClock
+from berth_server.objects.group import Group
+from berth_server.placement.context import decision_results
+from berth_server.placement.context.core import Core
+from berth_server.placement.context.reader import chosen, rejection_at
+from berth_server.placement.cycle.diagnosis import summarize
+from berth_server.placement.groups.rejections import Rejections
+from berth_server.placement.groups.trees import Trees
+from berth_server.state.journal import Table
+from berth_server.state.trial import Trial
+
+
+class Comparison(Enum):
+    """What the replay of one decision found."""
+
+    IDENTICAL = "identical"
+    DIFFERENT = "different"
+    FEASIBLE = "feasible"
+    """The choice cannot be repeated (see Basis), but the filters accept it again."""
+    SKIPPED = "skipped"
+    """The state that it was made on cannot be restored."""
+
+
+@dataclass(frozen=True, slots=True)
+class Replayed:
+    """A recorded decision and its new result, which is None if it was skipped."""
+
+    decision: Decision
+    comparison: Comparison
+    result: Result | None = None
+
+
+async def replay(core: Core, clock: StoppedClock, dump: Dump, progress: Callable[[int, int], None]) -> list[Replayed]:
+    """Replay every decision; return them oldest first. `core` must be empty and run on `clock`.
+
+    Raises PlacementError INVALID_FIELD if `core` lacks a profile that was used.
+    """
+    restored, steps = Restored(core, dump), sorted(_steps(dump), key=itemgetter(0), reverse=True)
+    found: dict[str, Result] = {}
+    for done, (generation, decision, placement) in enumerate(steps):
+        progress(done, len(steps))
+        restored.rewind(generation)
+        clock.set(decision.wall, decision.monotonic)
+        if placement is not None:
+            found[decision.id] = _rejected(core, placement, decision.profile) or found.get(decision.id, decision.result)
+        elif (root := core.state.groups.get(decision.uid)) is not None:
+            found[decision.id] = await _decide_group(core, root, decision.profile)
+        else:
+            found[decision.id] = _decide_item(core, decision)
+    return [_compared(each, found.get(each.id)) for each in dump.decisions]
+
+
+def _steps(dump: Dump) -> Iterator[tuple[int, Decision, Placement | None]]:
+    """Yield what to do at which generation: make a decision again, or filter one placement of it.
+
+    A placement is filtered on the state just before its own reservation, because a large group is reserved in steps.
+    """
+    reserved_at = defaultdict(list)
+    for generation, table, uid, before in dump.journal:
+        if table is Table.HOLDS and before is None:
+            reserved_at[uid].append(generation)
+    for decision in dump.decisions:
+        steps: list[tuple[int, Decision, Placement | None]] = [(decision.generation, decision, None)]
+        if decision.basis is not Basis.SNAPSHOT:
+            steps = [
+                (max((at for at in reserved_at[each.uid] if at <= decision.generation), default=-1), decision, each)
+                for each in decision.result.placements
+            ]
+        if all(generation >= dump.header.horizon for generation, _, _ in steps):
+            yield from steps
+
+
+def _compared(decision: Decision, result: Result | None) -> Replayed:
+    if result is None:
+        return Replayed(decision, Comparison.SKIPPED)
+    if msgspec.json.encode(result) != msgspec.json.encode(decision.result):
+        return Replayed(decision, Comparison.DIFFERENT, result)
+    return Replayed(decision, Comparison.IDENTICAL if decision.basis is Basis.SNAPSHOT else Comparison.FEASIBLE, result)
+
+
+def _decide_item(core: Core, decision: Decision) -> Result:
+    item = core.state.items[decision.uid]
+    kind, cycle = core.kind(item), core.reader.engine(decision.profile, item.kind).cycle(item, core.state.view(item))
+    codes = cycle.filter()
+    diagnosis = summarize(cycle, np.bincount(codes, minlength=1).tolist(), kind.MESSAGES)
+    return decision_results.of_cycle(cycle, chosen(kind, cycle, cycle.choose(codes)), diagnosis)
+
+
+async def _decide_group(core: Core, root: Group, profile: str) -> Result:
+    whole = Trees(core).assembled(root)
+    if not isinstance(whole, ReadyTree):
+        return _refused(whole.message)
+    context = PlacementContext(core.state, core.reader.engines_of(profile), core.kinds, Trial(core.state))
+    return decision_results.of_group(core.state, await evaluate(context, whole.tree, Rejections(core, None)))
+
+
+def _rejected(core: Core, placement: Placement, profile: str) -> Result | None:
+    item = core.state.items[placement.uid]
+    cycle = core.reader.engine(profile, item.kind).cycle(item, core.state.view(item))
+    row = cycle.view.columns.row_of_uid[placement.candidate_uid]
+    if code := cycle.judge(row):
+        return _refused(f"{item.name} does not fit on {placement.candidate}: {rejection_at(cycle, row, code).reason}")
+    return None
+
+
+def _refused(message: str) -> Result:
+    return Result((), Diagnosis(0, 0, (), message))

@@ -1,0 +1,80 @@
+"""Loads a dump into an empty service, and rewinds that copy. The service must not follow a cluster."""
+
+from typing import Any
+
+from berth_server.inspection.replay.dump import Dump
+from berth_server.placement.context.core import Core
+from berth_server.state.freshness import Pulse
+from berth_server.state.journal import Table
+
+
+class Restored:
+    """The state of a dump inside `core`. The plugins read it as they read the original."""
+
+    def __init__(self, core: Core, dump: Dump) -> None:
+        self._core = core
+        self._undo = list(dump.journal)
+        self._orphaned: dict[str, tuple[str, str]] = {}
+        """Holds of absent items: a deletion removes the item first, so its undo restores the hold first."""
+        for related in dump.related:
+            core.state.put_related(related)
+        for candidate in dump.candidates:
+            self._put(Table.CANDIDATES, candidate[0].uid, candidate)
+        for group in dump.groups:
+            core.state.put_group(group)
+        for item in dump.items:
+            core.state.put_item(item)
+        for reservation in dump.reservations:
+            core.reservations.restore(reservation)
+        for row in dump.queue:
+            # The queue was listed after the state was captured, and may know newer items.
+            if row.key.uid in core.state.items or core.state.groups.get(row.key.uid) is not None:
+                core.queue.restore(row)
+        core.decisions.restore(dump.decisions)
+        core.state.take_events()
+        core.state.generation = dump.header.generation
+
+    def rewind(self, generation: int) -> None:
+        """Undo every change since `generation`, which must not be before the horizon. The queue is left as it is."""
+        while self._undo and self._undo[-1][0] >= generation:
+            _, table, key, value = self._undo.pop()
+            if value is None:
+                self._remove(table, key)
+            else:
+                self._put(table, key, value)
+        self._core.state.take_events()
+
+    def _put(self, table: Table, key: Any, value: Any) -> None:
+        state = self._core.state
+        match table:
+            case Table.RELATED:
+                state.put_related(value)
+            case Table.CANDIDATES:
+                # The verdict on its heartbeat is part of the dump and is not judged again.
+                candidate, availability = value
+                pulse = Pulse((candidate.unavailable, *(candidate.silent or ())).index(availability))
+                state.put_candidate(candidate, monotonic=0.0, wall=0, pulse=pulse)
+            case Table.GROUPS:
+                state.put_group(value)
+            case Table.ITEMS:
+                state.put_item(value)
+                if key in self._orphaned:
+                    state.hold(value, *self._orphaned.pop(key))
+            case Table.HOLDS if key in state.items:
+                state.hold(state.items[key], *value)
+            case Table.HOLDS:
+                self._orphaned[key] = value
+
+    def _remove(self, table: Table, key: Any) -> None:
+        state = self._core.state
+        match table:
+            case Table.RELATED:
+                state.remove_related(key)
+            case Table.CANDIDATES:
+                state.remove_candidate(key)
+            case Table.GROUPS:
+                state.remove_group(key)
+            case Table.ITEMS:
+                state.remove_item(key)
+            case Table.HOLDS:
+                state.unhold(key)

@@ -1,0 +1,1 @@
+"""Simulate: places items on a fork of the state."""

@@ -1,0 +1,102 @@
+"""Applies hypothetical changes to a fork. What a copy, a cordon or a quantity is, the kind of the candidate says."""
+
+from collections import Counter
+from collections.abc import Set as AbstractSet
+from dataclasses import replace
+from itertools import count, islice
+
+from berth_server.api.errors import PlacementError, Reason, invalid_field
+from berth_server.api.simulation import Add, CandidateKey, Change, Cordon, Resize
+from berth_server.objects.candidate import Candidate, PoolKey
+from berth_server.objects.faults import shown
+from berth_server.objects.group import Group
+from berth_server.objects.item import Item
+from berth_server.objects.quantity import MAX_UNITS
+from berth_server.placement.context.core import Core
+from berth_server.placement.context.steps import ShortSteps
+from berth_server.state.fork import Fork
+
+
+class Editor:
+    """Each change sees the earlier ones. Raises PlacementError UNKNOWN_CANDIDATE or INVALID_FIELD."""
+
+    def __init__(self, core: Core, fork: Fork, pause: ShortSteps, pools: AbstractSet[PoolKey]) -> None:
+        """`pools`: those that the steps use."""
+        self._kinds = core.kinds
+        self._fork = fork
+        self._pause = pause
+        self._pools = pools
+
+    async def apply(self, change: Change, target: CandidateKey | Item | Group) -> None:
+        """Apply one change; `target` is the object that it names."""
+        await self._pause()
+        match change, target:
+            case Add() as add, _:
+                await self._add(add)
+            case Resize() as resize, _:
+                self._fork.set_candidate(self._resized(self._named(resize.what), resize))
+            case Cordon(what=key), _:
+                self._fork.set_candidate(self._kinds[key.kind].cordoned(self._named(key)))
+            case _, CandidateKey() as key:
+                self._fork.delete(self._named(key).uid)
+            case _, Item(uid=uid):
+                self._fork.delete(uid)
+            case _, Group() as group:
+                await self._delete_tree(group)
+
+    async def _add(self, change: Add) -> None:
+        fork, key = self._fork, change.what
+        like = self._resized(self._named(key) if key.name else self._typical(change), change)
+        if like.capacity is None:
+            raise invalid_field(f"{change.field}.like", f"the capacity of {like.name} can't be read: name another one")
+        names = (f"{like.name}-new-{number}" for number in count(1))
+        unused = (name for name in names if fork.candidate_named(like.pool, name) is None)
+        async for name in self._pause.each(islice(unused, change.count)):
+            new, related = self._kinds[key.kind].replica(like, name, fork.related)
+            fork.set_candidate(replace(new, uid=f"added:{key.namespace}/{name}", unavailable=0))
+            for each in related:
+                fork.put_related(each)
+
+    async def _delete_tree(self, top: Group) -> None:
+        fork, left = self._fork, [top]
+        while left:
+            group = left.pop()
+            fork.remove_group(group.uid)
+            left += fork.groups.children(group)
+            async for uid in self._pause.each(fork.groups.members(group)):
+                fork.delete(uid)
+
+    def _resized(self, candidate: Candidate, change: Add | Resize) -> Candidate:
+        capacity = dict(candidate.capacity or {})
+        for resource, quantity in change.capacity.items():
+            units = self._kinds[change.what.kind].units(resource, quantity)
+            if units is None:
+                member = self._kinds[change.what.kind].describe_member(candidate.pool)
+                fault = f"{member} can't have {shown(quantity)} of it: check the name, and write 8 or 64Gi"
+                raise invalid_field(f"{change.field}.capacity[{resource}]", fault)
+            capacity[resource] = min(units, MAX_UNITS)
+        return replace(candidate, capacity=capacity) if change.capacity else candidate
+
+    def _named(self, key: CandidateKey) -> Candidate:
+        found = self._fork.candidate_named(PoolKey(key.kind, key.namespace, ""), key.name)
+        if found is None:
+            where = f" in namespace {key.namespace}" if key.namespace else ""
+            raise PlacementError(
+                Reason.UNKNOWN_CANDIDATE,
+                f"none of the {self._kinds[key.kind].MESSAGES.candidates}{where} is named {key.name}.",
+                metadata={"namespace": key.namespace, "candidate": key.name},
+            )
+        return found
+
+    def _typical(self, change: Add) -> Candidate:
+        """Return the first candidate with the most common capacity in the one pool that the steps use."""
+        key, field = change.what, f"{change.field}.like.name"
+        candidates = self._kinds[key.kind].MESSAGES.candidates
+        pools = [pool for pool in self._pools if pool[:2] == (key.kind, key.namespace)]
+        if len(pools) != 1:
+            raise invalid_field(field, f"the steps use {len(pools)} pools of {candidates}: name the one to copy")
+        if pools[0] not in self._fork.pools:
+            raise invalid_field(field, f"the pool has no {candidates} to copy")
+        every = self._fork.pools[pools[0]].candidates()
+        shapes = [frozenset((each.capacity or {}).items()) for each in every]
+        return every[shapes.index(Counter(shapes).most_common(1)[0][0])]

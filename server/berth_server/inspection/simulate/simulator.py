@@ -1,0 +1,132 @@
+"""Simulate: looks up what a request names, forks the state, applies the changes, and runs the steps.
+
+Only this module reads the live state. It must not count a metric, record a decision, or touch the queue.
+"""
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from dataclasses import replace
+from typing import Final
+
+from berth_server.api.errors import invalid_field
+from berth_server.api.requests import (
+    MAX_MEMBERS,
+    ExistingItem,
+    GroupRef,
+    HypotheticalItem,
+    InlineGroup,
+    InlineObject,
+    ReadOptions,
+)
+from berth_server.api.simulation import CandidateKey, Change, SimulateRequest, SimulateResult, Step
+from berth_server.groups.model.assembly import IncompleteTree, members_below
+from berth_server.inspection.simulate.changes import Editor
+from berth_server.inspection.simulate.placer import Placer, Subject
+from berth_server.objects.candidate import PoolKey
+from berth_server.objects.group import Group
+from berth_server.objects.item import Item
+from berth_server.placement.context.core import Core
+from berth_server.placement.context.steps import ShortSteps
+from berth_server.placement.groups.trees import Trees
+from berth_server.state.fork import Fork
+
+AT_ONCE: Final = 2
+"""Each simulation holds a fork, and takes one step in every turn of the loop. Further ones wait."""
+MAX_SECONDS: Final = 30.0
+SHARE_OF_DEADLINE: Final = 0.8
+"""The rest is left for the answer, so that a long simulation ends with a lower bound instead of a time-out."""
+
+
+class Simulator:
+    """Belongs to one event loop, which it holds for short steps only."""
+
+    def __init__(self, core: Core) -> None:
+        self._core = core
+        self._trees = Trees(core)
+        self._slots = asyncio.Semaphore(AT_ONCE)
+
+    async def simulate(self, request: SimulateRequest) -> SimulateResult:
+        """See ports.Inspection."""
+        core, read = self._core, request.read
+        core.reader.check_view(read)
+        steps = [await self._resolved(step, read) for step in request.steps]
+        targets = [await self._target(change, read) for change in request.changes]
+        subjects = [subject for _, subject in steps]
+        async with self._slots:
+            with closing(Fork()) as fork:
+                core.reader.check_view(read)
+                core.reader.run_due_timers()
+                snapshot, pause = core.reader.snapshot_of_all(), ShortSteps(core.clock)
+                placer = Placer(core, fork, snapshot, read, pause, self._until(read))
+                async for _ in pause.each(fork.copy_from(core.state, set(_namespaces([*subjects, *targets])))):
+                    pass
+                editor = Editor(core, fork, pause, {pool async for pool in pause.each(self._pools(subjects))})
+                for change, target in zip(request.changes, targets, strict=True):
+                    await editor.apply(change, target)
+                return SimulateResult(snapshot, [await placer.run(*each) for each in steps])
+
+    async def _resolved(self, step: Step, read: ReadOptions) -> tuple[Step, Subject]:
+        """Look up what a step is about. A member of a group becomes a step on its tree."""
+        reader, what = self._core.reader, step.what
+        if isinstance(what, InlineGroup):
+            return step, what
+        if isinstance(what, HypotheticalItem):
+            return self._of_manifest(step, what)
+        if isinstance(what, ExistingItem):
+            reader.check_kind(what.kind, f"{step.field}.item")
+            item = await reader.locate(what, read)
+            if not item.group:
+                return step, item
+        if step.copies:
+            raise invalid_field(f"{step.field}.count", "copies of a group or of its members need their manifests")
+        return step, await self._trees.find(what, read)
+
+    def _of_manifest(self, step: Step, what: HypotheticalItem) -> tuple[Step, Subject]:
+        reader, field = self._core.reader, f"{step.field}.item.manifest"
+        reader.check_kind(what.kind, field)
+        item = reader.hypothetical(what, field)
+        if item.assigned:
+            raise invalid_field(field, f"{item.title} is assigned to {item.assigned_name}: leave that out")
+        if not item.group:
+            return step, replace(item, uid="")
+        if step.fill or step.requested > MAX_MEMBERS:
+            raise invalid_field(f"{step.field}.count", f"must be a number up to {MAX_MEMBERS} for members of a group")
+        return replace(step, count=None), InlineGroup(what.namespace, (InlineObject(field, what, step.count),))
+
+    async def _target(self, change: Change, read: ReadOptions) -> CandidateKey | Item | Group:
+        reader, what = self._core.reader, change.what
+        if isinstance(what, GroupRef):
+            group = await self._trees.find(what, read)
+            assert isinstance(group, Group)
+            return group
+        reader.check_kind(what.kind, change.field)
+        return what if isinstance(what, CandidateKey) else await reader.locate(what, read)
+
+    def _pools(self, subjects: Sequence[Subject]) -> Iterator[PoolKey]:
+        """Yield the pools that the steps use."""
+        core = self._core
+        for subject in subjects:
+            if isinstance(subject, Item):
+                yield subject.pool
+            elif isinstance(subject, InlineGroup):
+                members = (each for each in subject.objects if each.what.kind in core.kinds)
+                yield from (core.reader.hypothetical(each.what, each.field).pool for each in members)
+            elif (root := self._trees.root(subject)) is not None:
+                yield from {core.state.items[uid].pool for uid in members_below(core.state, root)}
+
+    def _until(self, read: ReadOptions) -> float:
+        now = self._core.clock.monotonic()
+        left = MAX_SECONDS if read.deadline is None else (read.deadline - now) * SHARE_OF_DEADLINE
+        return now + min(left, MAX_SECONDS)
+
+
+def _namespaces(things: Sequence[Subject | CandidateKey]) -> Iterator[str]:
+    """Yield the namespaces of the pools that can bear on these things. The pool of Nodes has the empty one."""
+    for thing in things:
+        if isinstance(thing, Item):
+            yield thing.pool.namespace
+        elif isinstance(thing, CandidateKey):
+            yield thing.namespace
+        elif not isinstance(thing, IncompleteTree):
+            yield from (thing.namespace, "")

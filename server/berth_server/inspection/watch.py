@@ -1,0 +1,31 @@
+"""Turns reads of the decision ring into a stream with heartbeats. It keeps a cursor and no decisions."""
+
+from collections.abc import AsyncGenerator
+from dataclasses import replace
+from typing import Final
+
+from berth_server.api.decisions import DecisionsRequest, DecisionsResult
+from berth_server.api.ports import Inspection
+from berth_server.objects.clock import Clock
+from berth_server.placement.context.notifier import Notifier
+
+HEARTBEAT_SECONDS: Final = 15.0
+BATCH_SECONDS: Final = 0.05
+"""The pause between two reads, so that a busy scheduler does not wake each watcher for every decision."""
+
+
+async def watch(
+    inspection: Inspection, request: DecisionsRequest, clock: Clock
+) -> AsyncGenerator[DecisionsResult, None]:
+    """Yield one answer at once, then each that has news, and an empty one after 15 seconds without any.
+
+    Every read goes through `inspection`, so the stream ends when the caller loses its right or the server its lease.
+    """
+    heartbeat_at, pause = clock.monotonic(), Notifier(clock)
+    while True:
+        answer = await inspection.decisions(replace(request, wait=heartbeat_at - clock.monotonic()))
+        request = replace(request, since_id=answer.resume_id)
+        if answer.decisions or answer.gap is not None or clock.monotonic() >= heartbeat_at:
+            yield answer
+            heartbeat_at = clock.monotonic() + HEARTBEAT_SECONDS
+        await pause.until(clock.monotonic() + BATCH_SECONDS)

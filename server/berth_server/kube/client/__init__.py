@@ -1,0 +1,1 @@
+"""The HTTP connection to an API server: credentials, TLS, proxies and errors."""

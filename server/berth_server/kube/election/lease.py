@@ -1,0 +1,141 @@
+"""Reads, creates and updates the leader election Lease. Every update is conditional on the version that was seen.
+
+Updates are PUT requests, because the API server's built-in FlowSchema for leader election does not match PATCH. With a
+role that grants `patch` but not `update`, they are merge patches. Both keep the fields that others have set. The HTTP
+client may resend a PUT after a lost connection; if the first one landed, the second gets a conflict.
+"""
+
+from typing import Any, Final
+
+import msgspec
+
+from berth_server.api.ports import NotFoundError
+from berth_server.kube.client.api_errors import UnavailableError, read_failure, write_failure
+from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH, Connection, Response
+from berth_server.kube.election.election import LeaseRecord
+from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.objects.followed import Api
+
+LEASES: Final = Api("Lease", "coordination.k8s.io", plural="leases")
+ADDRESS_ANNOTATION: Final = "berth.dev/leader-address"
+_CREATED: Final = frozenset({200, 201})
+_FORBIDDEN: Final = 403
+
+
+class _Metadata(msgspec.Struct, rename="camel"):
+    resource_version: str = ""
+    annotations: dict[str, str] | None = None
+
+
+class _Spec(msgspec.Struct, rename="camel"):
+    holder_identity: str | None = None
+    lease_duration_seconds: int | None = None
+    acquire_time: str | None = None
+    renew_time: str | None = None
+    lease_transitions: int | None = None
+
+
+class _Lease(msgspec.Struct):
+    metadata: _Metadata
+    spec: _Spec | None = None
+
+
+_leases: Final = msgspec.json.Decoder(_Lease)
+
+
+class LeaseClient:
+    """One Lease. Every method raises a KubeError for an answer that is no success."""
+
+    def __init__(self, connection: Connection, namespace: str, name: str) -> None:
+        self._connection = connection
+        self._namespace = namespace
+        self._name = name
+        self._path = LEASES.path(namespace, name)
+        self._seen = b"{}"
+        self._methods = ["PUT", "PATCH"]
+
+    def __str__(self) -> str:
+        return f"{self._namespace}/{self._name}"
+
+    async def read(self, seconds: float) -> LeaseRecord | None:
+        """Return the Lease as it is; None: there is none. The request may take `seconds`."""
+        answer = await self._connection.request("GET", self._path, seconds=seconds, reserved=True)
+        if answer.code in _CREATED:
+            return self._remember(answer)
+        failure = read_failure(answer.code, answer.body, answer.retry_after)
+        if isinstance(failure, NotFoundError):
+            return None
+        raise failure
+
+    async def write(self, record: LeaseRecord, version: str, seconds: float) -> LeaseRecord:
+        """Write it if `version` is still the newest, or create it if that is empty; return it as stored."""
+        body = _body(record)
+        if version:
+            body["metadata"]["resourceVersion"] = version
+            answer = await self._update(body, seconds)
+        else:
+            body |= {"apiVersion": f"{LEASES.group}/{LEASES.version}", "kind": LEASES.name}
+            body["metadata"] |= {"namespace": self._namespace, "name": self._name}
+            answer = await self._send("POST", LEASES.path(self._namespace), body, seconds)
+        if answer.code not in _CREATED:
+            raise write_failure(answer.code, answer.body, answer.retry_after)
+        return self._remember(answer)
+
+    async def _update(self, changes: dict[str, Any], seconds: float) -> Response:
+        """Send the changes by the method that was last allowed, and by the other one if that is forbidden."""
+        # The whole object has the UID, so a PUT conflicts and does not recreate a Lease that was deleted.
+        bodies = {"PUT": merge_patch(msgspec.json.decode(self._seen), changes), "PATCH": changes}
+        first, second = self._methods
+        answer = await self._send(first, self._path, bodies[first], seconds)
+        if answer.code != _FORBIDDEN:
+            return answer
+        other = await self._send(second, self._path, bodies[second], seconds)
+        if other.code == _FORBIDDEN:
+            return answer
+        self._methods = [second, first]
+        return other
+
+    async def _send(self, method: str, path: str, body: dict[str, Any], seconds: float) -> Response:
+        return await self._connection.request(
+            method,
+            path,
+            body=msgspec.json.encode(body),
+            content_type=MERGE_PATCH if method == "PATCH" else JSON_TYPE,
+            seconds=seconds,
+            fenced=False,
+            reserved=True,
+        )
+
+    def _remember(self, answer: Response) -> LeaseRecord:
+        record = _record(answer)
+        self._seen = answer.body
+        return record
+
+
+def _record(answer: Response) -> LeaseRecord:
+    try:
+        found = _leases.decode(answer.body)
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise UnavailableError(f"not a Lease: {error}") from None
+    spec = found.spec or _Spec()
+    return LeaseRecord(
+        holder=spec.holder_identity or "",
+        duration=float(spec.lease_duration_seconds or 0),
+        renewed=spec.renew_time or "",
+        acquired=spec.acquire_time or "",
+        transitions=spec.lease_transitions or 0,
+        address=(found.metadata.annotations or {}).get(ADDRESS_ANNOTATION, ""),
+        version=found.metadata.resource_version,
+    )
+
+
+def _body(record: LeaseRecord) -> dict[str, Any]:
+    spec = {
+        "holderIdentity": record.holder,
+        "leaseDurationSeconds": round(record.duration),
+        "renewTime": record.renewed,
+        "acquireTime": record.acquired,
+        "leaseTransitions": record.transitions,
+    }
+    # None takes the annotation away: the address of the leader before must not outlive it.
+    return {"metadata": {"annotations": {ADDRESS_ANNOTATION: record.address or None}}, "spec": spec}

@@ -1,0 +1,318 @@
+"""Follows one kind on an API server: a list in pages, then watches, each from where the last one ended.
+
+It survives whatever ends a watch, and says how old what it knows is. Only a version that the server no longer has goes
+to the caller, who lists again and compares. It must not keep objects or interpret them.
+"""
+
+import asyncio
+import random
+from collections.abc import AsyncIterator, Callable, Iterator
+from typing import Any, Final, Protocol
+
+import aiohttp
+
+from berth_server.api.ports import GoneError, KubeError, Listing, NotFoundError, RefusedError, WatchEvent
+from berth_server.kube.client.api_errors import UnavailableError, read_failure
+from berth_server.kube.client.connection import JSON_TYPE, METADATA_LIST, METADATA_ONLY, Connection
+from berth_server.kube.client.discovery import absence
+from berth_server.kube.informer.pages import Page, page_of
+from berth_server.kube.informer.reconnect import Reconnect
+from berth_server.kube.informer.watchlines import LineSplitter, event_of
+from berth_server.objects.decode import Decoder
+from berth_server.objects.followed import Absence, Followed
+from berth_server.observability.metrics import Metrics
+
+PAGE: Final = 500
+PART: Final = 100
+"""Objects of a page that are decoded, and taken, in one turn of the loop: a Node with its images takes 0.2 ms."""
+MAX_EMPTY_PAGES: Final = 3
+"""In a row. A page may be empty, and a list of nothing but empty pages never ends."""
+TURN: Final = 16
+"""Events in a row after which a backlog lets the other tasks of the loop run."""
+WATCH_SECONDS: Final = 30
+"""The server ends a watch after that long, a sixth more or less, and tells before how far it is: so a quiet view is
+never older than this, and a resource version never ages."""
+SILENCE_SECONDS: Final = 45.0
+"""A watch that brings nothing for longer than it may live at all is dead, whatever the socket says."""
+SAY_AGAIN_SECONDS: Final = 60.0
+_FULL_SECONDS: Final = WATCH_SECONDS * 5 / 6 - 1
+"""A watch that lived as long was ended by the server because its time was over."""
+_OK: Final = 200
+
+
+class Log(Protocol):
+    """Where lines for people go."""
+
+    def info(self, event: str, **values: Any) -> Any:
+        """Write one line about what goes on."""
+        ...
+
+    def warning(self, event: str, **values: Any) -> Any:
+        """Write one line about what passes or can be mended."""
+        ...
+
+
+def listings_of(page: Page, kind: str, decoder: Decoder, *, first: bool) -> Iterator[Listing]:
+    """Yield what an API server's page has, decoded, in parts that are short work each. `first`: it begins a list."""
+    items, rest = page.items or [], page.metadata.continue_
+    starts = range(0, len(items) or 1, PART)
+    for start in starts:
+        yield Listing(
+            kind,
+            page.metadata.version,
+            *decoder.decode_all(kind, items[start : start + PART]),
+            first=first and not start,
+            last=not rest and start == starts[-1],
+        )
+
+
+class Informer:
+    """One kind. `list` and `watch` are for one caller, who alternates between them."""
+
+    def __init__(
+        self,
+        followed: Followed,
+        decoder: Decoder,
+        connection: Connection,
+        metrics: Metrics,
+        log: Log,
+        monotonic: Callable[[], float],
+        *,
+        silence: float = SILENCE_SECONDS,
+    ) -> None:
+        self._followed = followed
+        self._kind = followed.kind
+        self._decoder = decoder
+        self._connection = connection
+        self._metrics = metrics
+        self._log = log
+        self._monotonic = monotonic
+        self._silence = silence
+        self._reconnect = Reconnect()
+        self._complete_at = monotonic()
+        self._said = ""
+        self._said_at = 0.0
+        self._absent: Absence | None = None
+        metrics.watch_last_event_age[followed.kind].set_function(self.age)
+
+    def age(self) -> float:
+        """Return how many seconds ago the server last told something, or how long there has been no first list."""
+        return self._monotonic() - self._complete_at
+
+    async def list(self) -> AsyncIterator[Listing]:
+        """Yield all objects, as new as the server's store. Retries from the first page until the server gives them.
+
+        An add-on that is not served, or an optional resource that is forbidden, yields one empty page that says so.
+        """
+        while True:
+            await asyncio.sleep(self._reconnect.wait(self._monotonic()))
+            absent = None
+            try:
+                async for page in self._list():
+                    yield page
+            except KubeError as error:
+                absent = await absence(self._connection, self._followed, error)
+                if absent is None:
+                    self._fail(error)
+                    continue
+                yield Listing(self._kind, 0, (), absent=absent)
+            self._reconnect.listed()
+            self._succeed()
+            self._log_absence(absent)
+            return
+
+    async def watch(self, since: int) -> AsyncIterator[WatchEvent]:
+        """Yield all changes after `since`, over any number of watches.
+
+        Raises GoneError when the server no longer has them, or when the resource becomes absent or available.
+        """
+        if self._absent:
+            await self._poll_while_absent()
+            raise GoneError(f"{self._followed.api.resource} can be listed again")
+        version, sure = since, True
+        while True:
+            await asyncio.sleep(self._reconnect.wait(self._monotonic()))
+            opened = self._monotonic()
+            try:
+                if not sure:
+                    await self._check(version)
+                before, sure = version, False
+                async for event in self._stream(version):
+                    version = max(version, event.version)
+                    yield event
+                # One that lived out its time and moved on was on the same store to its end.
+                sure = version > before and self._monotonic() - opened >= _FULL_SECONDS
+            except NotFoundError as error:
+                # The list that follows logs why the resource is missing.
+                self._ended("gone", None, opened)
+                raise GoneError(str(error)) from None
+            except GoneError as error:
+                self._ended("gone", error, opened)
+                raise
+            except KubeError as error:
+                self._ended("error", error, opened)
+            else:
+                self._ended("closed", None, opened)
+
+    async def newest(self) -> int:
+        """Return a version that no older object of this kind than now has. Raises a KubeError.
+
+        Asked without a version the API server answers as of its store's newest, and not from a cache that lags.
+        An absent resource is at version 0.
+        """
+        found = await self._probe()
+        return 0 if isinstance(found, Absence) else found
+
+    async def _probe(self) -> int | Absence:
+        """List one object, and return the list's version or why the resource is absent. Raises a KubeError."""
+        params = {"limit": "1", **self._selection()}
+        answer = await self._connection.request("GET", self._followed.api.path(), params=params, accept=METADATA_LIST)
+        try:
+            return page_of(answer).metadata.version
+        except KubeError as error:
+            if absent := await absence(self._connection, self._followed, error):
+                return absent
+            raise
+
+    async def _poll_while_absent(self) -> None:
+        """Return when the resource is no longer absent for the same reason. The pauses grow to ten seconds."""
+        polls = Reconnect()
+        while True:
+            polls.failed(self._monotonic(), chance=_chance())
+            await asyncio.sleep(polls.wait(self._monotonic()))
+            try:
+                if await self._probe() is not self._absent:
+                    return
+            except KubeError as error:
+                self._fail(error)
+            else:
+                self._succeed()
+
+    async def _check(self, version: int) -> None:
+        """Raise GoneError if the server's store is older than `version`: a watch from there would be silent for long.
+
+        A restored store comes with a restart of the API server, which ends every watch.
+        """
+        newest = await self._probe()
+        if isinstance(newest, Absence):
+            raise NotFoundError(f"{self._followed.api.resource} can no longer be listed")
+        if newest < version:
+            raise GoneError(f"the API server is at version {newest}, older than {version}, which was seen")
+
+    # --- list -----------------------------------------------------------------------------------------------------
+
+    async def _list(self) -> AsyncIterator[Listing]:
+        """All pages are of one version: the first one's, which is the newest that the server's store has."""
+        token, given, empty = "", set[str](), 0
+        while True:
+            page = await self._page(token)
+            rest = page.metadata.continue_ or ""
+            for listing in listings_of(page, self._kind, self._decoder, first=not token):
+                yield listing
+            if not rest:
+                return
+            empty = 0 if page.items else empty + 1
+            if rest in given or empty > MAX_EMPTY_PAGES:
+                raise UnavailableError("the list does not end: the server goes on giving pages")
+            given.add(rest)
+            token = rest
+
+    async def _page(self, token: str) -> Page:
+        params = {"limit": str(PAGE), **self._selection()}
+        if token:
+            params["continue"] = token
+        accept = METADATA_LIST if self._followed.metadata_only else JSON_TYPE
+        answer = await self._connection.request("GET", self._followed.api.path(), params=params, accept=accept)
+        # 410 here: the list took so long that its version is gone. It starts anew, as after any failure.
+        return page_of(answer)
+
+    # --- watch ----------------------------------------------------------------------------------------------------
+
+    async def _stream(self, version: int) -> AsyncIterator[WatchEvent]:
+        spread = random.uniform(5 / 6, 7 / 6)  # noqa: S311 -- no secret: watches should not end all at once
+        params = {
+            "watch": "1",
+            "allowWatchBookmarks": "true",
+            "resourceVersion": str(version),
+            "timeoutSeconds": str(round(WATCH_SECONDS * spread)),
+            **self._selection(),
+        }
+        path = self._followed.api.path()
+        accept = METADATA_ONLY if self._followed.metadata_only else JSON_TYPE
+        async with self._connection.stream(path, params=params, accept=accept, silence=self._silence) as response:
+            if response.status != _OK:
+                raise read_failure(response.status, await response.read(), response.headers.get("Retry-After"))
+            self._succeed()
+            splitter, told, looked_at = LineSplitter(), 0, 0.0
+            while chunk := await response.content.readany():
+                self._complete_at = now = self._monotonic()
+                for line in splitter.feed(chunk):
+                    yield event_of(self._kind, line, self._decoder)
+                    told += 1
+                    if told % TURN == 0:
+                        # A server that sends without a pause must not starve the rest of the loop.
+                        await asyncio.sleep(0)
+                if now - looked_at < self._followed.moderation:
+                    await self._let_more_come(response)
+                looked_at = self._monotonic()
+
+    async def _let_more_come(self, response: aiohttp.ClientResponse) -> None:
+        """Leave a busy stream alone for a moment: to be woken for each event costs twice what the event itself does."""
+        transport = None if response.connection is None else response.connection.transport
+        if transport is not None:
+            transport.pause_reading()
+            await asyncio.sleep(self._followed.moderation)
+            transport.resume_reading()
+
+    def _ended(self, cause: str, error: KubeError | None, opened: float) -> None:
+        self._metrics.watch_restarts[self._kind, cause].inc()
+        if error is None:
+            now = self._monotonic()
+            self._reconnect.closed(now, chance=_chance(), lived=now - opened)
+        else:
+            self._fail(error, lived=self._monotonic() - opened)
+
+    # --- what both share ------------------------------------------------------------------------------------------
+
+    def _selection(self) -> dict[str, str]:
+        return {"labelSelector": self._followed.selector} if self._followed.selector else {}
+
+    def _fail(self, error: KubeError, *, lived: float = 0.0) -> None:
+        now = self._monotonic()
+        retry_after = error.retry_after if isinstance(error, UnavailableError) else 0.0
+        self._reconnect.failed(now, chance=_chance(), lived=lived, retry_after=retry_after)
+        if isinstance(error, NotFoundError):
+            api = self._followed.api
+            said = (
+                f"the API server has no {api.resource} of {api.group}/{api.version}: waiting until its CRD is installed"
+            )
+        elif isinstance(error, RefusedError) and error.reason == "Forbidden":
+            said = f"{error}: add list and watch on {self._followed.api.resource} to Berth's ClusterRole"
+        else:
+            said = str(error)
+        if said != self._said or now - self._said_at >= SAY_AGAIN_SECONDS:
+            self._said, self._said_at = said, now
+            self._log.warning(said, kind=self._kind)
+
+    def _log_absence(self, absent: Absence | None) -> None:
+        """Log one line when the resource becomes absent, and one when it is available again."""
+        if absent is self._absent:
+            return
+        self._absent, api = absent, self._followed.api
+        if absent is Absence.NOT_SERVED:
+            self._log.info(f"{api.resource} {api.version} is not served: it counts as empty", kind=self._kind)
+        elif absent is Absence.FORBIDDEN:
+            remedy = f"add list and watch on {api.resource} to Berth's ClusterRole"
+            self._log.warning(f"cannot list {api.resource}, so {self._followed.limitation}: {remedy}", kind=self._kind)
+        else:
+            self._log.info(f"{api.resource} is available now", kind=self._kind)
+
+    def _succeed(self) -> None:
+        self._complete_at = self._monotonic()
+        if self._said:
+            self._said = ""
+            self._log.info("the API server answers again", kind=self._kind)
+
+
+def _chance() -> float:
+    return random.random()  # noqa: S311 -- spreads retries

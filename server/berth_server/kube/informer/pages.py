@@ -1,0 +1,66 @@
+"""What an API server answers to a list: one page, its items as they came.
+
+Whether the answer is a list at all is judged here, and what is in its items is not.
+"""
+
+from typing import Final
+
+import msgspec
+
+from berth_server.kube.client.api_errors import UnavailableError, read_failure
+from berth_server.kube.client.connection import Response
+from berth_server.objects.decode import TOO_DEEP
+from berth_server.objects.nesting import containers, without
+from berth_server.objects.resources import is_version
+
+_OK: Final = 200
+_ITEM_LEVEL: Final = 3
+_SHOWN: Final = 64
+
+
+class ListMeta(msgspec.Struct, rename="camel"):
+    """`resource_version`: of the whole list, the same on each of its pages. `continue_`: asks for the next page."""
+
+    resource_version: str
+    continue_: str | None = msgspec.field(default=None, name="continue")
+
+    @property
+    def version(self) -> int:
+        """The version as versions of one store compare."""
+        return int(self.resource_version)
+
+
+class Page(msgspec.Struct):
+    """A page of a list, its items as they came."""
+
+    metadata: ListMeta
+    items: list[msgspec.Raw] | None = None
+
+
+_pages: Final = msgspec.json.Decoder(Page)
+
+
+def page_of(answer: Response) -> Page:
+    """Return the page that an API server answered. Raises a KubeError if there is none."""
+    if answer.code != _OK:
+        raise read_failure(answer.code, answer.body, answer.retry_after)
+    try:
+        page = _decoded(answer.body)
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise UnavailableError(f"not a list: {error}") from None
+    version = page.metadata.resource_version
+    if not is_version(version):
+        raise UnavailableError(f"not a list: metadata.resourceVersion {version[:_SHOWN]!r} is not a number")
+    return page
+
+
+def _decoded(body: bytes) -> Page:
+    try:
+        return _pages.decode(body)
+    except RecursionError:
+        # Some object is nested too deeply. The others must be read all the same.
+        spans = containers(body, _ITEM_LEVEL)
+        page = _pages.decode(without(body, spans))
+        if len(spans) != len(page.items or ()):
+            raise msgspec.DecodeError(TOO_DEEP) from None
+        return Page(page.metadata, [msgspec.Raw(body[start:end]) for start, end in spans])

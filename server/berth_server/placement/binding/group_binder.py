@@ -1,0 +1,145 @@
+"""BindGroup: checks the whole hold once more, then binds each member by itself. A write that fails undoes no other.
+
+The work belongs to a supervised task, never to the call. A caller that goes away must not leave half a gang bound,
+and its next call joins the task.
+"""
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.group_results import BindGroupResult, MemberBound
+from berth_server.api.requests import BindGroupRequest, BindRequest, ExistingItem
+from berth_server.api.results import BindOutcome, BindResult, Failure
+from berth_server.groups.model.assembly import fault_of
+from berth_server.groups.model.headcount import headcount
+from berth_server.objects.candidate import CandidateRef
+from berth_server.objects.group import Group
+from berth_server.objects.item import Item
+from berth_server.placement.binding.binder import Binder
+from berth_server.placement.context.core import Core
+from berth_server.placement.groups.holds import GroupHolds, reserved_by_other
+from berth_server.placement.groups.trees import Trees
+from berth_server.state.reservations import Reservation
+
+AT_ONCE: Final = 32
+"""Writes of one group under way: half of all that may be, so that others get theirs."""
+TURN_SECONDS: Final = 300.0
+"""How long a member keeps its room while it waits for its turn to be written."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Binding:
+    """One hold that is being bound, known by its `first` reservation. A refusal is a result: nobody may be waiting."""
+
+    first: Reservation
+    task: asyncio.Task[BindGroupResult | PlacementError]
+
+
+class GroupBinder:
+    """Belongs to one event loop."""
+
+    def __init__(self, core: Core, trees: Trees, holds: GroupHolds, binder: Binder) -> None:
+        self._core = core
+        self._trees = trees
+        self._holds = holds
+        self._binder = binder
+        self._bindings: list[_Binding] = []
+        """Oldest first. A tree has two if it got a new hold while the last writes of the one before are out."""
+
+    async def bind(self, request: BindGroupRequest) -> BindGroupResult:
+        """See ports.Service."""
+        core = self._core
+        root = self._trees.root(await self._trees.find(request.what, request.read))
+        core.reader.run_due_timers()
+        core.attempts.of(request.attempt_id, None if root is None else root.uid)
+        if root is None:
+            raise _nothing_held(request)
+        held = core.reservations.of_group(root.uid)
+        binding = next((each for each in reversed(self._bindings) if each.first.group == root.uid), None)
+        if held and (binding is None or binding.first is not held[0]):
+            binding = self._begin(root, self._holds.own(root, request.owner))
+        if binding is None:
+            return await self._already_bound(root, request)
+        if binding.first.owner != request.owner:
+            raise reserved_by_other(root)
+        result = await asyncio.shield(binding.task)
+        if isinstance(result, PlacementError):
+            raise result
+        return result
+
+    async def drain(self) -> None:
+        """Wait until every group that is being bound has had all its writes."""
+        while self._bindings:
+            await asyncio.wait([each.task for each in self._bindings])
+
+    def _begin(self, root: Group, held: Sequence[Reservation]) -> _Binding:
+        if held[0].judged == self._core.state.generation:
+            # Nothing has changed since the decision. By the task's first step something may have, and a check costs.
+            self._commit(root)
+            binding = _Binding(held[0], asyncio.create_task(self._all(held), name=f"bind {root.title}"))
+        else:
+            binding = _Binding(held[0], asyncio.create_task(self._checked(root, held), name=f"bind {root.title}"))
+        self._bindings.append(binding)
+        binding.task.add_done_callback(lambda _: self._bindings.remove(binding))
+        return binding
+
+    def _commit(self, root: Group) -> None:
+        self._core.reservations.commit(root.uid, self._core.clock.monotonic() + TURN_SECONDS)
+
+    async def _checked(self, root: Group, held: Sequence[Reservation]) -> BindGroupResult | PlacementError:
+        try:
+            await self._holds.confirm(root, held, "bind")
+        except PlacementError as error:
+            return error
+        self._commit(root)
+        return await self._all(held)
+
+    async def _all(self, held: Sequence[Reservation]) -> BindGroupResult:
+        results: dict[str, MemberBound] = {}
+        left = iter(held)
+        await asyncio.gather(*(self._some(left, results) for _ in range(min(AT_ONCE, len(held)))))
+        return BindGroupResult([results[each.id] for each in held])
+
+    async def _some(self, left: Iterator[Reservation], results: dict[str, MemberBound]) -> None:
+        for each in left:
+            results[each.id] = await self._one(each, each.attempt_id)
+            self._core.attempts.extend(each.attempt_id, self._core.clock.monotonic())
+
+    async def _one(self, held: Reservation, attempt_id: str = "") -> MemberBound:
+        try:
+            bound = await self._binder.bind(BindRequest(held.id, held.owner, attempt_id), with_group=True)
+        except PlacementError as error:
+            return _member(held.item, Failure(error.reason, error.message, error.metadata))
+        return _member(held.item, bound)
+
+    async def _already_bound(self, root: Group, request: BindGroupRequest) -> BindGroupResult:
+        """Answer a call that is repeated after its hold was bound, provided that the tree got its minimum."""
+        state = self._core.state
+        self._holds.own(root, request.owner)
+        if fault_of(state, root) or not headcount(state, root).enough_soon:
+            raise _nothing_held(request)
+        members = []
+        for item, written in [(item, self._core.reservations.of_item(item.uid)) for item in self._holds.members(root)]:
+            if item.holds_capacity:
+                on = CandidateRef(item.assigned_name, state.occupancy.assigned_to(item) or "")
+                members.append(_member(item, BindResult(BindOutcome.ALREADY_BOUND, on, item.version)))
+            elif written is not None:
+                members.append(await self._one(written))
+        return BindGroupResult(members)
+
+
+def _member(item: Item, result: BindResult | Failure) -> MemberBound:
+    return MemberBound(ExistingItem(item.kind, item.namespace, item.name, item.uid), result)
+
+
+def _nothing_held(request: BindGroupRequest) -> PlacementError:
+    what = request.what
+    return PlacementError(
+        Reason.UNKNOWN_RESERVATION,
+        f"no room is held for {what.kind} {what.namespace}/{what.name}: it was never reserved, or its hold has ended."
+        " Reserve the group first.",
+        metadata={"kind": what.kind, "namespace": what.namespace, "name": what.name},
+    )

@@ -1,0 +1,24 @@
+"""Builds the `Result` of a decision. The live path and the replay share it, so that their results are comparable."""
+
+from berth_server.api.decisions import Placement, Result
+from berth_server.api.results import Diagnosis
+from berth_server.framework.cycle import Cycle
+from berth_server.groups.model.outcome import Outcome
+from berth_server.state.cluster import ClusterState
+
+
+def of_cycle(cycle: Cycle, row: int, diagnosis: Diagnosis) -> Result:
+    """Return the result for an item that goes to `row`, or nowhere if that is negative."""
+    if row < 0:
+        return Result((), diagnosis)
+    item, columns = cycle.item, cycle.view.columns
+    return Result((Placement(item.kind, item.name, item.uid, columns.names[row], columns.uids[row]),), diagnosis)
+
+
+def of_group(state: ClusterState, outcome: Outcome) -> Result:
+    """Return the result for a tree of groups. The candidates of its placements must be in `state`."""
+    placements = tuple(
+        Placement(each.item.kind, each.item.name, each.item.uid, state.candidates[each.candidate].name, each.candidate)
+        for each in outcome.placed
+    )
+    return Result(placements, Diagnosis(0, 0, (), outcome.message))

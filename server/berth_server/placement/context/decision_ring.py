@@ -1,0 +1,117 @@
+"""The newest decisions of this process, in a bounded ring that any number of watchers read at their own pace.
+
+A watcher has a cursor and no queue: one that falls behind is told of a gap and costs no memory. Recording never waits.
+"""
+
+import re
+from collections import deque
+from collections.abc import Iterable, Iterator
+from itertools import islice
+from typing import Final
+
+from berth_server.api.decisions import Basis, Decision, DecisionsRequest, DecisionsResult, Gap, Result
+from berth_server.api.errors import FieldViolation, PlacementError, Reason
+from berth_server.objects.clock import Clock
+from berth_server.objects.group import Group
+from berth_server.objects.item import Item
+from berth_server.observability.tracing import Tracer
+from berth_server.placement.context.notifier import Notifier
+from berth_server.state.cluster import ClusterState
+
+CAPACITY: Final = 2048
+MAX_PLACEMENTS: Final = 32_768
+"""In all decisions together: a gang can have thousands."""
+_ID: Final = re.compile(r"(.+)-([0-9]{1,19})")
+
+
+class DecisionRing:
+    """Written by `placement.decide`. An id is the start of the instance's name and a sequence number: `3f9a1c2e-42`."""
+
+    def __init__(self, instance: str, state: ClusterState, clock: Clock, tracer: Tracer) -> None:
+        self._prefix = instance[:8]
+        self._state = state
+        self._clock = clock
+        self._tracer = tracer
+        self._kept: deque[Decision] = deque()
+        self._newest = self._placements = 0
+        self._news = Notifier(clock)
+
+    def __iter__(self) -> Iterator[Decision]:
+        return iter(self._kept)
+
+    def __len__(self) -> int:
+        return len(self._kept)
+
+    def record(
+        self,
+        subject: Item | Group,
+        result: Result,
+        owner: str,
+        profile: str,
+        basis: Basis = Basis.SNAPSHOT,
+        began: tuple[int, float] | None = None,
+    ) -> str:
+        """Keep a decision, put its id on the open span, and return the id.
+
+        Call it before room is reserved; for Basis.INTERLEAVED, after all of it is.
+        `began`: the wall and monotonic time at which the evaluation began, if that is not now.
+        """
+        self._newest += 1
+        wall, monotonic = began or (self._clock.wall(), self._clock.monotonic())
+        decision = Decision(
+            self._id(self._newest),
+            self._state.generation,
+            wall,
+            monotonic,
+            subject.kind,
+            subject.namespace,
+            subject.name,
+            subject.uid,
+            owner,
+            profile,
+            basis,
+            result,
+        )
+        self._keep(decision)
+        self._tracer.annotate("decision_id", decision.id)
+        self._news.notify()
+        return decision.id
+
+    def restore(self, decisions: Iterable[Decision]) -> None:
+        """Fill an empty ring with the decisions of a dump of the same instance."""
+        for decision in decisions:
+            self._newest = _parse(decision.id)[1]
+            self._keep(decision)
+
+    async def read(self, request: DecisionsRequest) -> DecisionsResult:
+        """See ports.Inspection.decisions."""
+        if request.wait > 0 and request.since_id == self._id(self._newest):
+            await self._news.until(self._clock.monotonic() + request.wait)
+        evicted = self._newest - len(self._kept)
+        prefix, seen = _parse(request.since_id) if request.since_id else (self._prefix, evicted)
+        gap = None
+        if prefix != self._prefix or seen > self._newest:
+            gap, seen = Gap(0, self._id(evicted)), evicted
+        elif seen < evicted:
+            gap, seen = Gap(evicted - seen, self._id(evicted)), evicted
+        found = [each for each in islice(self._kept, seen - evicted, None) if request.namespace in ("", each.namespace)]
+        return DecisionsResult(found, self._id(self._newest), gap)
+
+    def _id(self, number: int) -> str:
+        return f"{self._prefix}-{number}"
+
+    def _keep(self, decision: Decision) -> None:
+        kept = self._kept
+        self._placements += len(decision.result.placements)
+        while kept and (len(kept) >= CAPACITY or self._placements > MAX_PLACEMENTS):
+            self._placements -= len(kept.popleft().result.placements)
+        kept.append(decision)
+
+
+def _parse(decision_id: str) -> tuple[str, int]:
+    found = _ID.fullmatch(decision_id)
+    if found is None:
+        description = "must be the id of a decision, such as 3f9a1c2e-42, or empty"
+        violations = [FieldViolation("since_id", description)]
+        raise PlacementError(Reason.INVALID_FIELD, f"since_id: {description}.", violations=violations)
+    return found[1], int(found[2])

@@ -1,0 +1,368 @@
+"""Events in: the one way by which observations of the cluster reach the state.
+
+A listing replaces what is known of a kind, a watch event changes it; an object older than the one held is ignored. Of
+what can't be decoded the last good version stays, while its UID is there. No decision is made here. Whoever wants to
+know what changed subscribes: facts about the state, and each item before and after. One task per kind follows its
+stream; applying an event is synchronous.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from typing import Any, Final, Protocol
+
+from msgspec import Struct
+
+from berth_server.api.ports import EventType, GoneError, KubeError, Listing, Store, WatchEvent
+from berth_server.framework.kind import Kind
+from berth_server.framework.kinds import Kinds
+from berth_server.groups.model.objects import GroupResource, group_of
+from berth_server.objects.candidate import Candidate, PoolKey
+from berth_server.objects.clock import Clock
+from berth_server.objects.decode import Undecodable
+from berth_server.objects.followed import Absence, Role
+from berth_server.objects.item import Item
+from berth_server.objects.related import FORBIDDEN, Related
+from berth_server.objects.resources import Identity, Resource
+from berth_server.placement.context.listings import KindView, Named, assigned_first, key_of
+from berth_server.state.cluster import ClusterState
+from berth_server.state.events import StateEvent
+
+
+class Log(Protocol):
+    """Where lines for people go."""
+
+    def warning(self, event: str, **values: Any) -> None:
+        """Write one line about what passes or can be mended."""
+        ...
+
+    def exception(self, event: str, **values: Any) -> None:
+        """Write one line about a bug, with the exception that is being handled."""
+        ...
+
+
+RELIST_PAUSE_SECONDS: Final = 1.0
+RESTORED_LISTS: Final = 10
+"""So many lists in a row that are older than the view are no lag: the store was restored to an older version."""
+
+
+class Update(Struct, frozen=True):
+    """What one observation changed: an item before and after (None: it was not, or is not, there), and facts.
+
+    `group`: the UID of a group that was observed, or is gone.
+    """
+
+    before: Item | None
+    after: Item | None
+    facts: tuple[StateEvent, ...]
+    group: str = ""
+
+
+Subscriber = Callable[[Update], None]
+Rewound = Callable[[], None]
+"""Called before anything of a store that was restored is taken: versions that were seen say nothing any more."""
+
+
+class Ingest:
+    """Keeps a `ClusterState` in step with a `Store`. Belongs to one event loop."""
+
+    def __init__(self, store: Store, state: ClusterState, kinds: Kinds, clock: Clock, log: Log) -> None:
+        self.state = state
+        self.views: dict[str, KindView] = {resource: KindView() for resource in kinds.followed}
+        self._kinds = kinds
+        self._store = store
+        self._clock = clock
+        self._log = log
+        self._subscribers: list[Subscriber] = []
+        self._rewound: list[Rewound] = []
+        self._tasks: list[asyncio.Task[None]] = []
+        self._moved = asyncio.Event()
+        self._watches: dict[str, asyncio.Timeout] = {}
+        self._listing: set[str] = set()
+
+    # --- following the store --------------------------------------------------------------------------------------
+
+    async def start(self) -> None:
+        """List every kind, and follow each from then on. Returns once the state is complete."""
+        for kind in self.views:
+            await self.relist(kind)
+            self._tasks.append(asyncio.create_task(self._follow(kind), name=f"ingest {kind}"))
+
+    async def follow(self) -> None:
+        """Wait while the kinds are followed. Raises what ended one of them: a bug, after which the state is unsure."""
+        await asyncio.gather(*self._tasks)
+
+    async def stop(self) -> None:
+        """Stop following."""
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    async def wait_for(self, kind: str, version: int, deadline: float) -> bool:
+        """Wait until the view of `kind` is at `version`; False if monotonic time `deadline` comes first."""
+        while self.views[kind].version < version:
+            left = deadline - self._clock.monotonic()
+            if left <= 0:
+                return False
+            self._moved.clear()
+            # Not wait_for: before Python 3.12 it swallows a cancellation that comes together with the move.
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(left):
+                    await self._moved.wait()
+        return True
+
+    async def catch_up(self, kind: str, version: int, patience: float) -> None:
+        """Wait until the view of `kind` is at `version`, and list anew if the watch has not shown it in `patience`.
+
+        A watch may be silent for no fault of its own, and one that lags can't be told from it.
+        """
+        while not await self.wait_for(kind, version, self._clock.monotonic() + patience):
+            watch = self._watches.pop(kind, None)  # None: it is being listed
+            if watch is not None:
+                watch.reschedule(0.0)
+
+    @property
+    def synced(self) -> bool:
+        """Whether every kind was listed."""
+        return all(view.listed for view in self.views.values())
+
+    def age(self, kind: str) -> float:
+        """Return how many seconds ago the view of `kind` was last known to be complete."""
+        return self._store.age(kind)
+
+    def subscribe(self, subscriber: Subscriber) -> None:
+        """Call `subscriber` with every change, in the step that makes it."""
+        self._subscribers.append(subscriber)
+
+    def subscribe_rewound(self, rewound: Rewound) -> None:
+        """Call `rewound` when the store turns out to be older than what was seen of it."""
+        self._rewound.append(rewound)
+
+    async def _follow(self, kind: str) -> None:
+        gone, older = False, 0
+        while True:
+            try:
+                if gone and not await self.relist(kind):
+                    # An API server that lags has a list too old to be taken: its next watch would be refused as well.
+                    older += 1
+                    if older == RESTORED_LISTS:
+                        self._rewind(kind)
+                    await asyncio.sleep(RELIST_PAUSE_SECONDS)
+                    continue
+                gone, older = False, 0
+                await self._watch(kind)
+            except (GoneError, TimeoutError):
+                gone = True
+            except KubeError as error:
+                self._log.warning("watch ended", kind=kind, reason=str(error))
+                await asyncio.sleep(RELIST_PAUSE_SECONDS)
+
+    async def _watch(self, kind: str) -> None:
+        """Take events until the watch ends. Raises TimeoutError when it was given up, see `catch_up`."""
+        async with asyncio.timeout(None) as self._watches[kind]:
+            try:
+                async for event in self._store.watch(kind, self.views[kind].version):
+                    self.apply(event)
+            finally:
+                self._watches.pop(kind, None)
+
+    async def relist(self, kind: str) -> bool:
+        """List a kind; False: the list is older than the view. Nobody else may do so at the same time."""
+        pages = self._store.list(kind)
+        if self.views[kind].absent and self._kinds.followed[kind].role is Role.ITEM:
+            pages = assigned_first(pages, self._kinds[kind])
+        async for page in pages:
+            # A page is short work, and a list of everything is not: the rest of the loop goes on in between.
+            await asyncio.sleep(0)
+            if not self.replace(page):
+                return False
+            await asyncio.sleep(0)
+        return True
+
+    def _rewind(self, kind: str) -> None:
+        """Forget how far every view is, and list all kinds anew: one store has them all.
+
+        What was seen stays in view until the list says otherwise; a decision on it meets a conflict.
+        """
+        self._log.warning(
+            "the API server's store is older than what was seen of it, as after a restore: everything is listed anew",
+            kind=kind,
+            seen=self.views[kind].version,
+        )
+        for view in self.views.values():
+            view.version = 0
+            view.held = {key: (uid, 0) for key, (uid, _) in view.held.items()}
+        for rewound in self._rewound:
+            rewound()
+        for watch in self._watches.values():
+            watch.reschedule(0.0)
+        self._watches.clear()
+
+    # --- time -----------------------------------------------------------------------------------------------------
+
+    def next_due(self) -> float:
+        """See Timed: heartbeats expire without an event."""
+        return self.state.heartbeats.next_change()
+
+    def pass_time(self, now: float) -> None:
+        """See Timed. Also tells of a wall clock that was stepped, which nothing else shows."""
+        self.state.advance(monotonic=now, wall=self._clock.wall())
+        self.flush_events()
+
+    # --- observations ---------------------------------------------------------------------------------------------
+
+    def replace(self, page: Listing) -> bool:
+        """Take a page of a listing; False: it is older than the view. With its last one, that is all of its kind."""
+        view = self.views[page.kind]
+        if page.absent:
+            self._set_absence(page.kind, page.absent)
+        elif view.listed and page.version < view.version:
+            # A lagging API server must not free capacity.
+            return False
+        if page.first:
+            self._listing.add(page.kind)
+            view.unlisted = view.held.copy()
+            view.nameless = 0
+        every: list[Resource | Undecodable] = [*page.resources, *page.undecodable]
+        for found in every:
+            if found.metadata is not None:
+                view.unlisted.pop(key_of(found.metadata), None)
+            if not view.shows(found):
+                self._take(page.kind, found)
+        if page.last:
+            self._conclude(page)
+        return True
+
+    def _conclude(self, page: Listing) -> None:
+        view = self.views[page.kind]
+        if not view.nameless:
+            # One that can't be told from what is not listed may be any of it: then nothing is concluded to be gone.
+            for key in view.unlisted:
+                self._drop(page.kind, key)
+        view.unlisted = {}
+        view.listed = True
+        self._listing.discard(page.kind)
+        self._set_absence(page.kind, page.absent)
+        self._advance_to(page.kind, page.version)
+
+    def _set_absence(self, resource: str, absent: Absence | None) -> None:
+        """Record why a resource counts as empty, and keep the markers of a forbidden one in the state."""
+        if self.views[resource].absent is absent:
+            return
+        self.views[resource].absent = absent
+        for kind, _ in self._kinds.followers(resource):
+            marker = Related(PoolKey(kind.NAME, "", ""), FORBIDDEN, "", resource, uid="", version=0, value=None)
+            if absent is Absence.FORBIDDEN:
+                self.state.put_related(marker)
+            else:
+                self.state.remove_related(marker.key)
+        self.flush_events()
+
+    def apply(self, event: WatchEvent) -> None:
+        """Take one event of a watch."""
+        found = event.resource or event.undecodable
+        if found is not None:
+            if event.type is EventType.DELETED and found.metadata is not None:
+                self._delete(event.kind, found.metadata)
+            else:
+                self._take(event.kind, found)
+        self._advance_to(event.kind, event.version)
+
+    def flush_events(self) -> None:
+        """Pass on the facts that came about without an observation: time moved on, a reservation ended."""
+        self._publish(None, None)
+
+    def _take(self, kind: str, found: Resource | Undecodable) -> None:
+        view, metadata = self.views[kind], found.metadata
+        fault = found.fault if isinstance(found, Undecodable) else ""
+        if metadata is None:
+            view.nameless += 1
+            self._warn(kind, fault, "which one it is neither, so a list that has it frees nothing")
+            return
+        key = key_of(metadata)
+        uid, version = view.held.get(key, ("", 0))
+        if metadata.version < version:
+            # Whatever its UID: versions of one kind are one sequence, so it was before the one that is held. The one
+            # that is held need not be decodable: the view never goes back behind what was seen.
+            return
+        if uid and uid != metadata.uid:
+            # Deleted and created again while nobody looked: the watch may show it as one modification.
+            self._drop(kind, key)
+        view.held[key] = (metadata.uid, metadata.version)
+        if not isinstance(found, Undecodable):
+            view.odd.discard(key)
+            self._put(found)
+        elif key not in view.odd:
+            # Said once, and not with every heartbeat.
+            view.odd.add(key)
+            self._warn(kind, fault, "its last good version stays" if uid == metadata.uid else "it is not in view")
+
+    def _put(self, resource: Resource) -> None:
+        if isinstance(resource, GroupResource):
+            self.state.put_group(group_of(resource))
+            self._publish(None, None, resource.metadata.uid)
+        for kind, role in self._kinds.followers(resource.kind):
+            self._show(kind, role, resource)
+
+    def _show(self, kind: Kind, role: Role, resource: Resource) -> None:
+        metadata = resource.metadata
+        monotonic = self._clock.monotonic()
+        before = self.state.items.get(metadata.uid) if role is Role.ITEM else None
+        match kind.translate(resource, monotonic=monotonic, before=before):
+            case Item() as item:
+                self.state.put_item(item)
+                self._publish(before, item)
+            case Candidate() as candidate:
+                self.state.put_candidate(candidate, monotonic=monotonic, wall=self._clock.wall())
+                self._publish(None, None)
+            case Related() as related:
+                self.state.put_related(related)
+                self._publish(None, None)
+            case None:
+                self._hide(kind, role, resource.kind, (metadata.namespace, metadata.name), metadata.uid)
+
+    def _hide(self, kind: Kind, role: Role, resource: str, name: Named, uid: str) -> None:
+        """Let a kind see that an object is gone, or is nothing to it any more."""
+        before = None
+        match role:
+            case Role.ITEM:
+                before = self.state.items.get(uid)
+                self.state.remove_item(uid)
+            case Role.CANDIDATE:
+                self.state.remove_candidate(uid)
+            case Role.RELATED:
+                self.state.remove_related((kind.NAME, resource, *name))
+        self._publish(before, None)
+
+    def _delete(self, kind: str, metadata: Identity) -> None:
+        key = key_of(metadata)
+        known = self.views[kind].held.get(key)
+        # If one that came later was deleted, the one that is held was deleted before it came.
+        if known is not None and (known[0] == metadata.uid or known[1] < metadata.version):
+            self._drop(kind, key)
+
+    def _drop(self, resource: str, key: Named) -> None:
+        uid, _ = self.views[resource].held.pop(key)
+        self.views[resource].odd.discard(key)
+        if self._kinds.followed[resource].role is Role.GROUP:
+            self.state.remove_group(uid)
+            self._publish(None, None, uid)
+        for kind, role in self._kinds.followers(resource):
+            self._hide(kind, role, resource, key, uid)
+
+    def _publish(self, before: Item | None, after: Item | None, group: str = "") -> None:
+        facts = self.state.take_events()
+        if before is not None or after is not None or facts or group:
+            change = Update(before, after, tuple(facts), group)
+            for subscriber in self._subscribers:
+                subscriber(change)
+
+    def _warn(self, kind: str, fault: str, outcome: str) -> None:
+        self._log.warning(f"object can't be decoded; {outcome}", kind=kind, reason=fault)
+
+    def _advance_to(self, kind: str, version: int) -> None:
+        view = self.views[kind]
+        view.version = max(view.version, version)
+        if not self._listing:
+            self.state.overcommits.settle()
+        self._moved.set()

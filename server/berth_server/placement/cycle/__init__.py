@@ -1,0 +1,1 @@
+"""The scheduling cycle of one item: Filter, Score and Reserve."""

@@ -1,0 +1,99 @@
+"""Reservations and refusals in the words of an answer."""
+
+from typing import Final
+
+from berth_server.api import results
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.framework.eligibility import AlreadyAssigned, Ineligibility, Ineligible, Invalid, Member
+from berth_server.objects.clock import SECOND
+from berth_server.objects.item import Item
+from berth_server.objects.timestamps import instant
+from berth_server.placement.context.core import Core
+from berth_server.state.reservations import Reservation, State
+
+_STATES: Final = {state: results.ReservationState(state.value) for state in State}
+
+
+def reservation_info(core: Core, reservation: Reservation) -> results.ReservationInfo:
+    """Return the reservation as callers see it."""
+    held_until = None
+    if reservation.state is State.HELD:
+        left = reservation.held_until - core.clock.monotonic()
+        held_until = instant(core.clock.wall() + round(left * SECOND))
+    item, candidate = reservation.item, reservation.candidate
+    return results.ReservationInfo(
+        id=reservation.id,
+        kind=item.kind,
+        namespace=item.namespace,
+        name=item.name,
+        uid=item.uid,
+        candidate=candidate.ref,
+        requests=dict(item.requests),
+        state=_STATES[reservation.state],
+        held_until=held_until,
+        owner=reservation.owner,
+        created_at=instant(reservation.created_at),
+        decision_id=reservation.decision_id,
+    )
+
+
+def check_owner(reservation: Reservation, owner: str) -> None:
+    """Raise PlacementError RESERVED_BY_OTHER unless the reservation is the owner's."""
+    if reservation.owner != owner:
+        item = reservation.item
+        raise PlacementError(
+            Reason.RESERVED_BY_OTHER,
+            f"{item.title} is reserved on {reservation.candidate.name} by another owner: "
+            "wait until that reservation ends.",
+            metadata={"candidate": reservation.candidate.name, "state": reservation.state.value},
+        )
+
+
+def check_single(reservation: Reservation) -> None:
+    """Raise PlacementError MEMBER_OF_GROUP if the reservation is a part of a group's hold."""
+    if reservation.group:
+        raise not_eligible(reservation.item, Member(reservation.item.group or ""))
+
+
+def not_eligible(item: Item, why: Ineligibility) -> PlacementError:
+    """Return the error of a caller that wants to reserve or bind an item which takes part in no cycle."""
+    title = item.title
+    match why:
+        case Member(group=group):
+            return PlacementError(
+                Reason.MEMBER_OF_GROUP,
+                f"{title} belongs to PodGroup {group or '(unnamed)'} and is placed with it, never alone.",
+                metadata={"group": group},
+            )
+        case AlreadyAssigned(candidate=candidate):
+            return PlacementError(
+                Reason.NOT_ELIGIBLE,
+                f"{title} is assigned to {candidate.name or candidate.uid or '(nobody)'} already.",
+                metadata={"why": "AlreadyAssigned", "candidate": candidate.name, "candidate_uid": candidate.uid},
+            )
+        case Invalid(violations=violations):
+            return PlacementError(
+                Reason.NOT_ELIGIBLE,
+                f"{title} can't be placed: {violations[0].message}.",
+                metadata={"why": violations[0].reason, "field": violations[0].field},
+            )
+        case Ineligible(why=word, detail=detail):
+            return PlacementError(
+                Reason.NOT_ELIGIBLE, f"{title} takes part in no cycle: {detail}.", metadata={"why": word.value}
+            )
+
+
+def conflict(item: Item, candidate: str, rejection: results.Rejection) -> PlacementError:
+    """Return the error RESERVATION_CONFLICT with the rejection."""
+    detail = f" ({rejection.detail})" if rejection.detail else ""
+    return PlacementError(
+        Reason.RESERVATION_CONFLICT,
+        f"{item.title} does not fit on {candidate}: {rejection.reason}{detail}. Filter again.",
+        metadata={
+            "plugin": rejection.plugin,
+            "reason": rejection.reason,
+            "detail": rejection.detail,
+            "candidate": candidate,
+        },
+        retry_after=0.0,
+    )

@@ -1,0 +1,83 @@
+"""How much room one caller may hold without binding it, so that nobody starves the others. It decides on no candidate.
+
+A caller is its identity, whatever owner tokens it chooses. Whoever is trusted by the way in (the driver of this
+process, a unix socket, a port that asks nobody) has no quota: all of them are one identity.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.objects.candidate import PoolKey
+from berth_server.objects.item import Item
+from berth_server.placement.context.core import Core
+from berth_server.state.reservations import Reservation, State
+from berth_server.state.view import View
+
+MOST_HELD: Final = 64
+"""The hold of a whole tree of groups counts as one."""
+SHARE: Final = 4
+"""Together at most one part in so many of the pool's capacity, of each resource that is asked for."""
+TRUSTED: Final = frozenset({"driver", "unix", "local"})
+_SOON: Final = 0.1
+
+
+def check_quota(core: Core, items: Sequence[Item], owner: str) -> None:
+    """Raise PlacementError TOO_MANY_HELD if one more hold, of an item or of a group's members, is too much.
+
+    Whoever holds nothing in a pool may have one hold there, however large it is.
+    """
+    identity = identity_of(owner)
+    if identity in TRUSTED:
+        return
+    held = [each for each in core.reservations if _counts(each) and identity_of(each.owner) == identity]
+    if not held:
+        return
+    soonest = max(min(each.held_until for each in held) - core.clock.monotonic(), _SOON)
+    count = len({each.group or each.id for each in held})
+    if count >= MOST_HELD:
+        raise _too_many(f"{identity} holds {count} reservations, and {MOST_HELD} is the limit", identity, soonest)
+    pools, before = {each.item.pool for each in held}, _requested(each.item for each in held)
+    for (pool, resource), asked in _requested(item for item in items if item.pool in pools).items():
+        capacity = _capacity(core.state.view(next(item for item in items if item.pool == pool)), resource)
+        together = asked + before[pool, resource]
+        if asked and together * SHARE > capacity:
+            raise _too_many(
+                f"{identity} would hold {together} of {capacity} {resource} of this pool, and a quarter is the limit",
+                identity,
+                soonest,
+            )
+
+
+def identity_of(owner: str) -> str:
+    """Return the identity of an owner, without the token that the caller chose."""
+    return owner.partition("/")[0]
+
+
+def _counts(held: Reservation) -> bool:
+    # The queue hands a driver its groups, of whatever size, and the lease of the attempt bounds their hold.
+    return held.state is State.HELD and not (held.group and held.attempt_id)
+
+
+def _capacity(view: View, resource: str) -> int:
+    columns = view.columns
+    index = columns.resources.get(resource)
+    # As Python's integers: a sum of a few capacities may exceed 64 bits. Not advertised is negative.
+    return 0 if index is None else sum(max(amount, 0) for amount in columns.capacity[index].tolist())
+
+
+def _requested(items: Iterable[Item]) -> Counter[tuple[PoolKey, str]]:
+    total = Counter[tuple[PoolKey, str]]()
+    for item in items:
+        total.update({(item.pool, resource): amount for resource, amount in item.requests})
+    return total
+
+
+def _too_many(what: str, identity: str, soonest: float) -> PlacementError:
+    return PlacementError(
+        Reason.TOO_MANY_HELD,
+        f"{what}: bind or release some, or wait until the first of them ends.",
+        metadata={"subject": identity},
+        retry_after=soonest,
+    )

@@ -1,0 +1,1 @@
+"""The scheduling cycle of a tree of groups."""

@@ -1,0 +1,172 @@
+"""Describes what an evaluation of groups came to, in the words of an answer: by group, by domain, by member."""
+
+from collections.abc import Iterator
+from dataclasses import replace
+from itertools import zip_longest
+from typing import TYPE_CHECKING, Final
+
+from berth_server.api.group_results import (
+    Counts,
+    DomainResult,
+    GroupName,
+    GroupOutcome,
+    GroupResult,
+    MemberResult,
+    NearestMiss,
+)
+from berth_server.api.results import Diagnosis
+from berth_server.groups.algorithm.evaluation import NOBODY
+from berth_server.groups.model.assembly import ReadyTree, seat_of
+from berth_server.groups.model.outcome import Outcome, Tried, Verdict
+from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves
+from berth_server.objects.candidate import CandidateRef, PoolKey
+from berth_server.objects.item import Item
+from berth_server.placement.context.core import Core
+from berth_server.placement.cycle.descriptions import not_eligible
+from berth_server.placement.groups.inline_group import shown_uid
+from berth_server.placement.groups.nearest_miss import NearestMisses
+from berth_server.state.cluster import ClusterState
+
+if TYPE_CHECKING:
+    from berth_server.state.view import View
+
+MAX_DOMAINS: Final = 5000
+"""Once an answer lists this many, further groups list none. An answer is built and encoded in one step."""
+_OUTCOME: Final = {
+    Verdict.FITS: GroupOutcome.FITS,
+    Verdict.UNSCHEDULABLE: GroupOutcome.UNSCHEDULABLE,
+    Verdict.UNRESOLVABLE: GroupOutcome.UNRESOLVABLE,
+    Verdict.ERROR: GroupOutcome.SCHEDULER_ERROR,
+}
+_NOT_TRIED: Final = "not tried: too few are left whatever becomes of it"
+_WOULD_FIT: Final = "it would fit, but not its whole group"
+
+
+def verdict_of(outcome: Outcome) -> tuple[GroupOutcome, str]:
+    """Return the outcome and the message that an answer has for one group."""
+    if outcome.message == NOBODY and not any(leaf.pending for leaf in leaves(outcome.group)):
+        return GroupOutcome.SCHEDULED, ""
+    return _OUTCOME[outcome.verdict], outcome.message
+
+
+class GroupDescriber:
+    """For one answer, in the step in which the evaluation ended."""
+
+    def __init__(self, core: Core, whole: ReadyTree, state: ClusterState) -> None:
+        """`state`: what the tree was assembled from."""
+        self._state = state
+        self._misses = NearestMisses(core.kinds)
+        self._core = core
+        self._whole = whole
+        self._listed = 0
+
+    def describe(self, outcome: Outcome) -> GroupResult:
+        """Describe the tree from the root."""
+        return self._group(outcome.group, outcome)
+
+    def _group(self, tree: Tree, outcome: Outcome | None) -> GroupResult:
+        """Describe one group; None: the evaluation did not come to it."""
+        group, below = self._whole.objects[tree.uid], list(leaves(tree))
+        counts = Counts(
+            minimum=tree.minimum,
+            scheduled=sum(len(leaf.seats) for leaf in below),
+            pending=sum(len(leaf.pending) for leaf in below),
+            placed=0 if outcome is None else len(outcome.placed),
+        )
+        ref = GroupName(group.kind, group.namespace, group.name, shown_uid(group.uid))
+        members = self._members(tree, outcome) if isinstance(tree, Leaf) else ()
+        if outcome is None:
+            children = () if isinstance(tree, Leaf) else [self._group(child, None) for child in tree.children]
+            return GroupResult(
+                ref, GroupOutcome.NOT_TRIED, counts, topology_key=tree.key, members=members, children=children
+            )
+        came, message = verdict_of(outcome)
+        tried = outcome.tried if self._listed < MAX_DOMAINS else ()
+        self._listed += len(tried)
+        return GroupResult(
+            ref,
+            came,
+            counts,
+            message=message,
+            topology_key=tree.key,
+            domain=dict(outcome.region).get(tree.key, "") if came.is_success else "",
+            domains=[_domain(each, self._misses.of_domain(tree, each)) for each in tried],
+            nearest_miss=self._misses.of_group(outcome),
+            members=members,
+            children=() if isinstance(tree, Leaf) else self._children(tree, outcome),
+        )
+
+    def _children(self, tree: Composite, outcome: Outcome) -> list[GroupResult]:
+        """Describe the children: the first ones were tried."""
+        return [self._group(child, found) for child, found in zip_longest(tree.children, outcome.children)]
+
+    # --- members --------------------------------------------------------------------------------------------------
+
+    def _members(self, leaf: Leaf, outcome: Outcome | None) -> list[MemberResult]:
+        """Describe the members: those that are somewhere, then the others as they are tried."""
+        group = self._state.groups.get(leaf.uid)
+        here = [] if group is None else self._state.groups.members(group)
+        aside = {item.uid: item for item in self._whole.aside}
+        # Whoever got a place while this was worked out is told where it would have gone.
+        pending = {item.uid for item in leaf.pending}
+        found = [each for uid in here if uid not in pending and (each := self._scheduled(uid)) is not None]
+        found += self._pending(leaf, outcome)
+        found += [_member(aside[uid], message=self._why_aside(aside[uid])) for uid in here if uid in aside]
+        return found
+
+    def _pending(self, leaf: Leaf, outcome: Outcome | None) -> Iterator[MemberResult]:
+        placed = {} if outcome is None else {each.item.uid: each.candidate for each in outcome.placed}
+        refused = {} if outcome is None else {each.item.uid: each.why for each in outcome.refused}
+        tried = 0 if outcome is None else outcome.found + len(outcome.refused)
+        views: dict[PoolKey, View] = {}
+        for number, item in enumerate(leaf.pending):
+            if item.uid in placed:
+                if item.pool not in views:
+                    views[item.pool] = self._core.state.view(item)
+                caveats = self._core.kind(item).caveats(item, views[item.pool])
+                member = _member(item, candidate=self._candidate(placed[item.uid]))
+                yield replace(member, caveats=caveats) if caveats else member
+            elif item.uid in refused:
+                diagnosis: Diagnosis = refused[item.uid].diagnosis
+                yield _member(item, message=diagnosis.message, diagnosis=diagnosis)
+            else:
+                yield _member(item, message=_WOULD_FIT if number < tried else _NOT_TRIED)
+
+    def _why_aside(self, item: Item) -> str:
+        why = self._core.member_ineligibility(item)
+        return "its retry delay has just ended" if why is None else not_eligible(item, why).message
+
+    def _scheduled(self, uid: str) -> MemberResult | None:
+        item = self._core.state.items.get(uid)
+        seat = None if item is None else seat_of(self._core.state, item)
+        return None if item is None or seat is None else _member(item, candidate=self._candidate(seat), scheduled=True)
+
+    def _candidate(self, uid: str) -> CandidateRef:
+        candidate = self._core.state.candidates.get(uid)
+        return CandidateRef("", uid) if candidate is None else candidate.ref
+
+
+def _domain(tried: Tried, miss: NearestMiss | None) -> DomainResult:
+    return DomainResult(
+        value=tried.region[-1][1],
+        outcome=_OUTCOME[tried.verdict],
+        placed=tried.placed,
+        message=tried.message,
+        blocker=tried.blocker,
+        score=tried.score,
+        diagnosis=None if tried.first is None else tried.first.why.diagnosis,
+        nearest_miss=miss,
+    )
+
+
+def _member(
+    item: Item,
+    *,
+    candidate: CandidateRef | None = None,
+    scheduled: bool = False,
+    message: str = "",
+    diagnosis: Diagnosis | None = None,
+) -> MemberResult:
+    return MemberResult(
+        item.kind, item.namespace, item.name, shown_uid(item.uid), candidate, scheduled, message, diagnosis
+    )

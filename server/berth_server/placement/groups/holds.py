@@ -1,0 +1,145 @@
+"""The hold of a whole tree of groups, between ReserveGroup and BindGroup: whose it is, and whether it is still good.
+
+A hold stands or falls as one. This module must not take room, and must not write to the cluster.
+"""
+
+from collections.abc import Sequence
+from collections.abc import Set as AbstractSet
+
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.requests import ReleaseGroupRequest
+from berth_server.groups.algorithm.context import PinnedError, PlacementContext
+from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, ReadyTree, members_below
+from berth_server.groups.model.headcount import headcount
+from berth_server.groups.model.tree import Leaf, Tree
+from berth_server.objects.group import Group
+from berth_server.objects.item import Item
+from berth_server.placement.context.core import Core
+from berth_server.placement.context.reader import rejection_at
+from berth_server.placement.context.steps import ShortSteps
+from berth_server.placement.groups.trees import Trees
+from berth_server.state.reservations import End, Reservation, State
+from berth_server.state.trial import Trial
+
+
+class _OutdatedError(Exception):
+    """Something that a hold rests on has changed; the text says what."""
+
+
+class GroupHolds:
+    """Keeps no state of its own: the holds are in `Reservations`."""
+
+    def __init__(self, core: Core, trees: Trees) -> None:
+        self._core = core
+        self._trees = trees
+
+    def members(self, root: Group) -> list[Item]:
+        """Return all members of a tree."""
+        state = self._core.state
+        return [state.items[uid] for group in self._trees.below(root) for uid in state.groups.members(group)]
+
+    def own(self, root: Group, owner: str | None) -> list[Reservation]:
+        """Return the hold that `owner` (None: anybody) has on a tree; empty if nobody has one.
+
+        Raises PlacementError RESERVED_BY_OTHER, or BIND_IN_PROGRESS while members wait for their turn to be bound.
+        """
+        reservations = self._core.reservations
+        whole = reservations.of_group(root.uid)
+        some = whole or filter(None, map(reservations.of_item, members_below(self._core.state, root)))
+        first = next((each for each in some if each.state is State.HELD), None)
+        if first is not None and owner not in (None, first.owner):
+            raise reserved_by_other(root)
+        if first is not None and not whole:
+            message = f"{root.title} is being bound: call BindGroup to wait for the result."
+            raise PlacementError(Reason.BIND_IN_PROGRESS, message, metadata=about(root))
+        return whole
+
+    async def release(self, request: ReleaseGroupRequest) -> int:
+        """See ports.Service."""
+        root = self._trees.root(await self._trees.find(request.what, request.read))
+        self._core.reader.run_due_timers()
+        held = [] if root is None else self.own(root, None if request.of_others else request.owner)
+        self._drop(held, End.RELEASED)
+        return len(held)
+
+    async def confirm(self, root: Group, held: Sequence[Reservation], stage: str) -> None:
+        """Check in short steps that a hold is still good; on return every member is HELD.
+
+        Raises PlacementError RESERVATION_CONFLICT, counted under `stage`; then the whole hold is given back.
+        """
+        core = self._core
+        if held[0].judged == core.state.generation:
+            return
+        pause = ShortSteps(core.clock)
+        try:
+            for each in held:
+                await pause()
+                self._check_member(each)
+            self._check_tree(await self._trees.assembled_in_steps(root, pause), held)
+        except _OutdatedError as error:
+            core.metrics.reservation_conflicts[stage].inc()
+            if self._is_whole(held[0]):
+                self._drop(held, End.REJECTED)
+            message = f"the hold of {root.title} is over: {error}. Reserve the group again."
+            raise PlacementError(Reason.RESERVATION_CONFLICT, message, metadata=about(root), retry_after=0.0) from None
+
+    def _check_member(self, held: Reservation) -> None:
+        core = self._core
+        core.reader.run_due_timers()
+        item = core.state.items.get(held.item.uid)
+        if item is None or core.member_ineligibility(item) is not None:
+            raise _OutdatedError(f"{held.item.title} can't be placed any more")
+        cycle = core.reader.new_cycle(item, held.profile)
+        row = cycle.view.columns.row_of_uid.get(held.candidate.uid)
+        if row is None:
+            raise _OutdatedError(f"{held.candidate.name} is gone")
+        if code := cycle.judge(row, held.waived):
+            reason = rejection_at(cycle, row, code).reason
+            raise _OutdatedError(f"{item.title} no longer fits on {held.candidate.name} ({reason})")
+
+    def _check_tree(self, whole: ReadyTree | IncompleteTree | InvalidTree, held: Sequence[Reservation]) -> None:
+        core = self._core
+        if not self._is_whole(held[0]):
+            raise _OutdatedError("it ended while it was checked")
+        if not isinstance(whole, ReadyTree):
+            raise _OutdatedError(whole.message)
+        context = PlacementContext(core.state, core.reader.engines_of(held[0].profile), core.kinds, Trial(core.state))
+        names = {each.item.group or "" for each in held}
+        if self._check_groups(context, whole, whole.tree, names) < len(names):
+            raise _OutdatedError("one of its PodGroups is gone")
+
+    def _check_groups(self, context: PlacementContext, whole: ReadyTree, tree: Tree, names: AbstractSet[str]) -> int:
+        """Check minimum and domain of these PodGroups and their ancestors; return how many of them are in `tree`."""
+        if isinstance(tree, Leaf):
+            found = int(tree.name in names)
+        else:
+            found = sum(self._check_groups(context, whole, child, names) for child in tree.children)
+        if not found:
+            return 0
+        group = whole.objects[tree.uid]
+        if not headcount(self._core.state, group, with_succeeded=False).enough_soon:
+            raise _OutdatedError(f"{group.title} would stay below its minimum of {group.minimum}")
+        try:
+            context.placements(tree, ())
+        except PinnedError:
+            raise _OutdatedError(f"{group.title} is no longer within one domain of {group.key}") from None
+        return found
+
+    def _is_whole(self, member: Reservation) -> bool:
+        return member in self._core.reservations.of_group(member.group)
+
+    def _drop(self, held: Sequence[Reservation], end: End) -> None:
+        for each in held:
+            self._core.reservations.drop(each, end)
+        self._core.ingest.flush_events()
+
+
+def about(group: Group) -> dict[str, str]:
+    """Return the metadata of an error about a group."""
+    return {"kind": group.kind, "namespace": group.namespace, "name": group.name}
+
+
+def reserved_by_other(root: Group) -> PlacementError:
+    """Return the error for a tree on which another owner has a hold."""
+    message = f"{root.title} is reserved by another owner: wait until that hold ends."
+    return PlacementError(Reason.RESERVED_BY_OTHER, message, metadata=about(root))

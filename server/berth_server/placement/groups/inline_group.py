@@ -1,0 +1,180 @@
+"""Builds the tree of groups that would exist once some manifests were applied. It must not change the real state.
+
+The manifests are laid over the cluster. They may form a new tree, add members to one that exists, or replace a group
+or a waiting member of the same name. A member that already has a place keeps it.
+"""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from copy import copy
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from berth_server.api.errors import invalid_field
+from berth_server.api.requests import InlineGroup, InlineObject
+from berth_server.groups.algorithm.context import PinnedError, PlacementContext
+from berth_server.groups.model.assembly import IncompleteReason, IncompleteTree, InvalidTree, root_of, seat_of
+from berth_server.groups.model.objects import GroupResource, group_of
+from berth_server.groups.model.tree import Leaf, Tree
+from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP, Group
+from berth_server.objects.item import Item
+from berth_server.placement.context.core import Core
+from berth_server.placement.context.steps import ShortSteps
+from berth_server.placement.groups.existing_jobs import names_of_copies, pods_of_jobs
+from berth_server.state.cluster import ClusterState
+from berth_server.state.groups import Groups
+
+if TYPE_CHECKING:
+    from berth_server.groups.model.outcome import Region
+
+MAX_TRIES: Final = 100_000
+"""Pairs of a group and a topology domain. An evaluation keeps a record of each."""
+_MADE_UP: Final = "inline:"
+"""Prefix of the UIDs that tell inline objects apart during an evaluation."""
+_Name = tuple[str, str]
+"""(kind, name)."""
+T = TypeVar("T", Group, Item)
+
+
+@dataclass(frozen=True, slots=True)
+class Draft:
+    """`state`: read-only; its groups and items are those of one tree, everything else is the real state's."""
+
+    state: ClusterState
+    root: Group | IncompleteTree | InvalidTree
+
+
+def shown_uid(uid: str) -> str:
+    """Return the UID that an answer shows: none for an object that does not exist."""
+    return "" if uid.startswith(_MADE_UP) else uid
+
+
+async def draft_of(core: Core, inline: InlineGroup) -> Draft:
+    """Lay the manifests over the cluster as it is on return. Raises PlacementError INVALID_FIELD."""
+    groups: dict[_Name, Group] = {}
+    members: dict[_Name, Item] = {}
+    fields: dict[_Name, str] = {}  # each group that is given or named -> the first manifest that does so
+    pause, now = ShortSteps(core.clock), core.clock.wall()
+    jobs = await pods_of_jobs(core.state, inline, pause)
+    generated: dict[str, str] = {}  # a Job that exists and brings its PodGroup -> the real name of that
+    for each in inline.objects:
+        await pause()
+        pods = jobs.get(each.job, [])
+        if each.what.kind in (POD_GROUP, COMPOSITE_POD_GROUP):
+            group = _group(core, each)
+            if pods:
+                generated[each.job] = pods[0].group or ""
+                group = replace(group, name=generated[each.job])
+            _add(groups, group, group.name, now, each.field)
+            fields.setdefault((group.kind, group.name), each.field)
+            continue
+        item = _member(core, each)
+        item = replace(item, group=generated.get(each.job, item.group))
+        fields.setdefault((POD_GROUP, item.group or ""), each.field)
+        for name in [item.name] if each.copies is None else names_of_copies(item, each.copies, pods):
+            await pause()
+            _add(members, item, name, now, each.field)
+    core.reader.run_due_timers()
+    state = copy(core.state)
+    state.groups = _groups(core.state.groups, inline.namespace, groups, list(fields))
+    state.items = _items(core.state, state.groups, members)
+    for item in state.items.values():
+        state.groups.follow(None, item)
+    return Draft(state, _root(state, inline.namespace, fields))
+
+
+async def check_size(context: PlacementContext, root: Tree, field: str) -> None:
+    """Raise PlacementError INVALID_FIELD if evaluating an inline tree could take more than MAX_TRIES."""
+    left: list[tuple[Tree, list[Region]]] = [(root, [()])]
+    tries = 0
+    while left:
+        tree, regions = left.pop()
+        places: list[Region] = []
+        for region in regions:
+            await context.pause()
+            with suppress(PinnedError):  # the evaluation reports it
+                places += context.placements(tree, region)
+        tries += max(len(places), len(regions))
+        if tries > MAX_TRIES:
+            fault = f"its groups would be tried in more than {MAX_TRIES} topology domains in all: ask about fewer"
+            raise invalid_field(field, fault)
+        left += [] if isinstance(tree, Leaf) else [(child, places) for child in tree.children]
+
+
+def _group(core: Core, given: InlineObject) -> Group:
+    kind = given.what.kind
+    if kind not in core.kinds.followed:
+        raise invalid_field(given.field, f"this server does not follow {kind}s: see `groups` in its configuration")
+    resource = core.reader.decode(given.what, given.field)
+    assert isinstance(resource, GroupResource)
+    return group_of(resource)
+
+
+def _member(core: Core, given: InlineObject) -> Item:
+    core.reader.check_kind(given.what.kind, given.field)
+    item = core.reader.hypothetical(given.what, given.field)
+    if not item.group:
+        link = "spec.schedulingGroup.podGroupName of a Pod, or the annotation berth.dev/pod-group-name of a Run"
+        raise invalid_field(given.field, f"{item.title} names no PodGroup: set {link}")
+    if item.assigned:
+        raise invalid_field(given.field, f"{item.title} is assigned to {item.assigned_name}: leave that out")
+    return item
+
+
+def _add(into: dict[_Name, T], thing: T, name: str, now: int, field: str) -> None:
+    if (thing.kind, name) in into:
+        raise invalid_field(f"{field}.metadata.name", f"{thing.kind} {name} is given twice: rename one of them")
+    uid = f"{_MADE_UP}{thing.kind}/{thing.namespace}/{name}"
+    into[thing.kind, name] = replace(thing, name=name, uid=uid, arrival=now)
+
+
+def _groups(real: Groups, namespace: str, given: Mapping[_Name, Group], names: list[_Name]) -> Groups:
+    """Collect the named groups and all that are linked to them, whether given or real."""
+    found, priority = Groups(), 0
+    while names:
+        kind, name = names.pop()
+        there = real.named(kind, namespace, name)
+        group = given.get((kind, name), there)
+        if group is None or found.named(kind, namespace, name) is not None:
+            continue
+        if there is not None:
+            group, priority = replace(group, uid=there.uid, arrival=there.arrival), there.priority
+        found.put(group)
+        names += [(COMPOSITE_POD_GROUP, group.parent), *((each.kind, each.name) for each in real.children(group))]
+    # Admission fills in spec.priority, so a manifest without it must not contradict the tree that it joins.
+    for group in [each for each in found if (each.kind, each.name) in given and not each.priority]:
+        found.put(replace(group, priority=priority))
+    return found
+
+
+def _items(real: ClusterState, groups: Groups, given: Mapping[_Name, Item]) -> dict[str, Item]:
+    found = dict(given)
+    for group in groups:
+        for uid in real.groups.members(group):
+            there = real.items[uid]
+            new = given.get((there.kind, there.name))
+            if new is None or seat_of(real, there) is not None:
+                found[there.kind, there.name] = there
+            else:
+                found[there.kind, there.name] = replace(new, uid=uid, arrival=there.arrival)
+    if real.nominations:
+        # Nominations are compared with the real groups, or else with the member's own priority.
+        return {item.uid: replace(item, priority=groups.priority_of(item)) for item in found.values()}
+    return {item.uid: item for item in found.values()}
+
+
+def _root(state: ClusterState, namespace: str, fields: Mapping[_Name, str]) -> Group | IncompleteTree | InvalidTree:
+    roots: list[Group] = []
+    for (kind, name), field in fields.items():
+        group = state.groups.named(kind, namespace, name)
+        if group is None:
+            return IncompleteTree(
+                IncompleteReason.GROUP_NOT_FOUND, f"{kind} {namespace}/{name} is neither given nor in the cluster"
+            )
+        root = root_of(state, group)
+        if not isinstance(root, Group):
+            return root
+        if roots and root is not roots[0]:
+            raise invalid_field(field, f"belongs to {root.title}, others to {roots[0].title}: ask about one tree")
+        roots.append(root)
+    return roots[0]

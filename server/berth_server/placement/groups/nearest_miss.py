@@ -1,0 +1,135 @@
+"""How close a group came to fitting in a topology domain: `rack r7 lacks 2 members: gpu 14 of 16 free`.
+
+It reads what an evaluation recorded. It must not evaluate anything again, or it could disagree with the verdict.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+
+from berth_server.api.group_results import NearestMiss
+from berth_server.api.results import Diagnosis
+from berth_server.framework.contracts import Codes, Lack
+from berth_server.framework.cycle import Cycle
+from berth_server.framework.kind import Kind
+from berth_server.framework.kinds import Kinds
+from berth_server.groups.model.outcome import Outcome, Refused, Tried, Verdict
+from berth_server.groups.model.tree import Leaf, Tree
+from berth_server.objects.quantity import MAX_UNITS
+from berth_server.placement.cycle.diagnosis import diagnose_rows
+from berth_server.state.view import Rows
+
+
+@dataclass(frozen=True, slots=True)
+class Refusal:
+    """Why a member found no place. `left`: of each resource that it lacked, what the full candidates still had."""
+
+    diagnosis: Diagnosis
+    left: Mapping[str, int]
+
+
+def refusal_of(kind: Kind, cycle: Cycle, rows: Rows, codes: Codes, *, first: bool) -> Refusal:
+    """Record why none of `rows` takes a member. Amounts cost most, so only the `first` one in a domain gets them."""
+    diagnosis = diagnose_rows(cycle, rows, codes, kind.MESSAGES, nearest=first)
+    short = [each for each in diagnosis.reasons if each.lacks]
+    if not short:
+        return Refusal(diagnosis, {})
+    # Room on a candidate that is cordoned or tainted is of no use to the group.
+    full = rows[np.isin(codes, [cycle.profile.reasons.index((each.plugin, each.reason)) + 1 for each in short])]
+    view, left = cycle.view, {}
+    room = view.columns.capacity[:, full] - view.used[:, full]
+    if view.nominated is not None:
+        room -= view.nominated[:, full]
+    for resource in {lack.resource for each in short for lack in each.lacks}:
+        index = view.columns.resources.get(resource)
+        free = [] if index is None else room[index].tolist()
+        left[resource] = sum(amount for amount in free if amount > 0)
+    return Refusal(diagnosis, left)
+
+
+class NearestMisses:
+    """For one answer. The evaluation must have explained its refusals with `refusal_of`."""
+
+    def __init__(self, kinds: Kinds) -> None:
+        self._kinds = kinds
+        self._sums: dict[tuple[str, str], list[int]] = {}
+        self._alike_from: dict[str, int] = {}
+
+    def of_group(self, outcome: Outcome) -> NearestMiss | None:
+        """Return the miss of the domain that lacks the fewest members; None if room is not what the group lacks."""
+        if outcome.verdict is not Verdict.UNSCHEDULABLE or any(each.verdict is Verdict.FITS for each in outcome.tried):
+            return None
+        if outcome.tried and isinstance(outcome.group, Leaf):
+            fullest_first = sorted(outcome.tried, key=lambda each: -each.placed)
+            return next(filter(None, (self.of_domain(outcome.group, each) for each in fullest_first)), None)
+        if outcome.tried:
+            return _nearest([self.of_domain(outcome.group, each) for each in outcome.tried])
+        if isinstance(outcome.group, Leaf):
+            return self._of_leaf(outcome.group, outcome.found, next(iter(outcome.refused), None))
+        return self._of_children(outcome.children)
+
+    def of_domain(self, group: Tree, tried: Tried) -> NearestMiss | None:
+        """Return what the group lacks in one domain; None as in `of_group`."""
+        if tried.verdict is not Verdict.UNSCHEDULABLE:
+            return None
+        key, value = tried.region[-1]
+        level = key.rpartition("/")[2]
+        where = value if value.startswith(level) else f"{level} {value}"
+        if isinstance(group, Leaf):
+            miss = self._of_leaf(group, tried.placed, tried.first)
+        else:
+            miss, where = self._of_children(tried.children), f"{where},"
+        return miss and replace(miss, domain=value, message=f"{where} {miss.message}")
+
+    def _of_children(self, children: Sequence[Outcome]) -> NearestMiss | None:
+        misses = [(each.group.name, self.of_group(each)) for each in children]
+        return _nearest([miss and replace(miss, domain="", message=f"{name}: {miss.message}") for name, miss in misses])
+
+    def _of_leaf(self, leaf: Leaf, found: int, first: Refused | None) -> NearestMiss | None:
+        needed = leaf.minimum - len(leaf.seats)
+        if first is None or found >= needed:
+            return None
+        refusal: Refusal = first.why
+        kind = self._kinds.of(first.item)
+        # Everybody before the first refusal has a place, and took room that was free before the group came.
+        before = next(number for number in range(found, -1, -1) if leaf.pending[number].uid == first.item.uid)
+        amounts = [
+            Lack(name, self._asked(leaf, name, needed), min(left + self._asked(leaf, name, before), MAX_UNITS))
+            for name, left in sorted(refusal.left.items())
+        ]
+        words = [_written(kind, each, dict(first.item.requests).get(each.resource, 0)) for each in amounts]
+        words += [f"{each.count} {each.reason}" for each in refusal.diagnosis.reasons if not each.lacks]
+        members = needed - found
+        # The evaluation stops once the group is hopeless. Members of another shape that it did not try may fit.
+        up_to = "" if members == 1 or before >= self._last_shape(leaf) else "up to "
+        message = (
+            f"lacks {up_to}{members} member{'' if members == 1 else 's'}: {', '.join(words) or kind.MESSAGES.none}"
+        )
+        return NearestMiss(leaf.name, members, message, lacks=[each for each in amounts if each.free < each.needs])
+
+    def _asked(self, leaf: Leaf, resource: str, count: int) -> int:
+        """Return what the first `count` pending members request together."""
+        sums = self._sums.setdefault((leaf.uid, resource), [0])
+        for item in leaf.pending[len(sums) - 1 : count]:
+            sums.append(min(sums[-1] + dict(item.requests).get(resource, 0), MAX_UNITS))
+        return sums[count]
+
+    def _last_shape(self, leaf: Leaf) -> int:
+        """Return the position from which on all pending members have the same spec."""
+        if leaf.uid not in self._alike_from:
+            last = leaf.pending[-1].spec
+            others = (n for n, item in enumerate(leaf.pending, 1) if item.spec is not last and item.spec != last)
+            self._alike_from[leaf.uid] = max(others, default=0)
+        return self._alike_from[leaf.uid]
+
+
+def _nearest(misses: Sequence[NearestMiss | None]) -> NearestMiss | None:
+    return min(filter(None, misses), key=lambda each: each.members, default=None)
+
+
+def _written(kind: Kind, amount: Lack, request: int) -> str:
+    free, needs, one = (kind.format_quantity(amount.resource, units) for units in (amount.free, amount.needs, request))
+    if amount.free < amount.needs:
+        return f"{amount.resource} {free} of {needs} free"
+    return f"{amount.resource} {free} free but not in pieces of {one}"

@@ -1,0 +1,58 @@
+"""What keeps a group from being placed, in the words by which the queue knows what can cure it."""
+
+from typing import Final
+
+from berth_server.framework.contracts import Codes
+from berth_server.framework.cycle import Cycle
+from berth_server.groups.algorithm.filling import Explain
+from berth_server.groups.model.assembly import ReadyTree
+from berth_server.objects.changes import ChangeKind
+from berth_server.placement.context.core import Core
+from berth_server.placement.cycle.diagnosis import diagnose_rows
+from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
+from berth_server.state.view import Rows
+
+TOPOLOGY: Final = "TopologyConstraint"
+"""A reason of every group with a topology key that finds no place: other labels may mend it."""
+HINTS: Final[QueueingHints] = {
+    TOPOLOGY: frozenset(
+        {
+            ADDED,
+            QueueingHint(ChangeKind.CANDIDATE_CHANGED, Scope.POOL),
+            QueueingHint(ChangeKind.RELATED_CHANGED, Scope.NAMESPACE),
+        }
+    )
+}
+
+
+class Rejections:
+    """Collects the reasons of one evaluation, as an `Explain` around another, if there is one."""
+
+    def __init__(self, core: Core, explain: Explain | None = None) -> None:
+        self._core = core
+        self._explain = explain
+        self._reasons: dict[str, None] = {}
+        self._seen: set[tuple[str, int]] = set()
+        self._first = ""
+
+    def __call__(self, cycle: Cycle, rows: Rows, codes: Codes, first: bool) -> object:  # noqa: FBT001 -- see Explain
+        """See Explain."""
+        for code in sorted(set(codes.tolist())):
+            if code and (cycle.item.kind, code) not in self._seen:
+                self._seen.add((cycle.item.kind, code))
+                self._reasons[cycle.profile.reasons[code - 1][1]] = None
+        if not self._first:
+            words = self._core.kind(cycle.item).MESSAGES
+            self._first = diagnose_rows(cycle, rows, codes, words, nearest=False).message
+        return None if self._explain is None else self._explain(cycle, rows, codes, first)
+
+    def reasons(self, whole: ReadyTree) -> tuple[str, ...]:
+        """Return all reasons, the empty pool among them if that is one."""
+        found = list(self._reasons)
+        if any(group.key for group in whole.objects.values()):
+            found.append(TOPOLOGY)
+        return tuple(found) or tuple(sorted({kind.MESSAGES.none for kind in self._core.kinds}))
+
+    def told(self, message: str) -> str:
+        """Return what is said of the group, with what the first member met that found no place."""
+        return f"{message}; {self._first}" if self._first else message

@@ -1,0 +1,1 @@
+"""Feeds the queue from cluster events, hands out attempts, and requeues them."""

@@ -1,0 +1,268 @@
+"""Keeps one key in the queue for each tree of groups that has members to place, and none for these members themselves.
+
+A key is that of the root, or of whatever is topmost while a parent is missing. Whatever happens to a member or to a
+group of the tree is a change of the key: it ends the waiting for a cure. Changes are gathered, and looked at when
+somebody looks at the queue next, so a thousand members that come together cost one look.
+"""
+
+from collections.abc import Collection
+from dataclasses import replace
+from math import inf
+
+from berth_server.framework.eligibility import Ineligible
+from berth_server.groups.model.assembly import (
+    MAX_DEPTH,
+    IncompleteReason,
+    InvalidTree,
+    below,
+    fault_of,
+    missing,
+    root_of,
+    seat_of,
+)
+from berth_server.groups.model.rank import rank_of
+from berth_server.objects.candidate import PoolKey
+from berth_server.objects.group import POD_GROUP, Group
+from berth_server.objects.heap import LazyHeap
+from berth_server.objects.item import Item, Stage
+from berth_server.placement.context.core import Core
+from berth_server.placement.context.notifier import Notifier
+from berth_server.placement.queueing.signature import signature
+from berth_server.queue.key import PendingState, QueueKey
+from berth_server.queue.unschedulable import Signature
+
+_Named = tuple[str, str]
+"""(namespace, name) of a PodGroup."""
+
+
+class GroupKeys:
+    """Written by `Arrivals`, which sees every change, and by whoever ends attempts."""
+
+    def __init__(self, core: Core, news: Notifier) -> None:
+        self._core = core
+        self._news = news
+        self._waiting: dict[_Named, set[str]] = {}
+        """PodGroup, there or not -> UIDs of the members that are to be placed; some may be reserved."""
+        self._seen: dict[str, Group] = {}
+        """The groups, as of the last look at each."""
+        self._top: dict[str, str] = {}
+        """UID of a PodGroup -> UID of the group whose key it is in."""
+        self._changed: dict[str, None] = {}
+        """UIDs of PodGroups of whose tree something changed."""
+        self._delays: LazyHeap[str, float] = LazyHeap()
+        """UID of a member -> when its retry delay ends."""
+        self._latest_ends: LazyHeap[str, float] = LazyHeap()
+        """The same for a delay that only the wall clock has ended: a step back brings it back, without an event."""
+        self._incomplete: dict[str, QueueKey] = {}
+        """Keys that wait for more members. They are not worked out again for each member that arrives."""
+        self.news: set[str] = set()
+        """UIDs of the trees in which something changed; for whoever empties it now and then."""
+
+    # --- what happened --------------------------------------------------------------------------------------------
+
+    def has(self, item: Item) -> bool:
+        """Whether an item that waits is queued with its group, and never by itself."""
+        if not item.group or self._core.kind(item).settled(item) is not None:
+            return False
+        return self._core.state.groups.named(POD_GROUP, item.namespace, item.group) is not None
+
+    def key_of(self, item: Item) -> str:
+        """Return the UID of the key that an item waits under: that of its tree, or its own."""
+        leaf = self._core.state.groups.named(POD_GROUP, item.namespace, item.group or "")
+        return self._top_of(leaf).uid if leaf is not None and self.has(item) else item.uid
+
+    def member_changed(self, before: Item | None, after: Item | None, held: str | None) -> None:
+        """An item was observed, or is gone. `held`: the candidate on which it was reserved until then."""
+        was_delayed = before is not None and (before.uid in self._delays or before.uid in self._latest_ends)
+        for item in (before, after):
+            if item is not None and item.group:
+                kind = self._core.kind(item)
+                waits = item is after and kind.is_queued(item) and kind.settled(item) is None
+                self._note(item, waits=waits)
+                self._time_delay(item, waits=waits)
+        was, now = self._bearing(before, held), self._bearing(after, None)
+        if was != now or was_delayed:
+            for item in (before, after):
+                if item is not None and item.group:
+                    self._touch(self._core.state.groups.named(POD_GROUP, item.namespace, item.group))
+
+    def freed(self, item: Item) -> None:
+        """A member can be placed again: its retry delay ended, or its reservation did without an assignment."""
+        self._touch(self._core.state.groups.named(POD_GROUP, item.namespace, item.group or ""))
+
+    def group_changed(self, uid: str) -> list[Item]:
+        """A group was observed, or is gone. Return the members that are queued otherwise than before."""
+        groups = self._core.state.groups
+        before, after = self._seen.pop(uid, None), groups.get(uid)
+        if after is not None:
+            self._seen[uid] = after
+        else:
+            # Its key may have outlived its leaves, through an attempt that was in flight when they went.
+            self._bring_up(uid, self._core.clock.monotonic())
+        if before is not None and after is not None and _rules(before) == _rules(after):
+            return []
+        moved: list[Item] = []
+        for group in filter(None, (before, after)):
+            # The rest of the tree, too: a composite without leaves can make it invalid.
+            for leaf in self._leaves(group) or self._leaves(self._top_of(group)):
+                self._touch(leaf)
+            if group.kind == POD_GROUP and (before is None or after is None):
+                uids = self._waiting.get((group.namespace, group.name), ())
+                moved += [self._core.state.items[uid] for uid in sorted(uids)]
+        return moved
+
+    def _note(self, item: Item, *, waits: bool) -> None:
+        """Keep who waits in which PodGroup."""
+        name = (item.namespace, item.group or "")
+        if waits:
+            self._waiting.setdefault(name, set()).add(item.uid)
+        elif name in self._waiting:
+            self._waiting[name].discard(item.uid)
+            if not self._waiting[name]:
+                del self._waiting[name]
+
+    def _bearing(self, item: Item | None, held: str | None) -> object:
+        """Return what of a member bears on its group. Whoever has a place is nothing but that place to it."""
+        if item is None or not item.group:
+            return None
+        seat = held or seat_of(self._core.state, item)
+        if seat is not None:
+            return item.group, seat
+        if item.stage is Stage.TERMINAL:
+            return item.group, None
+        kind = self._core.kind(item)
+        return item.group, kind.concerns(item), item.spec, item.stage, item.terminating, item.cancelled
+
+    def _touch(self, leaf: Group | None) -> None:
+        if leaf is not None:
+            self._changed[leaf.uid] = None
+            self._core.time.schedule_wakeup(self._core.clock.monotonic())
+
+    # --- keys -----------------------------------------------------------------------------------------------------
+
+    def next_due(self) -> float:
+        """See Timed."""
+        heads = filter(None, (self._delays.head(), self._latest_ends.head()))
+        return -inf if self._changed else min(heads, default=(inf, ""))[0]
+
+    def pass_time(self, now: float) -> None:
+        """See Timed: bring the keys up to date of all trees in which something changed."""
+        for ends in (self._delays, self._latest_ends):
+            while (head := ends.head()) is not None and head[0] <= now:
+                item = self._core.state.items[head[1]]
+                self._time_delay(item, waits=True)  # a step of the wall clock may have made it longer
+                self.freed(item)
+        if not self._changed:
+            return
+        changed, self._changed = self._changed, {}
+        tops: dict[str, None] = {}
+        for uid in changed:
+            tops[self._top.pop(uid, "")] = None
+            leaf = self._core.state.groups.get(uid)
+            if leaf is not None:
+                self._top[uid] = self._top_of(leaf).uid
+                tops[self._top[uid]] = None
+        for uid in filter(None, tops):
+            self.news.add(uid)
+            self._bring_up(uid, now)
+        self._news.notify()
+
+    def waiting(self, uid: str) -> list[Item]:
+        """Return the members that the key of that UID has to place now, in no order."""
+        state = self._core.state
+        return [state.items[each] for uids in self._waiting_by_leaf(uid) for each in uids if each not in state.holds]
+
+    def _waiting_by_leaf(self, uid: str) -> list[Collection[str]]:
+        top = self._core.state.groups.get(uid)
+        leaves = [] if top is None else [leaf for leaf in self._leaves(top) if self._top.get(leaf.uid) == uid]
+        return [self._waiting.get((leaf.namespace, leaf.name), ()) for leaf in leaves]
+
+    def key(self, uid: str) -> QueueKey | None:
+        """Return the key that a tree should have as of now; None: none, because it has nobody to place yet."""
+        top, waiting = self._core.state.groups.get(uid), self.waiting(uid)
+        waiting = [item for item in waiting if item.uid not in self._delays]
+        if top is None or not waiting:
+            return None
+        pools = {item.pool for item in waiting}
+        if any(group.key for group in below(self._core.state, top)):
+            # What a Node says of topology domains concerns no pool, but the kind.
+            pools |= {PoolKey(pool.kind, "", "") for pool in pools}
+        first, *others = sorted(pools, reverse=True)
+        rank = rank_of(self._core.state, self._core.kinds, top)
+        return QueueKey(uid, first, top.priority, top.arrival, is_group=True, others=tuple(others), rank=rank)
+
+    def signature(self, uid: str) -> Signature:
+        """Return all that decides about a tree whose members are nowhere yet; None: it is like no other.
+
+        Raises PluginError.
+        """
+        top, waiting = self._core.state.groups.get(uid), self.waiting(uid)
+        if top is None or fault_of(self._core.state, top) or any(item.uid in self._delays for item in waiting):
+            return None
+        return signature(self._core, top, waiting)
+
+    def retry_now(self, uid: str) -> None:
+        """Activate the key of a tree, and end its backoff."""
+        self._core.queue.activate(uid, self._core.clock.monotonic(), reset=True)
+        self._news.notify()
+
+    def _time_delay(self, item: Item, *, waits: bool) -> None:
+        """Note when the retry delay of a member ends, if it has one."""
+        clock = self._core.clock
+        self._delays.discard(item.uid)
+        self._latest_ends.discard(item.uid)
+        if not waits:
+            return
+        for ends, wall in ((self._delays, clock.wall()), (self._latest_ends, 0)):
+            delay = self._core.kind(item).delayed(item, wall=wall, monotonic=clock.monotonic())
+            if isinstance(delay, Ineligible) and delay.retry_at is not None:
+                ends.push(item.uid, delay.retry_at)
+                self._core.time.schedule_wakeup(delay.retry_at)
+                return
+
+    def _bring_up(self, uid: str, now: float) -> None:
+        queue, top = self._core.queue, self._core.state.groups.get(uid)
+        why, key = None if top is None else self._held(top), self._incomplete.pop(uid, None)
+        if why is None or key is None or not any(self._waiting_by_leaf(uid)):
+            key = self.key(uid)
+        if key is None:
+            # An attempt in flight may be what has placed them all: its end decides.
+            if queue.state_of(uid) is not PendingState.IN_FLIGHT or top is None:
+                queue.remove(uid, now)
+            return
+        if why is None:
+            queue.add(key, now)
+            # It gets an attempt of its own even if others like it wait: the status of its groups comes from that.
+            queue.activate(uid, now)
+        else:
+            self._incomplete[uid] = key
+            queue.hold(key, *why, now)
+
+    def _held(self, top: Group) -> tuple[str, str] | None:
+        """Return why a tree can't be decided yet, as far as that can be told at a glance."""
+        state = self._core.state
+        root = root_of(state, top)
+        if not isinstance(root, (Group, InvalidTree)):
+            return root.why.value, root.message
+        message = missing(state, top, state.groups.size) if root is top and not fault_of(state, top) else ""
+        return (IncompleteReason.WAITING_FOR_MEMBERS.value, message) if message else None
+
+    # --- trees ----------------------------------------------------------------------------------------------------
+
+    def _top_of(self, leaf: Group) -> Group:
+        """Return the root; the topmost group that is there if one is missing; the leaf itself in a circle."""
+        at = leaf
+        for _ in range(MAX_DEPTH):
+            parent = self._core.state.groups.parent(at)
+            if parent is None:
+                return at
+            at = parent
+        return leaf
+
+    def _leaves(self, group: Group) -> list[Group]:
+        return [each for each in below(self._core.state, group) if each.kind == POD_GROUP]
+
+
+def _rules(group: Group) -> object:
+    """Return a group without what every write on it changes."""
+    return replace(group, version=0)

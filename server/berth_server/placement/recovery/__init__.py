@@ -1,0 +1,1 @@
+"""Periodic checks for lost wake-ups, lost assignments and partly bound groups."""

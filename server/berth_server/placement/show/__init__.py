@@ -1,1 +1,0 @@
-"""Lists and numbers for people. Called by RPCs, by the console and by timers; nothing is changed here."""

@@ -1,0 +1,1 @@
+"""Status messages and conditions of waiting items and groups."""

@@ -1,1 +1,0 @@
-"""What is tried next, what an attempt came to, what is said about it. Called by the driver and by timers."""

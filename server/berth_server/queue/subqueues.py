@@ -1,0 +1,203 @@
+"""Where every key is: one container a state, each ordered by what ends that state. It moves keys, and has no rules."""
+
+from collections import Counter
+from collections.abc import Collection, Container, Iterator
+from heapq import heapify, heappop
+from itertools import count
+from math import inf
+from typing import TYPE_CHECKING, Any
+
+from berth_server.objects.clock import ScheduleWakeup
+from berth_server.objects.heap import LazyHeap
+from berth_server.queue.active import ActiveQueue
+from berth_server.queue.entry import Entry
+from berth_server.queue.inflight import InFlightLog
+from berth_server.queue.key import PendingRow, PendingState
+from berth_server.queue.unschedulable import UnschedulablePool
+
+if TYPE_CHECKING:
+    from berth_server.objects.candidate import PoolKey
+
+_Timers = LazyHeap[str, tuple[float, int, int, str]]
+"""By time, then in queue order."""
+_STEP = 500
+"""Entries that are looked at in one step of a listing: a few milliseconds."""
+_ROWS_AFTER_ACTIVE = (
+    PendingState.IN_FLIGHT,
+    PendingState.BACKOFF,
+    PendingState.RETRY_DELAY,
+    PendingState.UNSCHEDULABLE,
+)
+
+
+class SubQueues:
+    """Written by `PendingQueue` alone. Every entry is in exactly one container, by its state.
+
+    What its place depends on (key, cures, times) changes only while it is out or in flight, or just before it leaves.
+    """
+
+    __slots__ = (
+        "_active",
+        "_attempt_ids",
+        "_backoff",
+        "_full_backoff",
+        "_retry_delay",
+        "_schedule_wakeup",
+        "entries",
+        "in_flight",
+        "log",
+        "waiting",
+    )
+
+    def __init__(self, schedule_wakeup: ScheduleWakeup) -> None:
+        self._schedule_wakeup = schedule_wakeup
+        self._attempt_ids = count(1)
+        self.entries: dict[str, Entry] = {}
+        self._backoff: _Timers = LazyHeap()
+        self._full_backoff: _Timers = LazyHeap()
+        """Of those that are never taken early: they are there for an error, or are groups."""
+        self._retry_delay: _Timers = LazyHeap()
+        self._active = ActiveQueue()
+        self.waiting = UnschedulablePool()
+        self.in_flight: dict[int, Entry] = {}
+        self.log = InFlightLog()
+
+    def enter(self, entry: Entry, state: PendingState) -> None:
+        """Put in an entry that is in none."""
+        entry.state = state
+        key = entry.key
+        match state:
+            case PendingState.ACTIVE:
+                self._active.push(key)
+            case PendingState.BACKOFF:
+                (self._full_backoff if entry.errors or key.is_group else self._backoff).push(key.uid, entry.order)
+                self._schedule_wakeup(entry.backoff_until)
+            case PendingState.RETRY_DELAY:
+                self._retry_delay.push(key.uid, entry.order)
+                self._schedule_wakeup(entry.retry_at)
+            case PendingState.UNSCHEDULABLE:
+                # Groups that are alike all wait out the backoff of the first: else each cure would try another one.
+                self.waiting.add(key, entry.class_id, -inf if key.is_group else entry.backoff_until)
+            case PendingState.IN_FLIGHT:
+                entry.attempt = next(self._attempt_ids)
+                self.in_flight[entry.attempt] = entry
+                self.log.look(entry.attempt)
+
+    def leave(self, entry: Entry) -> None:
+        """Take an entry out. Its state still says where it was."""
+        uid = entry.key.uid
+        match entry.state:
+            case PendingState.ACTIVE:
+                self._active.discard(entry.key)
+            case PendingState.BACKOFF:
+                self._backoff.discard(uid)
+                self._full_backoff.discard(uid)
+            case PendingState.RETRY_DELAY:
+                self._retry_delay.discard(uid)
+            case PendingState.UNSCHEDULABLE:
+                self.waiting.discard(uid)
+            case PendingState.IN_FLIGHT:
+                del self.in_flight[entry.attempt]
+                self.log.end(entry.attempt)
+
+    def take_next(self, besides: Container[str] = (), paused: Collection[str] = ()) -> Entry | None:
+        """Take out whose turn it is; while nothing is active, the earliest that backs off.
+
+        Groups, and what backs off from an error, are never taken early. Of those `besides` the first in turn is taken
+        when there is no other. Keys of the `paused` kinds are left, and while there are such kinds nothing goes early.
+        """
+        passed: list[Entry] = []
+        found = self._take_first(paused)
+        while found is not None and found.key.uid in besides:
+            passed.append(found)
+            found = self._take_first(paused)
+        if found is None and passed:
+            found = passed.pop(0)
+        for entry in passed:
+            self.enter(entry, entry.state)
+        return found
+
+    def _take_first(self, paused: Collection[str]) -> Entry | None:
+        uid = self._active.pop(paused) if self._active or paused else self._backoff.pop()
+        return None if uid is None else self.entries[uid]
+
+    def end_timers(self, now: float) -> None:
+        """Move to active what has waited long enough."""
+        for timers in (self._backoff, self._full_backoff, self._retry_delay):
+            while _due(timers) <= now:
+                uid = timers.pop()
+                assert uid is not None
+                self.enter(self.entries[uid], PendingState.ACTIVE)
+
+    def has_next(self, now: float, paused: Collection[str] = ()) -> bool:
+        """Whether `take_next` would find something once the timers due at `now` have ended."""
+        if paused:
+            return self._active.has_next(paused) or self.next_due() <= now
+        if self._active or self._backoff:
+            return True
+        return min(_due(self._full_backoff), _due(self._retry_delay)) <= now
+
+    def next_due(self) -> float:
+        """When the next timer ends; infinity if there is none."""
+        return min(_due(self._backoff), _due(self._full_backoff), _due(self._retry_delay))
+
+    def row(self, entry: Entry, position: int, pool_position: int) -> PendingRow:
+        """Return one key for people. What waits with its class has the words of the last verdict on any of it."""
+        known = self.waiting.class_of(entry.key.uid)
+        return PendingRow(
+            key=entry.key,
+            state=entry.state,
+            position=position,
+            pool_position=pool_position,
+            attempts=entry.attempts,
+            errors=entry.errors,
+            reasons=entry.reasons if known is None else known.reasons,
+            message=entry.message if known is None else known.message,
+            not_before=entry.not_before,
+        )
+
+    def listed(self) -> Iterator[tuple[Entry, int, int] | None]:
+        """Yield every entry with its position in its state, and in its pool there, next first.
+
+        None stands where others may be let go on: each step is short. What changes meanwhile may be shown as it was or
+        as it is. Costs O(n log n) for all, and less for the first.
+        """
+        others = [entry for entry in self.entries.values() if entry.state is not PendingState.ACTIVE]
+        in_pool: Counter[PoolKey] = Counter()
+        for position, uid in enumerate(self._active.in_order(), 1):
+            entry = self.entries.get(uid)
+            if entry is not None:
+                in_pool[entry.key.pool] += 1
+                yield entry, position, in_pool[entry.key.pool]
+            if position % _STEP == 0:
+                yield None
+        groups: dict[PendingState, list[tuple[Any, int, Entry]]] = {state: [] for state in _ROWS_AFTER_ACTIVE}
+        for number, entry in enumerate(others, 1):
+            if entry.state in groups:
+                groups[entry.state].append((entry.order, number, entry))
+            if number % _STEP == 0:
+                yield None
+        for group in groups.values():
+            heapify(group)
+            in_pool.clear()
+            for position in range(1, len(group) + 1):
+                entry = heappop(group)[2]
+                in_pool[entry.key.pool] += 1
+                yield entry, position, in_pool[entry.key.pool]
+                if position % _STEP == 0:
+                    yield None
+
+    def counts(self) -> dict[PendingState, int]:
+        """Return how many entries are in each state."""
+        return {
+            PendingState.ACTIVE: len(self._active),
+            PendingState.BACKOFF: len(self._backoff) + len(self._full_backoff),
+            PendingState.UNSCHEDULABLE: len(self.waiting),
+            PendingState.IN_FLIGHT: len(self.in_flight),
+            PendingState.RETRY_DELAY: len(self._retry_delay),
+        }
+
+
+def _due(timers: _Timers) -> float:
+    head = timers.head()
+    return inf if head is None else head[0][0]

@@ -1,1 +1,0 @@
-"""Who calls, and what they may do: before anything is asked of placement."""

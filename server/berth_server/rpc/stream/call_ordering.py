@@ -1,0 +1,97 @@
+"""Which calls of one stream have to wait for which: those of one item go one after another, in the order of the stream.
+
+An item is known by its UID and by its name. An attempt or a reservation is traced to its item if this stream popped
+the one, or the service knows the other.
+"""
+
+import asyncio
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Final
+
+from berth.v1 import queue_service_pb2 as pb
+from berth.v1 import resources_pb2
+from berth_server.api.ports import Service
+from berth_server.api.results import PoppedItem
+from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN
+from berth_server.rpc.codec.queue import MAX_LEASE
+
+QUEUE_ORDER: Final = "queue order"
+"""A lane for all plans under attempts: a driver sends them in queue order, and none may overtake another."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Attempt:
+    """On which item, and when it was popped, in monotonic seconds."""
+
+    uid: str
+    popped: float
+
+
+class CallOrdering:
+    """Belongs to one stream. What it keeps is bounded by the calls in progress and by the leases that may be open."""
+
+    def __init__(self, service: Service) -> None:
+        self._service = service
+        self._last: dict[str, asyncio.Task[None]] = {}
+        self._attempts: dict[str, _Attempt] = {}
+
+    def subjects(self, verb: str, call: pb.DriveCall) -> tuple[str, ...]:
+        """Return every name by which another call could mean the same item. Some may be empty."""
+        if verb == "plan" and call.plan.attempt_id:
+            return *_of_item(call.plan.item), *self._of_attempt(call.plan.attempt_id), QUEUE_ORDER
+        if verb in {"plan", "reserve", "filter", "score"}:
+            return _of_item(getattr(call, verb).item)
+        if verb == "bind":
+            bind = call.bind
+            named = _of_item(bind.target.item) if bind.HasField("target") else self._of_hold(bind.reservation_id)
+            return *named, *self._of_attempt(bind.attempt_id)
+        if verb == "release":
+            return self._of_hold(call.release.reservation_id)
+        return self._of_attempt(call.done.attempt_id) if verb == "done" else ()
+
+    def before(self, subject: str) -> asyncio.Task[None] | None:
+        """Return what a call about `subject` must wait for, if anything."""
+        return self._last.get(subject)
+
+    def enter(self, subjects: Iterable[str], task: asyncio.Task[None]) -> None:
+        """Let what comes next on those subjects wait for `task`."""
+        for subject in subjects:
+            self._last[subject] = task
+
+    def leave(self, subjects: Iterable[str], task: asyncio.Task[None]) -> None:
+        """The task is done."""
+        for subject in subjects:
+            if self._last.get(subject) is task:
+                del self._last[subject]
+
+    def popped(self, items: Iterable[PoppedItem], now: float) -> None:
+        """Remember which attempt is on which item; `now`: monotonic seconds."""
+        for each in items:
+            self._attempts[each.attempt_id] = _Attempt("" if each.is_group else each.item.uid, now)
+        while self._attempts:
+            oldest = next(iter(self._attempts))
+            if now - self._attempts[oldest].popped <= MAX_LEASE:
+                break
+            del self._attempts[oldest]
+
+    def done(self, attempt_id: str) -> None:
+        """The attempt is over."""
+        self._attempts.pop(attempt_id, None)
+
+    def open_attempts(self) -> list[str]:
+        """Return the attempts that were popped on this stream and are not done; their leases may have ended."""
+        return list(self._attempts)
+
+    def _of_attempt(self, attempt_id: str) -> tuple[str, str]:
+        known = self._attempts.get(attempt_id)
+        return attempt_id, "" if known is None else known.uid
+
+    def _of_hold(self, reservation_id: str) -> tuple[str, ...]:
+        held = self._service.reservation(reservation_id)
+        return (reservation_id,) if held is None else (held.uid, f"{held.kind}/{held.namespace}/{held.name}")
+
+
+def _of_item(item: resources_pb2.Item) -> tuple[str, str]:
+    kind, key = (POD, item.pod) if item.HasField("pod") else (RUN, item.run)
+    return key.uid, key.name and f"{kind}/{key.namespace or DEFAULT_NAMESPACE}/{key.name}"

@@ -1,0 +1,216 @@
+"""One stream of calls: reads, starts, answers, and cleans up. What a call means is for `verbs`.
+
+Flow control goes both ways: a call counts as in progress from when it is read until its answer is on its way, and while
+there are as many as are let in nothing more is read. So a caller that does not read its answers is not read either.
+What is ready is written together: a message costs more than an answer in it.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from itertools import groupby
+from typing import Final
+
+from berth.v1 import queue_service_pb2 as pb
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.ports import Service
+from berth_server.auth.rate_limiter import RateLimiter
+from berth_server.observability.metrics import Metrics, ObserveCall
+from berth_server.placement.context.steps import ShortSteps
+from berth_server.rpc.admission import Admission
+from berth_server.rpc.deadlines import Deadlines
+from berth_server.rpc.read_throttle import ReadThrottle
+from berth_server.rpc.stream.call import Call
+from berth_server.rpc.stream.call_ordering import CallOrdering
+from berth_server.rpc.stream.verbs import PLAN, method_of, verbs_of
+
+MAX_CALLS: Final = 256
+"""Calls of one stream in progress, and in one message."""
+MAX_REFUSED: Final = 1024
+"""Calls of one message that are refused one by one. A message can hold two million, so a larger one ends the stream."""
+PACE_SHARE: Final = 1 / 3
+"""What a call on a stream costs of a caller's quota: as much less as it costs the server."""
+_READS: Final = frozenset({"filter", "score"})
+
+
+class Rules:
+    """What all streams of a server share: how many calls may be in progress, how fast, and who counts them."""
+
+    def __init__(
+        self, admission: Admission, pace: RateLimiter, turns: ReadThrottle, metrics: Metrics, deadlines: Deadlines
+    ) -> None:
+        self.admission = admission
+        self.pace = pace
+        self.turns = turns
+        self.deadlines = deadlines
+        self._metrics = metrics
+        self._observers: dict[str, ObserveCall] = {}
+
+    def count(self, verb: str, code: str, seconds: float) -> None:
+        """Count a call as one of the RPC of the same name."""
+        if not verb:
+            return
+        observe = self._observers.get(verb)
+        if observe is None:
+            observe = self._observers[verb] = self._metrics.call_observer(*method_of(verb))
+        observe(code, seconds)
+
+
+class StreamSession:
+    """One stream. Use it once."""
+
+    def __init__(self, service: Service, rules: Rules, identity: str, *, has_quota: bool) -> None:
+        """`identity`: who is on the other side; `has_quota`: whether its calls are counted."""
+        self._service = service
+        self._rules = rules
+        self._identity = identity
+        self._has_quota = has_quota
+        self._clock = rules.deadlines.clock
+        self._lanes = CallOrdering(service)
+        self._verbs = verbs_of(service, self._clock, identity)
+        self._ready: list[Call] = []
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._in_progress = 0
+        self._news = asyncio.Event()
+        self._room = asyncio.Event()
+
+    async def hold(self, requests: AsyncIterator[pb.DriveRequest]) -> AsyncGenerator[pb.DriveResponse, None]:
+        """Yield answers until the caller has said its last and has heard all; whatever ends it, its leases end too."""
+        reading = asyncio.create_task(self._read(requests), name="read a stream of calls")
+        reading.add_done_callback(lambda _: self._news.set())
+        try:
+            while not (reading.done() and self._in_progress == 0):
+                await self._news.wait()
+                self._news.clear()
+                if self._ready:
+                    calls, self._ready = self._ready, []
+                    yield await self._encode(calls)
+                    self._in_progress -= len(calls)
+                    self._room.set()
+            await reading
+        finally:
+            reading.cancel()
+            for task in self._tasks:
+                task.cancel()  # a bind that has sent its write goes on under the server
+            self._service.abandon(self._lanes.open_attempts())
+
+    # --- in -------------------------------------------------------------------------------------------------------
+
+    async def _read(self, requests: AsyncIterator[pb.DriveRequest]) -> None:
+        async for message in requests:
+            calls = message.calls
+            if len(calls) > MAX_REFUSED:
+                raise _too_many(len(calls))
+            while self._in_progress and self._in_progress + len(calls) > MAX_CALLS:
+                self._room.clear()
+                await self._room.wait()
+            if len(calls) > MAX_CALLS:
+                self._refuse(calls)
+                continue
+            await self._keep_pace(message)
+            self._start(await self._decode(calls))
+
+    async def _keep_pace(self, message: pb.DriveRequest) -> None:
+        """Read on only as fast as the caller's quota lets: a stream is slowed down where a call would be refused."""
+        if not self._has_quota:
+            return
+        count = len(message.calls)
+        # Other calls of the same caller may be faster, so it may take another wait.
+        while (wait := self._rules.pace.wait(self._identity, count * PACE_SHARE)) > 0:  # noqa: ASYNC110
+            await asyncio.sleep(wait)
+        self._rules.pace.charge(self._identity, message.ByteSize(), paid=count * PACE_SHARE)
+
+    async def _decode(self, messages: Sequence[pb.DriveCall]) -> list[Call]:
+        calls, pause = self._arrived(messages), ShortSteps(self._clock)
+        for call in calls:
+            await pause()
+            call.decode(self._verbs)
+        return calls
+
+    def _arrived(self, messages: Sequence[pb.DriveCall]) -> list[Call]:
+        now, timeout = self._clock.monotonic(), self._rules.deadlines.default
+        return [Call(message, now, timeout) for message in messages]
+
+    def _refuse(self, messages: Sequence[pb.DriveCall]) -> None:
+        error = _too_many(len(messages))
+        self._in_progress += len(messages)
+        for call in self._arrived(messages):
+            call.fail(error)
+            self._say(call)
+
+    def _start(self, calls: Sequence[Call]) -> None:
+        """Begin what a message asks for: a task a call, and one for plans that stand next to each other."""
+        for verb, run in groupby(calls, key=lambda call: call.verb):
+            if verb == PLAN:
+                self._begin(list(run))
+            else:
+                for call in run:
+                    self._begin([call])
+
+    def _begin(self, calls: Sequence[Call]) -> None:
+        subjects = [each for call in calls for each in self._lanes.subjects(call.verb, call.message) if each]
+        waits_for = {task for each in subjects if (task := self._lanes.before(each)) is not None}
+        task = asyncio.create_task(self._ask_all(deque(calls), waits_for))
+        self._in_progress += len(calls)
+        self._tasks.add(task)
+        self._lanes.enter(subjects, task)
+
+        def over(done: asyncio.Task[None]) -> None:
+            self._tasks.discard(done)
+            self._lanes.leave(subjects, done)
+
+        task.add_done_callback(over)
+
+    # --- asking ---------------------------------------------------------------------------------------------------
+
+    async def _ask_all(self, left: deque[Call], waits_for: set[asyncio.Task[None]]) -> None:
+        """Ask calls of one message one after another. Neighbours with the same timeout share a timer."""
+        if waits_for:
+            await asyncio.wait(waits_for)
+        pause = ShortSteps(self._clock)
+        while left:
+            first = left[0]
+            try:
+                async with asyncio.timeout(max(first.arrived + first.timeout - self._clock.monotonic(), 0.0)):
+                    while left and left[0].timeout == first.timeout:
+                        await pause()
+                        await self._ask(left[0])
+                        self._say(left.popleft())
+            except TimeoutError:
+                left[0].timed_out = left[0].error is None
+                self._say(left.popleft())
+
+    async def _ask(self, call: Call) -> None:
+        if call.error is not None:
+            return
+        try:
+            with self._rules.admission:
+                if call.verb in _READS:
+                    await self._rules.turns.take()
+                call.result = await self._verbs[call.verb].ask(call.question)
+        except Exception as error:  # noqa: BLE001 - see Call.fail
+            call.fail(error)
+            return
+        if call.verb == "pop":
+            self._lanes.popped(call.result, self._clock.monotonic())
+        elif call.verb == "done":
+            self._lanes.done(call.question)
+
+    # --- out ------------------------------------------------------------------------------------------------------
+
+    def _say(self, call: Call) -> None:
+        self._ready.append(call)
+        self._news.set()
+
+    async def _encode(self, calls: Sequence[Call]) -> pb.DriveResponse:
+        response, pause = pb.DriveResponse(), ShortSteps(self._clock)
+        for call in calls:
+            await pause()
+            code = call.encode(self._verbs, response.answers.add())
+            self._rules.count(call.verb, code, self._clock.monotonic() - call.arrived)
+        return response
+
+
+def _too_many(count: int) -> PlacementError:
+    sentence = f"calls must have at most {MAX_CALLS} entries, not {count}: send several messages."
+    return PlacementError(Reason.INVALID_FIELD, sentence, metadata={"field": "calls"})

@@ -1,0 +1,135 @@
+"""Reason by event: an event wakes who waits for a reason if and only if the plugin of that reason says so."""
+
+from contextlib import suppress
+from itertools import product
+from typing import Any
+
+import pytest
+
+from berth_server.api.ports import NotFoundError
+from berth_server.framework.profile import build
+from berth_server.kinds.pod.plugins import PLUGINS as POD_PLUGINS
+from berth_server.kinds.run.plugins import PLUGINS as RUN_PLUGINS
+from berth_server.objects.candidate import PoolKey
+from berth_server.objects.changes import ChangeKind
+from berth_server.queue.events import ADDED, ClusterEvent, QueueingHint, Scope
+from berth_server.queue.key import PendingState, QueueKey
+from berth_server.queue.outcomes import Unschedulable
+from berth_server.queue.pending import PendingQueue
+from tests.builders import pod, run, workspace
+from tests.harness import Harness
+from tests.property.test_wake import ENGINES, HINTS, WAITS, Event, capacity, comes, gone, label, ready, spec, status
+
+DECLARED = {
+    (kind, reason): hints
+    for kind, plugins in (("Run", RUN_PLUGINS), ("Pod", POD_PLUGINS))
+    for reason, hints in build("default", (), plugins).hints.items()
+}
+PLACES = {
+    "in its pool": ("ns", "py"),
+    "in all pools of its namespace": ("ns", ""),
+    "in another pool": ("ns", "js"),
+    "in another namespace": ("other", "py"),
+}
+REACH = {
+    "in its pool": {Scope.POOL, Scope.NAMESPACE},
+    "in all pools of its namespace": {Scope.POOL, Scope.NAMESPACE},
+    "in another pool": {Scope.NAMESPACE},
+    "in another namespace": set[Scope](),
+}
+
+
+@pytest.mark.parametrize(
+    ("kind", "reason", "change"),
+    [pytest.param(*of, change, id=f"{of[1]} x {change.value}") for of, change in product(DECLARED, ChangeKind)],
+)
+def test_every_pair(kind: str, reason: str, change: ChangeKind) -> None:
+    """By kind of change and by place, while it waits and while it is in flight."""
+    for (place, where), in_flight in product(PLACES.items(), (False, True)):
+        queue = PendingQueue({reason: DECLARED[kind, reason]}, lambda: 0.0)
+        queue.add(QueueKey("a", PoolKey(kind, "ns", "py"), 0, 0), 0.0)
+        (popped,) = queue.pop(0.0)
+        queue.planned(popped.attempt, 0.0)
+        if not in_flight:
+            queue.done(popped.attempt, Unschedulable((reason,), ""), 0.0)
+        queue.happened(ClusterEvent(change, PoolKey(kind, *where)), 0.0)
+        if in_flight:
+            queue.done(popped.attempt, Unschedulable((reason,), ""), 0.0)
+        wants = any(QueueingHint(change, scope) in DECLARED[kind, reason] for scope in REACH[place])
+        assert (queue.state_of("a") is PendingState.BACKOFF) is wants, (place, in_flight)
+
+
+# --- what really happens -------------------------------------------------------------------------------------------
+
+BESIDE = pod("x1", runtime="js", capacity={"runs": 2, "gpu": 1})
+BYSTANDERS = [BESIDE, run("busy", runtime="js", labels={"role": "other"}, on=BESIDE), workspace("unused", bound="x1")]
+OF_THE_ITEM = {"UnsupportedField", "MemberOfGroup"}
+"""No plugin's: only a change of the item cures them."""
+EVENTS: dict[str, Event] = {
+    "a Pod comes beside": comes(pod("x2", runtime="js")),
+    "a Pod beside goes": gone("Pod", "x1"),
+    "a Pod beside is not ready": ready("x1", ready="False"),
+    "a Pod beside has more room": capacity("x1", runs=9),
+    "a Pod beside is labelled": label("Pod", "x1", zone="b"),
+    "a Pod beside comes to its pool": label("Pod", "x1", runtime="py"),
+    "a Run beside ends": status("Run", "busy", phase="Succeeded"),
+    "a Run beside is labelled": label("Run", "busy", role="new"),
+    "a Run beside starts": comes(run("another", runtime="js", on=BESIDE)),
+    "a workspace of nobody changes": status("PersistentWorkspace", "unused", phase="Lost"),
+    "a Pod comes": comes(pod("p8")),
+    "a Pod goes": gone("Pod", "p1"),
+    "a Pod has more room": capacity("p1", runs=9),
+    "a Pod is not ready": ready("p1", ready="False"),
+    "a Pod is ready": ready("p1"),
+    "a Pod is labelled": label("Pod", "p1", zone="b"),
+    "the Run there ends": status("Run", "holder", phase="Succeeded"),
+    "the Run there is labelled": label("Run", "holder", role="new"),
+    "its workspace changes": spec("PersistentWorkspace", "w", runtime="js"),
+    "a Run in all that waits is cancelled": spec("Run", "busy", cancelRequested=True),
+}
+
+
+class _Listening:
+    """The queue, and what it was told."""
+
+    def __init__(self, queue: PendingQueue) -> None:
+        self._queue = queue
+        self.told: list[ClusterEvent] = []
+
+    def happened(self, event: ClusterEvent, now: float) -> int:
+        """Note it and pass it on."""
+        self.told.append(event)
+        return self._queue.happened(event, now)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._queue, name)
+
+
+@pytest.mark.parametrize("event", EVENTS)
+@pytest.mark.parametrize(
+    ("reason", "objects"),
+    [pytest.param(reason, objects, id=reason) for reason, objects, _ in HINTS if reason not in OF_THE_ITEM],
+)
+async def test_every_reason_and_event(reason: str, objects: list[dict[str, Any]], event: str) -> None:
+    """Run a waits; it is woken by exactly those facts that the plugins of its reasons name, wherever they come from."""
+    engine = ENGINES["wait" if reason in WAITS else "ignore"]
+    harness = await Harness(*objects, *BYSTANDERS, standing=False, engine=engine).start()
+    await harness.drive()
+    queue = harness.core.queue
+    listening = harness.service.work.handlers._queue = _Listening(queue)  # type: ignore[assignment]
+    (row,) = [row for row in queue.rows() if row.key.uid == "ns/a"]
+    assert reason in row.reasons
+    with suppress(KeyError, NotFoundError):  # not every world has every object
+        await EVENTS[event](harness)
+    harness.pump()
+    hints = {cure for word in row.reasons for cure in engine.profile.hints.get(word, {ADDED})}
+    wants = [each for each in listening.told if _reaches(each, row.key.pool, hints)]
+    assert (queue.state_of("ns/a") is not PendingState.UNSCHEDULABLE) is bool(wants), (listening.told, row.reasons)
+
+
+def _reaches(event: ClusterEvent, pool: PoolKey, hints: set[QueueingHint]) -> bool:
+    near = event.pool[:2] == pool[:2]
+    in_pool = near and event.pool.name in {"", pool.name}
+    return (near and QueueingHint(event.kind, Scope.NAMESPACE) in hints) or (
+        in_pool and QueueingHint(event.kind, Scope.POOL) in hints
+    )

@@ -1,0 +1,80 @@
+"""Kubelets on an embedded store, second by second on a virtual clock."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from typing import Any
+
+import pytest
+
+from berth_server.api.ports import ObjectRef
+from berth_server.app.demo.kubelet import Kubelet
+from berth_server.framework.kinds import Kinds
+from berth_server.kinds.pod.eligibility import Ownership
+from berth_server.kinds.pod.kind import PodKind
+from berth_server.kube.memory.store import EmbeddedStore
+from berth_server.kube.scheme import Scheme
+from tests.fakes.clock import FakeClock, rest
+from tests.pods import pod_json
+
+
+class Playing:
+    """Kubelets on a store."""
+
+    def __init__(self) -> None:
+        kinds = Kinds([PodKind(Ownership())])
+        self.time = FakeClock()
+        self.store = EmbeddedStore(Scheme(kinds.followed, kinds.decoder))
+        self.kubelet = Kubelet(self.store, self.time, duration=20, sleep=self.time.sleep)
+
+    def status(self, name: str = "a") -> Any:
+        """Return the status of a Pod."""
+        return self.store.get(ObjectRef("Pod", "ns", name))["status"]
+
+    async def bind(self, name: str = "a") -> None:
+        """Bind a Pod."""
+        raw = self.store.get(ObjectRef("Pod", "ns", name))
+        await self.store.bind(ObjectRef("Pod", "ns", name), "n1", version=int(raw["metadata"]["resourceVersion"]))
+        await rest()
+
+
+@pytest.fixture
+async def playing() -> AsyncIterator[Playing]:
+    """Play on a store that has a Pod which ends and one that does not."""
+    playing = Playing()
+    playing.store.load([pod_json("a", restartPolicy="Never"), pod_json("b")])
+    task = asyncio.create_task(playing.kubelet.run())
+    await rest()
+    yield playing
+    task.cancel()
+    await asyncio.gather(task, return_exceptions=True)
+
+
+async def test_a_bound_pod_runs_and_ends(playing: Playing) -> None:
+    """It is Running after a second, and over when its time is; what waits is left alone."""
+    await playing.time.run_for(10)
+    assert playing.status()["phase"] == "Pending"
+    await playing.bind()
+    await playing.time.run_for(1)
+    assert playing.status()["phase"] == "Running"
+    assert {each["type"]: each["status"] for each in playing.status()["conditions"]} == {
+        "PodScheduled": "True",
+        "Ready": "True",
+    }
+    await playing.time.run_for(20)
+    assert playing.status()["phase"] == "Succeeded"
+
+
+async def test_a_pod_of_a_service_runs_on(playing: Playing) -> None:
+    """Without a restart policy nothing ends."""
+    await playing.bind("b")
+    await playing.time.run_for(100)
+    assert playing.status("b")["phase"] == "Running"
+
+
+async def test_a_pod_that_is_deleted_ends_nothing_else(playing: Playing) -> None:
+    """Its life is over; the others go on."""
+    await playing.bind("a")
+    await playing.bind("b")
+    await playing.store.delete(ObjectRef("Pod", "ns", "a"))
+    await playing.time.run_for(2)
+    assert playing.status("b")["phase"] == "Running"

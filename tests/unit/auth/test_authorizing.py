@@ -1,0 +1,351 @@
+"""Every RPC over a real server: which right it asks for, in which namespace, and what it tells without another one."""
+
+import importlib
+import pkgutil
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import grpc
+import pytest
+from google.protobuf.json_format import ParseDict
+from grpc_reflection.v1alpha import reflection_pb2_grpc
+
+import berth.v1
+from berth.stream import VERBS
+from berth.v1.queue_service_pb2 import DriveRequest
+from berth_server.api.requests import ReleaseGroupRequest
+from berth_server.auth.doorman import Doorman
+from berth_server.auth.rights import RIGHTS
+from berth_server.objects.access import Right, User
+from tests.fakes.clock import FakeClock
+from tests.fakes.log import NullLog
+from tests.fakes.placement_service import make_reservation
+from tests.fakes.reviewer import FakeReviewer
+from tests.unit.rpc.rig import ANY_PORT, Rig, details_of, serving, socket_in
+
+ITEM = {"run": {"namespace": "a", "name": "train", "uid": "u"}}
+MANIFEST = {"manifest": {"kind": "Run", "metadata": {"namespace": "a"}}}
+CANDIDATE = {"name": "py-1", "uid": "uid-1"}
+OTHERS = make_reservation(id="others", namespace="a", owner="user:somebody")
+OWN = make_reservation(id="own", namespace="a", owner="user:me")
+READ, RESERVE = Right("get", "placements", "a"), Right("create", "reservations", "a")
+BIND, DELETE = Right("create", "bindings", "a"), Right("delete", "reservations", "a")
+TOKEN = (("authorization", "Bearer me"),)
+
+CALLS: tuple[tuple[str, str, dict[str, Any], Right | None], ...] = (
+    ("Filter", "", {"item": ITEM}, READ),
+    ("Filter", "manifest", {"item": MANIFEST}, READ),
+    ("Filter", "pod", {"item": {"pod": ITEM["run"]}}, READ),
+    ("Filter", "no-namespace", {"item": {"run": {"name": "x"}}}, READ.within("default")),
+    ("Score", "", {"item": ITEM}, READ),
+    ("Plan", "", {"item": ITEM}, RESERVE),
+    ("Plan", "dry-run", {"item": ITEM, "dryRun": True}, READ),
+    ("PlanBatch", "", {"plans": [{"item": ITEM}]}, RESERVE),
+    ("PlanBatch", "mixed", {"plans": [{"item": ITEM, "dryRun": True}, {"item": MANIFEST, "dryRun": True}]}, READ),
+    ("Reserve", "", {"item": ITEM, "candidate": CANDIDATE}, RESERVE),
+    ("Release", "own", {"reservationId": "own"}, None),
+    ("Release", "own-by-another-token", {"reservationId": "own", "ownerToken": "t"}, DELETE),
+    ("Release", "of-others", {"reservationId": "others"}, DELETE),
+    ("Bind", "", {"target": {"item": ITEM, "candidate": CANDIDATE}}, BIND),
+    ("Bind", "by-reservation", {"reservationId": "own"}, BIND),
+    ("Bind", "of-nothing", {"reservationId": "none"}, None),
+    ("PlanGroup", "", {"podGroup": {"name": "g", "namespace": "a"}}, READ),
+    ("PlanGroup", "composite", {"compositePodGroup": {"name": "c"}}, READ.within("default")),
+    ("PlanGroup", "member", {"member": ITEM}, READ),
+    ("PlanGroup", "inline", {"inlineGroup": {"objects": [MANIFEST]}}, READ),
+    ("ReserveGroup", "", {"member": ITEM}, RESERVE),
+    ("BindGroup", "", {"member": ITEM}, BIND),
+    ("ReleaseGroup", "", {"member": ITEM}, RESERVE),
+    ("ListGroups", "", {"namespace": "a"}, Right("list", "items", "a")),
+    ("Pop", "", {}, Right("update", "queue")),
+    ("Done", "", {"attemptId": "x"}, Right("update", "queue")),
+    ("WatchQueueStats", "", {}, Right("list", "pending")),
+    ("ListRuns", "", {"namespace": "a"}, Right("list", "items", "a")),
+    ("ListRuns", "everywhere", {}, Right("list", "items")),
+    ("ListPods", "", {"namespace": "a"}, Right("list", "items", "a")),
+    ("ListCandidates", "", {"namespace": "a"}, Right("list", "candidates", "a")),
+    ("ListCandidates", "nodes", {"kind": "Pod"}, Right("list", "candidates")),
+    ("ListReservations", "", {"namespace": "a"}, Right("list", "reservations", "a")),
+    ("ListPending", "", {"namespace": "a"}, Right("list", "pending", "a")),
+    ("Simulate", "", {"steps": [{"item": MANIFEST}]}, READ),
+    ("Explain", "", {"item": ITEM}, READ),
+    ("GetServerInfo", "", {}, None),
+    ("WatchDecisions", "", {"namespace": "a", "once": True}, Right("watch", "decisions", "a")),
+    ("WatchDecisions", "everywhere", {"once": True}, Right("watch", "decisions")),
+    ("Dump", "", {}, Right("get", "dumps")),
+)
+"""An RPC, which of its forms, the request, and the one right that it takes."""
+DRIVE = "Drive"
+"""Carries calls of others, each of which takes its own right."""
+
+
+@dataclass
+class Guarded:
+    """A server that asks who calls."""
+
+    rig: Rig
+    reviewer: FakeReviewer
+
+    def may(self, *rights: Right) -> None:
+        """Give the caller these rights, and no others."""
+        self.reviewer.rights = {("me", right) for right in rights}
+
+    async def call(self, rpc: str, request: dict[str, Any], metadata: Any = TOKEN) -> Any:
+        """Call an RPC by its name."""
+        method = method_of(rpc)
+        stubs: dict[str, Any] = {
+            "PlacementService": self.rig.placement,
+            "GroupService": self.rig.groups,
+            "QueueService": self.rig.queue,
+            "InspectionService": self.rig.inspection,
+        }
+        message = ParseDict(request, method.input_type._concrete_class())
+        said = iter([message]) if method.client_streaming else message
+        call = getattr(stubs[method.containing_service.name], rpc)(said, metadata=metadata, timeout=10)
+        # A stream goes on until somebody ends it: its first answer shows that it was let in.
+        return await (call.read() if method.server_streaming else call)
+
+
+@asynccontextmanager
+async def guarded(**options: Any) -> AsyncIterator[Guarded]:
+    """Run one, on loopback without TLS, which takes tokens."""
+    reviewer = FakeReviewer({"me": User("me")})
+    doorman = Doorman(reviewer, _Forgetful(), NullLog())
+    async with serving(options.pop("address", ANY_PORT), doorman=doorman, **options) as rig:
+        rig.service.reservations = {"own": OWN, "others": OTHERS}
+        yield Guarded(rig, reviewer)
+
+
+class _Forgetful(FakeClock):
+    """A clock that goes so fast that nothing is remembered."""
+
+    def monotonic(self) -> float:
+        """See Clock."""
+        self.advance(3600)
+        return super().monotonic()
+
+
+def methods() -> dict[str, Any]:
+    """Return every method of berth.v1, by its path."""
+    files = [
+        importlib.import_module(f"berth.v1.{each.name}")
+        for each in pkgutil.iter_modules(berth.v1.__path__)
+        if each.name.endswith("_pb2")
+    ]
+    services = [service for file in files for service in file.DESCRIPTOR.services_by_name.values()]
+    return {f"/{service.full_name}/{method.name}": method for service in services for method in service.methods}
+
+
+def method_of(rpc: str) -> Any:
+    """Return the method of that name."""
+    return next(method for path, method in methods().items() if path.endswith(f"/{rpc}"))
+
+
+def test_every_rpc_says_which_right_it_takes() -> None:
+    """Whoever adds an RPC must add its row to auth/rights.py, and a call of it above."""
+    assert set(RIGHTS) == set(methods())
+    assert {path.rpartition("/")[2] for path in RIGHTS} == {DRIVE, *(rpc for rpc, *_ in CALLS)}
+
+
+@pytest.mark.parametrize(
+    ("rpc", "form", "request_", "right"), [pytest.param(*each, id=f"{each[0]}-{each[1]}") for each in CALLS]
+)
+async def test_a_call_takes_its_right_and_no_other(
+    rpc: str, form: str, request_: dict[str, Any], right: Right | None
+) -> None:
+    """With the one right it is answered; with all the others, or that one elsewhere, nothing is asked of placement."""
+    all_rights = {each.within("a") for _, _, _, each in CALLS if each is not None}
+    async with guarded() as server:
+        if right is not None:
+            elsewhere = right.within("b")
+            server.may(*all_rights - {right.within("a")}, elsewhere)
+            with pytest.raises(grpc.aio.AioRpcError) as caught:
+                await server.call(rpc, request_)
+            assert caught.value.code() is grpc.StatusCode.PERMISSION_DENIED
+            info = details_of(caught.value)["ErrorInfo"]
+            assert (info.reason, dict(info.metadata)) == (
+                "PERMISSION_DENIED",
+                {"verb": right.verb, "resource": right.resource, "namespace": right.namespace},
+            )
+            assert not server.rig.service.asked
+            server.may(right)
+        await server.call(rpc, request_)
+        assert server.rig.service.asked
+
+
+@pytest.mark.parametrize(
+    ("rpc", "form", "request_", "right"),
+    [pytest.param(*each, id=f"{each[0]}-{each[1]}") for each in CALLS if each[0] in VERBS and each[3] is not None],
+)
+async def test_a_call_on_a_stream_takes_the_same_right(
+    rpc: str, form: str, request_: dict[str, Any], right: Right
+) -> None:
+    """Without it the call is answered with what the RPC says, nothing is asked, and the stream goes on to the next."""
+    asked = {"calls": [{"id": "7", VERBS[rpc]: request_}]}
+    async with guarded() as server:
+        server.may(*({each.within("a") for *_, each in CALLS if each is not None} - {right.within("a")}))
+        call: Any = server.rig.queue.Drive(metadata=TOKEN, timeout=10)
+        await call.write(ParseDict(asked, DriveRequest()))
+        (refused,) = (await call.read()).answers
+        assert (refused.id, refused.failure.code) == (7, grpc.StatusCode.PERMISSION_DENIED.value[0])
+        assert refused.failure.reason == "PERMISSION_DENIED"
+        assert not server.rig.service.asked
+        server.may(right)
+        await call.write(ParseDict(asked, DriveRequest()))
+        (answered,) = (await call.read()).answers
+        assert answered.WhichOneof("answer") == VERBS[rpc]
+        assert server.rig.service.asked
+        call.cancel()
+
+
+@pytest.mark.parametrize("rpc", sorted({DRIVE, *(rpc for rpc, *_ in CALLS)}))
+async def test_strangers_are_told_nothing(rpc: str) -> None:
+    """Without a token, or with a bad one, no RPC answers, and not even a request that is wrong is looked at."""
+    async with guarded() as server:
+        for metadata in ((), (("authorization", "Bearer bad"),)):
+            with pytest.raises(grpc.aio.AioRpcError) as caught:
+                await server.call(rpc, {}, metadata)
+            assert caught.value.code() is grpc.StatusCode.UNAUTHENTICATED
+        assert not server.rig.service.asked
+
+
+async def test_a_batch_is_refused_as_a_whole() -> None:
+    """One Run of a namespace that is not the caller's, and none is planned."""
+    other = {"run": {"namespace": "b", "name": "x", "uid": "u"}}
+    async with guarded() as server:
+        server.may(RESERVE)
+        with pytest.raises(grpc.aio.AioRpcError) as caught:
+            await server.call("PlanBatch", {"plans": [{"item": ITEM}, {"item": other}]})
+        assert caught.value.code() is grpc.StatusCode.PERMISSION_DENIED
+        assert not server.rig.service.asked
+
+
+async def test_names_are_told_to_those_who_may_list_them() -> None:
+    """Counts to everybody else: no row, no nearest miss, no detail."""
+    listing = Right("list", "candidates", "default")  # where the fake's candidates are
+    async with guarded() as server:
+        for rights, want in (((READ,), False), ((READ, listing), True)):
+            server.may(*rights)
+            filtered = await server.call("Filter", {"item": ITEM})
+            scored = await server.call("Score", {"item": ITEM, "candidates": ["py-1"]})
+            planned = await server.call("Plan", {"item": ITEM, "dryRun": True})
+            for answer in (filtered, scored, planned):
+                assert answer.diagnosis.considered == 3
+                assert [each.count for each in answer.diagnosis.reasons] == [2]
+                assert bool(answer.diagnosis.reasons[0].nearest_miss) is want
+                assert answer.diagnosis.reasons[0].HasField("nearest") is want
+            assert bool(filtered.rows) is bool(filtered.next_page_token) is want
+            assert bool(scored.rows) is bool(scored.unknown_candidates) is scored.HasField("chosen") is want
+            assert bool(planned.best) is want
+            # What was decided for the caller is the caller's to know.
+            assert planned.fits.candidate.name == "py-1"
+            (result,) = (await server.call("Simulate", {"steps": [{"item": ITEM}]})).results
+            assert bool(result.placements) is bool(result.diagnosis.reasons[0].nearest_miss) is want
+            assert (result.placed, bool(result.group.root.children[0].domains)) == (2, want)
+            told = await server.call("Explain", {"item": ITEM, "matrixRows": 3})
+            assert told.reason == "InsufficientCapacity"
+            assert bool(told.plan.best) is bool(told.would_fit_if) is told.HasField("matrix") is want
+            assert bool(told.plan.diagnosis.reasons[0].nearest_miss) is want
+
+
+@pytest.mark.parametrize(
+    ("more", "right"),
+    [
+        pytest.param(
+            {"steps": [{"item": ITEM}, {"podGroup": {"name": "g"}}]}, READ.within("default"), id="second-step"
+        ),
+        pytest.param({"changes": [{"withoutItem": {"pod": {"name": "x"}}}]}, READ.within("default"), id="item"),
+        pytest.param(
+            {"changes": [{"cordon": {"kind": "Pod", "namespace": "a", "name": "n"}}]},
+            Right("list", "candidates"),
+            id="node",
+        ),
+    ],
+)
+async def test_a_simulation_takes_a_right_for_all_that_it_names(more: dict[str, Any], right: Right) -> None:
+    """A tenant can't probe what another one runs by removing it."""
+    request = {"steps": [{"item": ITEM}], **more}
+    async with guarded() as server:
+        server.may(READ, Right("list", "candidates", "a"))
+        with pytest.raises(grpc.aio.AioRpcError, match="PERMISSION_DENIED"):
+            await server.call("Simulate", request)
+        server.may(READ, right)
+        await server.call("Simulate", request)
+
+
+async def test_domains_are_told_to_those_who_may_list_candidates() -> None:
+    """Where the members would go to everybody who may ask; which other domains there are to nobody else."""
+    listing = Right("list", "candidates", "default")
+    async with guarded() as server:
+        for rights, want in (((READ,), False), ((READ, listing), True)):
+            server.may(*rights)
+            root = (await server.call("PlanGroup", {"podGroup": {"name": "g", "namespace": "a"}})).root
+            (leaf,) = root.children
+            placed, refused = leaf.members
+            assert bool(leaf.domains) is bool(refused.diagnosis.reasons[0].nearest_miss) is want
+            assert [each.count for each in refused.diagnosis.reasons] == [3]
+            assert (placed.candidate.name, leaf.domain) == ("py-1", "r1")
+            assert leaf.HasField("nearest_miss") is want
+            server.may(RESERVE, *rights)
+            assert (await server.call("ReserveGroup", {"member": ITEM})).plan.root == root
+
+
+async def test_the_group_of_another_owner_is_released_with_the_right_to_delete() -> None:
+    """Without it placement releases the caller's own hold only."""
+    async with guarded() as server:
+        for rights, want in (((RESERVE,), False), ((RESERVE, DELETE), True)):
+            server.may(*rights)
+            await server.call("ReleaseGroup", {"member": ITEM})
+            question = server.rig.service.asked[-1]
+            assert isinstance(question, ReleaseGroupRequest)
+            assert question.of_others is want
+
+
+async def test_what_a_caller_reserves_is_its_own() -> None:
+    """The owner is the user, whom nobody can be by a name or a token of their choice."""
+    async with guarded() as server:
+        server.may(RESERVE)
+        await server.call("Plan", {"item": ITEM})
+        await server.call("Plan", {"item": ITEM, "ownerToken": "t"})
+        assert [each.owner for each in server.rig.service.asked] == ["user:me", "user:me/t"]
+        server.reviewer.users["me"] = User("me/t")
+        server.reviewer.rights = {("me/t", RESERVE)}
+        await server.call("Plan", {"item": ITEM})
+        assert server.rig.service.asked[-1].owner == "user:me%2Ft"
+
+
+async def test_a_release_for_another_says_so() -> None:
+    """Placement releases it whoever made it."""
+    async with guarded() as server:
+        server.may(DELETE)
+        await server.call("Release", {"reservationId": "own"})
+        await server.call("Release", {"reservationId": "others"})
+        assert [each.of_others for each in server.rig.service.asked] == [False, True]
+
+
+async def test_a_socket_needs_no_token(tmp_path: Path) -> None:
+    """Nobody is asked about whoever may open it."""
+    async with guarded(address=socket_in(tmp_path)) as server:
+        await server.call("Bind", {"reservationId": "own"}, ())
+        assert not server.reviewer.asked
+
+
+async def test_reflection_and_health_are_guarded() -> None:
+    """Reflection always; health where probes have a port of their own, and else it stays open for them."""
+    for probes, want in ((None, "SERVING"), (ANY_PORT, grpc.StatusCode.UNAUTHENTICATED)):
+        async with guarded(health_address=probes) as server:
+            stub = reflection_pb2_grpc.ServerReflectionStub(server.rig.channel)
+            # Nothing is sent: the answer may come before it is, and then the client's own failure hides the code.
+            asking = stub.ServerReflectionInfo()
+            assert await asking.code() is grpc.StatusCode.UNAUTHENTICATED
+            assert await _health(server.rig) == want
+
+
+async def _health(rig: Rig) -> str | grpc.StatusCode:
+    try:
+        return await rig.health("")
+    except grpc.aio.AioRpcError as error:
+        return error.code()

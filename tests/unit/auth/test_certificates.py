@@ -1,0 +1,61 @@
+"""Callers with certificates, over TLS: users by the configuration, and by a token if they send one."""
+
+from pathlib import Path
+
+import grpc
+import pytest
+
+import berth
+from berth_server.auth.doorman import Doorman
+from berth_server.config.addresses import TcpAddress
+from berth_server.objects.access import Right, User
+from tests.fakes.clock import FakeClock
+from tests.fakes.log import NullLog
+from tests.fakes.reviewer import FakeReviewer
+from tests.unit.rpc.rig import build
+from tests.unit.rpc.test_tls import EVERYWHERE, Files
+
+
+@pytest.mark.parametrize(
+    ("certificate", "token", "want"),
+    [
+        pytest.param("planner.example", "", "planner", id="a-name-that-stands-for-a-user"),
+        pytest.param("stranger.example", "", None, id="one-that-stands-for-nobody"),
+        pytest.param("stranger.example", "good", "account", id="a-token-says-who"),
+        pytest.param("planner.example", "bad", None, id="a-bad-token-is-not-passed-over"),
+    ],
+)
+async def test_who_a_certificate_is(tmp_path: Path, certificate: str, token: str, want: str | None) -> None:
+    """Judged by what Kubernetes gives to that user; on any address, because everybody is asked."""
+    files = Files(tmp_path)
+    files.write()
+    everybody = {(name, Right("list", "items")) for name in ("planner", "account")}
+    reviewer = FakeReviewer({"good": User("account")}, everybody)
+    doorman = Doorman(reviewer, FakeClock(), NullLog(), {"planner.example": User("planner")})
+    server = build([EVERYWHERE], certificates=files.certificates(mutual=True), doorman=doorman)
+    await server.start()
+    address = server.addresses[0]
+    assert isinstance(address, TcpAddress)
+    credentials = files.caller(certificate)
+    if token:
+        (tmp_path / "token").write_text(token)
+        credentials = berth.with_token_file(credentials, tmp_path / "token")
+    async with berth.Client(f"localhost:{address.port}", credentials=credentials, deadline=10.0) as client:
+        if want is None:
+            with pytest.raises(berth.BerthError) as caught:
+                await client.list_runs()
+            assert caught.value.code is grpc.StatusCode.UNAUTHENTICATED
+        else:
+            assert (await client.list_runs()).runs
+            assert reviewer.asked[-1] == Right("list", "items")
+    await server.stop(1)
+
+
+async def test_tokens_alone_open_any_address(tmp_path: Path) -> None:
+    """With TLS the callers need no certificates of their own, because each of them is asked for a token."""
+    files = Files(tmp_path)
+    files.write()
+    doorman = Doorman(FakeReviewer(), FakeClock(), NullLog())
+    server = build([EVERYWHERE], certificates=files.certificates(mutual=False), doorman=doorman)
+    await server.start()
+    await server.stop(0)

@@ -1,0 +1,223 @@
+"""Who is let in, what they may do, for how long a verdict holds, and what happens when nobody can be asked."""
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.auth.doorman import RIGHT_SECONDS, STALE_SECONDS, TOKEN_SECONDS, Doorman
+from berth_server.objects.access import Right, User
+from tests.fakes.clock import FakeClock
+from tests.fakes.log import NullLog
+from tests.fakes.reviewer import FakeReviewer
+
+READ = Right("get", "placements", "a")
+BIND = Right("create", "bindings", "a")
+PLANNER = User("planner", groups=("team-a",))
+
+
+class Call:
+    """A call as gRPC shows it."""
+
+    def __init__(self, *metadata: tuple[str, str], peer: str = "ipv4:10.0.0.1:1", name: str = "") -> None:
+        self._metadata = metadata
+        self._peer = peer
+        self._names = {"x509_common_name": [name.encode()]} if name else {}
+
+    def peer(self) -> str:
+        """Where it comes from."""
+        return self._peer
+
+    def auth_context(self) -> Any:
+        """What TLS knows."""
+        return self._names
+
+    def invocation_metadata(self) -> Any:
+        """What the caller says."""
+        return self._metadata
+
+
+def bearer(token: str) -> Any:
+    """Return a call with a token."""
+    return Call(("authorization", f"Bearer {token}"))
+
+
+def doorman_of(reviewer: FakeReviewer, clock: FakeClock | None = None, log: NullLog | None = None) -> Doorman:
+    """Return one who knows one certificate."""
+    return Doorman(reviewer, clock or FakeClock(), log or NullLog(), {"planner.example": PLANNER})
+
+
+def reviewer_of(*rights: Right) -> FakeReviewer:
+    """Return one who knows the planner by the token `good`, with these rights."""
+    return FakeReviewer({"good": PLANNER}, {("planner", right) for right in rights})
+
+
+async def reason_of(work: Any) -> Reason | None:
+    """Return how it failed."""
+    try:
+        await work
+    except PlacementError as error:
+        return error.reason
+    return None
+
+
+@pytest.mark.parametrize(
+    ("call", "want"),
+    [
+        pytest.param(bearer("good"), "user:planner", id="a-token"),
+        pytest.param(Call(("authorization", "bEARER  good ")), "user:planner", id="the-scheme-in-any-case"),
+        pytest.param(Call(name="planner.example"), "user:planner", id="a-certificate-that-stands-for-a-user"),
+        pytest.param(
+            Call(("authorization", "Bearer good"), name="nobody.example"), "user:planner", id="a-token-says-more"
+        ),
+        pytest.param(Call(peer="unix:"), "unix", id="a-socket"),
+        pytest.param(Call(("authorization", "Bearer bad"), peer="unix:"), "unix", id="a-socket-asks-nobody"),
+        pytest.param(bearer("bad"), None, id="an-unknown-token"),
+        pytest.param(
+            Call(("authorization", "Bearer bad"), name="planner.example"), None, id="a-bad-token-is-no-absent-one"
+        ),
+        pytest.param(Call(name="nobody.example"), None, id="a-certificate-that-stands-for-nobody"),
+        pytest.param(Call(), None, id="nothing"),
+        pytest.param(Call(("authorization", "Basic good")), None, id="another-scheme"),
+        pytest.param(Call(("authorization", "Bearer ")), None, id="an-empty-token"),
+        pytest.param(Call(*[("authorization", "Bearer good")] * 2), None, id="twice"),
+    ],
+)
+async def test_who_is_let_in(call: Any, want: str | None) -> None:
+    """A caller is known by one way or not at all, and is never told why not."""
+    work = doorman_of(reviewer_of()).admit(call)
+    if want is not None:
+        assert (await work).identity == want
+        return
+    with pytest.raises(PlacementError) as caught:
+        await work
+    assert caught.value.reason is Reason.UNAUTHENTICATED
+    assert caught.value.message == "The call needs a valid token for the audience berth."
+    assert not caught.value.metadata
+
+
+@pytest.mark.parametrize(
+    ("has", "asks", "want"),
+    [
+        pytest.param(READ, READ, True, id="the-right-itself"),
+        pytest.param(READ.within(""), READ, True, id="in-the-whole-cluster"),
+        pytest.param(READ, READ.within(""), False, id="in-one-namespace-is-not-in-all"),
+        pytest.param(READ, READ.within("b"), False, id="in-another-namespace"),
+        pytest.param(READ, BIND, False, id="another"),
+    ],
+)
+async def test_what_they_may_do(has: Right, asks: Right, want: bool) -> None:  # noqa: FBT001 -- a column of the table
+    """What the API server says, in kubectl's words."""
+    doorman = doorman_of(reviewer_of(has))
+    await doorman.admit(bearer("good"))
+    assert await doorman.allows(asks) is want
+    if want:
+        await doorman.check(asks)
+        return
+    with pytest.raises(PlacementError) as caught:
+        await doorman.check(asks)
+    where = f'in the namespace "{asks.namespace}"' if asks.namespace else "at the cluster scope"
+    assert caught.value.reason is Reason.PERMISSION_DENIED
+    assert caught.value.message == (
+        f'{asks.resource}.placement.berth.dev is forbidden: User "planner" cannot {asks.verb} resource'
+        f' "{asks.resource}" in API group "placement.berth.dev" {where}'
+    )
+    assert caught.value.metadata == {"verb": asks.verb, "resource": asks.resource, "namespace": asks.namespace}
+
+
+async def test_a_socket_may_do_everything() -> None:
+    """Nobody is asked: its mode is the right."""
+    reviewer = reviewer_of()
+    doorman = doorman_of(reviewer)
+    on_socket: Any = Call(peer="unix:/run/berth.sock")
+    await doorman.admit(on_socket)
+    await doorman.check(BIND)
+    assert not reviewer.asked
+
+
+async def test_whoever_was_not_admitted_may_do_nothing() -> None:
+    """A way in that forgets to ask who calls is a bug that opens no door."""
+
+    async def ask() -> None:
+        await doorman_of(reviewer_of(READ)).allows(READ)
+
+    with pytest.raises(AssertionError, match="nobody was admitted"):
+        await asyncio.create_task(ask())
+
+
+async def test_verdicts_are_remembered_for_a_while() -> None:
+    """A token for a minute, a right for ten seconds, a refusal as long; the boundary included."""
+    reviewer, clock = reviewer_of(READ), FakeClock()
+    doorman = doorman_of(reviewer, clock)
+    for _ in range(3):
+        await doorman.admit(bearer("good"))
+        await doorman.check(READ)
+    assert reviewer.asked == ["good", READ]
+    reviewer.rights.clear()
+    clock.advance(RIGHT_SECONDS - 0.001)
+    await doorman.check(READ)
+    clock.advance(0.001)
+    assert await reason_of(doorman.check(READ)) is Reason.PERMISSION_DENIED
+    reviewer.users.clear()
+    clock.advance(TOKEN_SECONDS - RIGHT_SECONDS - 0.001)
+    await doorman.admit(bearer("good"))
+    clock.advance(0.001)
+    assert await reason_of(doorman.admit(bearer("good"))) is Reason.UNAUTHENTICATED
+
+
+async def test_many_calls_ask_once() -> None:
+    """Those who come while the API server is asked wait for the same answer, also when the first one goes away."""
+    reviewer = reviewer_of()
+    doorman = doorman_of(reviewer)
+    calls = [asyncio.create_task(doorman.admit(bearer("good"))) for _ in range(20)]
+    await asyncio.sleep(0)
+    calls[0].cancel()
+    found = await asyncio.gather(*calls[1:])
+    assert {caller.identity for caller in found} == {"user:planner"}
+    assert reviewer.asked == ["good"]
+
+
+async def test_without_an_api_server_reads_go_on_and_writes_do_not() -> None:
+    """A right to read that was had before does for ten minutes; a token for its minute; nothing else for a moment."""
+    reviewer, clock, log = reviewer_of(READ, BIND), FakeClock(), NullLog()
+    doorman = doorman_of(reviewer, clock, log)
+    await doorman.admit(bearer("good"))
+    await doorman.check(READ)
+    await doorman.check(BIND)
+    reviewer.away = True
+    clock.advance(RIGHT_SECONDS)
+    await doorman.check(READ)
+    assert await reason_of(doorman.check(BIND)) is Reason.ACCESS_UNKNOWN
+    assert await reason_of(doorman.check(READ.within("b"))) is Reason.ACCESS_UNKNOWN
+    clock.advance(TOKEN_SECONDS)
+    assert await reason_of(doorman.admit(bearer("good"))) is Reason.ACCESS_UNKNOWN
+    clock.advance(STALE_SECONDS)
+    assert await reason_of(doorman.check(READ)) is Reason.ACCESS_UNKNOWN
+    assert [line for line, _ in log.lines] == [
+        "callers can't be reviewed: give Berth the ClusterRole system:auth-delegator"
+    ]
+
+
+async def test_an_api_server_that_is_away_is_asked_once_a_second() -> None:
+    """However many calls come: each of them would wait for its time-out."""
+    reviewer, clock = reviewer_of(), FakeClock()
+    doorman = doorman_of(reviewer, clock)
+    reviewer.away = True
+    for _ in range(10):
+        assert await reason_of(doorman.admit(bearer("good"))) is Reason.ACCESS_UNKNOWN
+    assert len(reviewer.asked) == 1
+    clock.advance(1.0)
+    reviewer.away = False
+    assert await reason_of(doorman.admit(bearer("good"))) is None
+
+
+async def test_what_is_remembered_is_bounded() -> None:
+    """Whoever tries a hundred thousand tokens takes no memory for it, and none is kept as it is."""
+    reviewer = reviewer_of()
+    doorman = doorman_of(reviewer)
+    for number in range(5000):
+        assert await reason_of(doorman.admit(bearer(f"guess-{number}"))) is Reason.UNAUTHENTICATED
+    known = doorman._users._known
+    assert len(known) == 4096
+    assert not any(b"guess" in key for key in known)

@@ -1,0 +1,164 @@
+"""Shapes of members: who is alike, how many a row takes, and in which order they are put on rows."""
+
+import json
+from collections.abc import Sequence
+from typing import Any
+
+import numpy as np
+import pytest
+
+from berth_server.framework.engine import Engine
+from berth_server.groups.algorithm.batch_placer import NO_ROW, BatchPlacer
+from berth_server.groups.algorithm.context import PlacementContext
+from berth_server.groups.algorithm.counting import room
+from berth_server.groups.algorithm.shapes import IncomparableError, Shapes
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.item import Item
+from berth_server.objects.quantity import MAX_UNITS
+from berth_server.state.cluster import ClusterState
+from berth_server.state.trial import Trial
+from tests.builders import DEFAULT_PROFILE, KINDS, MONOTONIC, avoids, candidate, item, joins, see, state_of, term
+from tests.pods import ENGINES, node_json, pod_json
+from tests.property.group_worlds import PODS
+
+WEB = {"app": "web"}
+JOINS, AVOIDS = joins(term(app="web")), avoids(term(app="x"))
+
+
+def context(state: ClusterState) -> PlacementContext:
+    """Return the ground for Runs."""
+    return PlacementContext(state, {"Run": Engine(DEFAULT_PROFILE)}, KINDS, Trial(state))
+
+
+def alike(where: PlacementContext, found: Sequence[Item]) -> Shapes | None:
+    """Return the shapes of members that all have one; else None."""
+    shapes = Shapes(where, found[0])
+    return shapes if shapes.extend(found) and len(shapes.distinct) == 1 else None
+
+
+async def sequence(them: Shapes | None) -> list[str] | None:
+    """Return the candidates of the members that find one, in order; None: they must be tried one by one."""
+    assert them is not None
+    names = them.view.columns.names
+    try:
+        rows = await BatchPlacer(context(state_of()), [np.arange(len(names))]).place(
+            them.distinct[0], len(them.of_member)
+        )
+    except IncomparableError:
+        return None
+    return [names[row] for row in rows[0].tolist() if row != NO_ROW]
+
+
+def members(*specs: dict[str, Any]) -> list[Item]:
+    """Build members by what is special about each."""
+    return [item(f"m{number}", **spec) for number, spec in enumerate(specs)]
+
+
+@pytest.mark.parametrize(
+    ("found", "want"),
+    [
+        pytest.param(members({}, {}), True, id="the same"),
+        pytest.param(members({"labels": {"i": "0"}}, {"labels": {"i": "1"}}), True, id="labels that nobody asks for"),
+        pytest.param(members({}, {"requests": {"gpu": 1}}), False, id="another request"),
+        pytest.param(members({}, {"runtime": "gpu"}), False, id="another pool"),
+        pytest.param(members({"affinity": JOINS}, {"affinity": JOINS}), False, id="affinity"),
+        pytest.param(members({"affinity": AVOIDS}, {"affinity": AVOIDS}), False, id="terms of its own"),
+        pytest.param(members({}, {"affinity": JOINS}), False, id="one with affinity"),
+    ],
+)
+def test_who_is_alike(found: Sequence[Item], *, want: bool) -> None:
+    """What becomes of one must not depend on where another is."""
+    assert (alike(context(state_of(candidate("p1"))), found) is not None) is want
+
+
+def test_labels_that_somebody_repels() -> None:
+    """A member that an existing Run keeps away is another one, whatever the first one is."""
+    there = item("there", on="p1", affinity=avoids(term(app="web")))
+    state = state_of(candidate("p1"), candidate("p2"), there)
+    assert alike(context(state), members({}, {"labels": WEB})) is None
+    assert alike(context(state), members({}, {})) is not None
+
+
+def pods(*things: dict[str, Any]) -> tuple[PlacementContext, list[Item]]:
+    """Show Nodes and Pods to a state."""
+    state = state_of()
+    for thing in things:
+        resource = PODS.decoder.decode(thing["kind"], json.dumps(thing).encode())
+        seen = PODS["Pod"].translate(resource, monotonic=MONOTONIC, before=None)
+        assert isinstance(seen, Item | Candidate)
+        see(state, seen)
+    return PlacementContext(state, ENGINES, PODS, Trial(state)), list(state.items.values())
+
+
+SOFT = [{"key": "slow", "effect": "PreferNoSchedule"}]
+HARD = [{"key": "no", "effect": "NoSchedule"}]
+
+
+@pytest.mark.parametrize(
+    ("taints", "want"),
+    [
+        pytest.param((None, None), ["n0", "n1", "n0", "n1"], id="none"),
+        pytest.param((HARD, None), ["n1", "n1", "n1"], id="one that takes nobody"),
+        pytest.param((SOFT, SOFT), ["n0", "n1", "n0", "n1"], id="all alike"),
+        pytest.param((SOFT, None), None, id="a score that is scaled by who still takes some"),
+    ],
+)
+async def test_pods_on_tainted_nodes(taints: Sequence[Any], want: list[str] | None) -> None:
+    """A score that is scaled by its ends is told row by row only while all have the same."""
+    nodes = [node_json(f"n{number}", cpu="3", taints=each) for number, each in enumerate(taints)]
+    where, found = pods(*nodes, *(pod_json(f"m{number}") for number in range(4)))
+    assert await sequence(alike(where, found)) == want
+
+
+def test_a_nomination_is_for_one() -> None:
+    """It is taken before all scores, so that Pod is not like the others."""
+    where, found = pods(node_json(), pod_json("a"), pod_json("b", status={"nominatedNodeName": "n1"}))
+    assert alike(where, found) is None
+
+
+@pytest.mark.parametrize(
+    ("capacity", "used", "want"),
+    [
+        pytest.param(9, 2, 7, id="what is left"),
+        pytest.param(9, 9, 0, id="nothing"),
+        pytest.param(MAX_UNITS, 0, 40, id="no more than there are members"),
+        pytest.param(2, 5, 0, id="overcommitted"),
+    ],
+)
+def test_room(capacity: int, used: int, want: int) -> None:
+    """How many a row takes, exactly; other rows are not looked at."""
+    state = state_of(candidate("p1", capacity={"runs": capacity}), candidate("p2", capacity={"runs": 9}))
+    for number in range(used):
+        state.put_item(item(f"x{number}", on="p1"))
+    them = alike(context(state), members(*[{}] * 40))
+    assert them is not None
+    assert room(them, np.array([0])).tolist() == [want]
+    assert state.view(item("z")).used.tolist() == [[used, 0]]
+
+
+def test_a_large_request_does_not_wrap() -> None:
+    """Two of 2^61 fill 2^62, and a thousand of them are counted all the same."""
+    huge = 2**53 - 1
+    state = state_of(candidate("p1", capacity={"runs": 9000, "mem": 5 * huge}))
+    them = alike(context(state), members(*[{"requests": {"mem": huge}}] * 1000))
+    assert them is not None
+    assert room(them, np.array([0])).tolist() == [5]
+
+
+async def test_many_on_few() -> None:
+    """A row may take hundreds: levels are looked at as far as they are needed."""
+    state = state_of(candidate("p1", capacity={"runs": 300}), candidate("p2", capacity={"runs": 100}))
+    them = alike(context(state), members(*[{}] * 350))
+    found = await sequence(them)
+    assert found is not None
+    # Evenly loaded at all times: three on the large one for each on the small one.
+    assert found[:200].count("p1") == 150
+    assert found[:5] == ["p1", "p1", "p1", "p2", "p1"]
+
+
+async def test_loads_that_cannot_be_compared_as_integers() -> None:
+    """Capacities without a common denominator: then nobody is told a row, and filling goes one by one."""
+    primes = (1_000_003, 1_000_033, 1_000_037, 1_000_039)
+    state = state_of(*(candidate(f"p{number}", capacity={"mem": prime}) for number, prime in enumerate(primes)))
+    them = alike(context(state), members(*[{"requests": {"mem": 5}}] * 3))
+    assert await sequence(them) is None

@@ -1,0 +1,133 @@
+"""Which conditions the groups of a tree are to have, by their members as they are."""
+
+from typing import Any
+
+import pytest
+
+from berth_server.groups.status.conditions import (
+    INITIALLY_SCHEDULED,
+    MIN_COUNT_SATISFIED,
+    SCHEDULED_IN_V1ALPHA2,
+    wanted,
+)
+from berth_server.groups.status.failures import GroupFailure
+from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
+from tests.builders import Json, pod
+from tests.group_objects import composite, member_run, pod_group, stage
+
+LEAF, TREE = INITIALLY_SCHEDULED[POD_GROUP], INITIALLY_SCHEDULED[COMPOSITE_POD_GROUP]
+POD = pod("p1")
+FULL = GroupFailure("Unschedulable", "no room")
+
+
+def running(name: str, group: str = "g", phase: str = "Running") -> Json:
+    """Build a member that is assigned."""
+    return member_run(name, group, phase=phase, on=POD)
+
+
+def with_condition(group: Json, kind: str, status: str = "True") -> Json:
+    """Add a condition that is stored."""
+    stored = {"type": kind, "status": status, "reason": "Scheduled", "message": "", "lastTransitionTime": None}
+    return {**group, "status": {"conditions": [stored]}}
+
+
+async def found(
+    *things: Json, failures: dict[str, GroupFailure] | None = None, **more: Any
+) -> dict[str, dict[str, str]]:
+    """Return group -> type -> status and reason, of the tree of the first thing."""
+    harness = await stage(POD, *things)
+    state = harness.core.state
+    root = state.groups.named(things[0]["kind"], "ns", things[0]["metadata"]["name"])
+    assert root is not None
+    return {
+        group.name: {each.type: f"{each.status} {each.reason}" for each in conditions}
+        for group, conditions in wanted(state, root, failures or {}, **more)
+    }
+
+
+@pytest.mark.parametrize(
+    ("group", "members", "failures", "want"),
+    [
+        pytest.param(pod_group(), [member_run("a")], {}, {}, id="it waits for members"),
+        pytest.param(
+            pod_group(),
+            [member_run("a"), member_run("b")],
+            {"PodGroup/ns/g": FULL},
+            {LEAF: "False Unschedulable"},
+            id="an attempt failed",
+        ),
+        pytest.param(
+            pod_group(),
+            [running("a"), running("b")],
+            {"PodGroup/ns/g": FULL},
+            {LEAF: "True Scheduled", MIN_COUNT_SATISFIED: "True Satisfied"},
+            id="scheduled, whatever the attempt before said",
+        ),
+        pytest.param(
+            pod_group(),
+            [running("a"), member_run("b")],
+            {},
+            {MIN_COUNT_SATISFIED: "False PartiallyBound"},
+            id="half bound",
+        ),
+        pytest.param(
+            with_condition(pod_group(), LEAF),
+            [running("a"), member_run("b")],
+            {"PodGroup/ns/g": FULL},
+            {MIN_COUNT_SATISFIED: "False BelowMinCount"},
+            id="it lost a member, which has no room now: it was scheduled all the same",
+        ),
+        pytest.param(
+            with_condition(pod_group(), LEAF, "False"),
+            [running("a"), running("b", phase="Succeeded")],
+            {},
+            {LEAF: "True Scheduled", MIN_COUNT_SATISFIED: "True Satisfied"},
+            id="a member that is done is not missed",
+        ),
+        pytest.param(
+            pod_group(),
+            [running("a"), running("b", phase="Failed")],
+            {},
+            {MIN_COUNT_SATISFIED: "False PartiallyBound"},
+            id="one that failed is",
+        ),
+        pytest.param(
+            with_condition(pod_group(), MIN_COUNT_SATISFIED),
+            [member_run("a"), member_run("b")],
+            {},
+            {MIN_COUNT_SATISFIED: "False PartiallyBound"},
+            id="all are lost and wait again",
+        ),
+        pytest.param(
+            with_condition(pod_group(), MIN_COUNT_SATISFIED), [], {}, {}, id="all are gone: what was said stays"
+        ),
+    ],
+)
+async def test_a_group(
+    group: Json, members: list[Json], failures: dict[str, GroupFailure], want: dict[str, str]
+) -> None:
+    """The first success is final; whether it has its minimum now is a condition of its own."""
+    assert await found(group, *members, failures=failures) == {"g": want}
+
+
+async def test_a_tree() -> None:
+    """A group that has its members is scheduled once all above it are; the conditions have the names of their kind."""
+    things = [composite("c", 2), pod_group("g", 1, parent="c"), pod_group("h", 1, parent="c"), running("a")]
+    half = await found(*things, member_run("b", "h"))
+    assert half == {
+        "c": {MIN_COUNT_SATISFIED: "False PartiallyBound"},
+        "g": {MIN_COUNT_SATISFIED: "True Satisfied"},
+        "h": {},
+    }
+    whole = await found(*things, running("b", "h"))
+    assert whole == {
+        "c": {TREE: "True Scheduled", MIN_COUNT_SATISFIED: "True Satisfied"},
+        "g": {LEAF: "True Scheduled", MIN_COUNT_SATISFIED: "True Satisfied"},
+        "h": {LEAF: "True Scheduled", MIN_COUNT_SATISFIED: "True Satisfied"},
+    }
+
+
+async def test_the_words_of_an_older_api() -> None:
+    """v1alpha2 has another name for the first success."""
+    got = await found(pod_group("g", 1), running("a"), first=SCHEDULED_IN_V1ALPHA2)
+    assert got["g"]["PodGroupScheduled"] == "True Scheduled"

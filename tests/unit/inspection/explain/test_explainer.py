@@ -1,0 +1,141 @@
+"""Explain: the one reason by its precedence, the sentence, the turn, and that asking changes nothing."""
+
+from typing import Any
+
+import pytest
+
+from berth_server.api.explanation import ExplainRequest, ExplainResult
+from berth_server.api.requests import Consistency, ExistingItem, HypotheticalItem, ReadOptions
+from berth_server.api.results import Fits, Unschedulable
+from tests.builders import ago, pod, run
+from tests.harness import Harness
+
+FREE = pod("p1", capacity={"runs": 2, "gpu": 4})
+GROUP = {"berth.dev/pod-group-name": "g"}
+
+
+async def explain(harness: Harness, name: str = "r", **more: Any) -> ExplainResult:
+    """Ask about a Run."""
+    return await harness.service.inspector.explain(ExplainRequest(ExistingItem("Run", "ns", name), **more))
+
+
+@pytest.mark.parametrize(
+    ("objects", "reason", "message"),
+    [
+        pytest.param([run("r", on=FREE), FREE], "Assigned", "Run ns/r is on p1.", id="assigned"),
+        pytest.param(
+            [run("r", phase="Failed", requests={"gpu": "x"})],
+            "Terminal",
+            "Run ns/r takes part in no cycle: status.phase is Failed.",
+            id="over-before-invalid",
+        ),
+        pytest.param(
+            [run("r", requests={"gpu": "-1"}, annotations=GROUP), FREE],
+            "InvalidResources",
+            "Run ns/r can't be placed: ",
+            id="invalid-before-membership",
+        ),
+        pytest.param(
+            [run("r", requests={"gpu": 9}), FREE, pod("p2", stamp=ago(60)), pod("p3", stamp=ago(60))],
+            "StaleHeartbeat",
+            "None of 3 runtime pods takes Run ns/r: 2 StaleHeartbeat, 1 InsufficientCapacity.",
+            id="the-most-frequent",
+        ),
+        pytest.param(
+            [run("r", requests={"gpu": 9}), FREE, pod("p2", stamp=ago(60))],
+            "StaleHeartbeat",
+            "None of 2 runtime pods takes Run ns/r: 1 StaleHeartbeat, 1 InsufficientCapacity.",
+            id="of-equals-the-first-that-is-asked",
+        ),
+        pytest.param(
+            [run("r")],
+            "NoRuntimePods",
+            "Run ns/r waits for a Runtime Pod of runtime py: there is none.",
+            id="no-candidates",
+        ),
+        pytest.param(
+            [run("r", annotations=GROUP), FREE],
+            "MemberOfGroup",
+            "Run ns/r fits on p1, and waits to be placed with its group g.",
+            id="member",
+        ),
+        pytest.param(
+            [run("r", requests={"gpu": 9}, annotations=GROUP), FREE],
+            "InsufficientCapacity",
+            "None of 1 runtime pods takes Run ns/r: 1 InsufficientCapacity.",
+            id="room-before-membership",
+        ),
+        pytest.param(
+            [run("r"), FREE],
+            "PendingEvaluation",
+            "Run ns/r fits on p1, and is placed when its turn comes.",
+            id="its-turn",
+        ),
+    ],
+)
+async def test_one_reason(objects: list[Any], reason: str, message: str) -> None:
+    """What keeps it from being tried comes before what keeps it from fitting, and that before what it waits for."""
+    told = await explain(await Harness(*objects).start())
+    assert told.reason == reason
+    assert told.message.startswith(message)
+
+
+async def test_what_is_reserved() -> None:
+    """It has its room, whatever else there is."""
+    harness = await Harness(run("r"), FREE).start()
+    await harness.reserve("r")
+    told = await explain(harness)
+    assert (told.reason, told.message) == ("Reserved", "Run ns/r has room on p1, reserved by driver.")
+
+
+async def test_what_backs_off_though_it_fits_now() -> None:
+    """An attempt that failed costs a pause, and one that is under way is said."""
+    harness = await Harness(run("r", requests={"gpu": 9}), FREE).start()
+    (popped,) = await harness.service.pop(max_items=1, wait=0)
+    await harness.set_capacity("p1", runs=2, gpu=9)
+    assert (await explain(harness)).reason == "InsufficientCapacity"
+    await harness.plan("r", attempt_id=popped.attempt_id)
+    harness.pump()
+    told = await explain(harness)
+    assert (told.reason, told.message) == ("InFlight", "Run ns/r fits on p1, and is being placed.")
+    await harness.service.done(popped.attempt_id)
+    told = await explain(harness)
+    assert told.reason == "BackingOff"
+    assert told.message == "Run ns/r fits on p1, and backs off for 1 s more after 1 attempt."
+
+
+async def test_its_place_in_the_queue() -> None:
+    """Among all in its state, and among those of its pool there."""
+    runs = [run(f"r{number}", runtime="js" if number % 2 else "py") for number in range(6)]
+    harness = await Harness(*runs, FREE).start()
+    for row in (await harness.service.inspector.list_pending(namespace="", page_size=9, page_token="")).rows:
+        place = (await explain(harness, row.name)).queue
+        assert place is not None
+        assert (place.item, place.of, place.pool_of) == (row, 6, 3)
+
+
+async def test_a_replica_that_does_not_lead_knows_no_queue() -> None:
+    """It answers the rest, if that is enough for the caller."""
+    harness = await Harness(run("r"), FREE, leader=False).start()
+    told = await explain(harness, read=ReadOptions(consistency=Consistency.ANY))
+    assert (told.reason, told.queue) == ("PendingEvaluation", None)
+
+
+async def test_a_manifest() -> None:
+    """It has no age and no turn; a UID that it carries is none of the cluster's."""
+    harness = await Harness(run("r", uid="u"), FREE).start()
+    manifest = b'{"metadata": {"name": "new", "namespace": "ns", "uid": "u"}, "spec": {"runtime": "py"}}'
+    told = await harness.service.inspector.explain(ExplainRequest(HypotheticalItem("Run", manifest, "ns")))
+    assert (told.reason, told.message) == ("Fits", "Run ns/new would go to p1.")
+    assert (told.phase, told.created_at, told.queue) == ("", None, None)
+
+
+@pytest.mark.parametrize(("gpu", "result"), [(1, Fits), (9, Unschedulable)])
+async def test_it_is_what_a_dry_run_says(gpu: int, result: type) -> None:
+    """With the matrix only where it was asked for."""
+    harness = await Harness(run("r", requests={"gpu": gpu}), FREE).start()
+    told = await explain(harness, matrix_rows=10)
+    assert isinstance(told.plan.result, result)
+    assert told.matrix is not None
+    assert [row.scored.candidate.name for row in told.matrix.rows] == ["p1"]
+    assert (await explain(harness)).matrix is None

@@ -1,0 +1,82 @@
+"""What would help: for every reason there is something to say, and what is said is enough by itself."""
+
+from typing import Any
+
+import pytest
+
+from berth_server.framework.profile import build
+from berth_server.kinds.pod.kind import PodKind
+from berth_server.kinds.run.kind import RunKind
+from tests.builders import ago, avoids, pod, run, term
+from tests.harness import Harness
+from tests.unit.inspection.explain.test_explainer import explain
+
+OF_LACKS = {
+    "Run": {"InsufficientCapacity"},
+    "Pod": {
+        "InsufficientCPU",
+        "InsufficientMemory",
+        "InsufficientEphemeralStorage",
+        "InsufficientResource",
+        "TooManyPods",
+    },
+}
+"""Reasons that are said by what is lacking."""
+SMALL, LARGE = {"runs": 9, "gpu": 2}, {"runs": 9, "gpu": 8}
+WANTS = run("r", requests={"gpu": 4})
+
+
+@pytest.mark.parametrize("kind", [RunKind, PodKind])
+def test_every_reason_has_a_remedy(kind: type[RunKind | PodKind]) -> None:
+    """Of every plugin of the kind."""
+    words = {reason for _, reason in build("default", (), kind.PLUGINS).reasons}
+    assert words == {*kind.MESSAGES.remedies, *OF_LACKS[kind.NAME]}
+
+
+@pytest.mark.parametrize(
+    ("objects", "want"),
+    [
+        pytest.param([], ["a Runtime Pod of runtime py joins"], id="nobody"),
+        pytest.param(
+            [pod("p1", capacity=LARGE), run("a", on=pod("p1"), requests={"gpu": 5})],
+            ["one Run with gpu>=1 on p1 ends", "there is 1 more Runtime Pod of runtime py like p1"],
+            id="one-that-ends",
+        ),
+        pytest.param(
+            [
+                pod("p1", capacity=LARGE),
+                *(run(name, on=pod("p1"), requests={"gpu": 2}) for name in "abcd"),
+            ],
+            ["gpu=4 more gets free on p1", "there is 1 more Runtime Pod of runtime py like p1"],
+            id="several-that-end",
+        ),
+        pytest.param(
+            [pod("p1", capacity=SMALL)],
+            ["there is 1 more Runtime Pod of runtime py with gpu=4"],
+            id="larger-than-any",
+        ),
+        pytest.param(
+            [pod("p1", capacity=LARGE, stamp=ago(60)), pod("p2", capacity=SMALL, stamp=ago(60))],
+            ["a Runtime Pod that is silent sends a heartbeat (look at its runtimed)"],
+            id="silent",
+        ),
+        pytest.param(
+            [pod("p1", capacity=SMALL, stamp=ago(60)), pod("p2", capacity=SMALL)],
+            ["there is 1 more Runtime Pod of runtime py with gpu=4"],
+            id="silent-and-too-small",
+        ),
+    ],
+)
+async def test_each_is_enough(objects: list[Any], want: list[str]) -> None:
+    """A candidate that is silent and too small needs more than a heartbeat, so that is not said."""
+    told = await explain(await Harness(WANTS, *objects).start())
+    assert list(told.would_fit_if) == want
+
+
+async def test_what_must_go_together() -> None:
+    """Where no candidate is rejected for one reason alone, those of the one with the fewest are named together."""
+    there = pod("p1", capacity=SMALL)
+    other = run("other", on=there, labels={"app": "loud"}, requests={"gpu": 1})
+    asks = run("r", requests={"gpu": 2}, affinity=avoids(term(app="loud")))
+    told = await explain(await Harness(asks, there, other).start())
+    assert list(told.would_fit_if) == ["one Run with gpu>=1 on p1 ends and a Run that keeps it away ends"]

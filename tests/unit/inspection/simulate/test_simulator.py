@@ -1,0 +1,177 @@
+"""Simulate: objects of the cluster as steps, templates, limits, bad requests, and a cluster that moves meanwhile."""
+
+import asyncio
+import gc
+from typing import Any
+
+import pytest
+from google.protobuf.json_format import ParseDict
+
+import berth
+from berth import whatif
+from berth.v1 import simulation_pb2 as pb
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.inspection.simulate import placer
+from berth_server.inspection.simulate.simulator import AT_ONCE
+from berth_server.placement.context.steps import STEP_SECONDS
+from berth_server.rpc.codec.simulation import simulate_question
+from berth_server.state.fork import Fork
+from tests.builders import Json, pod, run
+from tests.group_objects import composite, member_pod, pod_group, stage
+from tests.harness import Harness
+from tests.pods import node_json, pod_json
+from tests.simulating import placements, simulate
+
+P1, ROOMY = pod("p1", node="n1"), pod("p1", capacity={"runs": 50})
+CLUSTER = (
+    *(node_json("n1", cpu="4"), P1, run("busy", on=P1), run("waits")),
+    *(composite("top", 1), pod_group("old", 1, parent="top"), member_pod("old-0", "old", on="n1")),
+    *(pod_group("g"), member_pod("g-0"), member_pod("g-1")),
+)
+RUNS, PODS = whatif.step(run("new"), "max"), whatif.step(pod_json("new"), "max")
+GANG = berth.inline_group(pod_group("new"), (member_pod("m", "new"), 2))
+G = berth.pod_group("g", namespace="ns")
+
+
+def owner(kind: str, **spec: Any) -> Json:
+    """Build a controller of Pods that take one CPU each."""
+    return {"kind": kind, "metadata": {"namespace": "ns"}, "spec": {"template": {"spec": pod_json()["spec"]}, **spec}}
+
+
+@pytest.mark.parametrize(
+    ("steps", "changes", "want"),
+    [
+        pytest.param(["ns/waits", "ns/waits", RUNS], [], [{"p1": 1}, {}, {}], id="a-waiting-item-is-placed-once"),
+        pytest.param(["ns/busy", RUNS], [], [{}, {"p1": 1}], id="an-assigned-item-stays"),
+        pytest.param([whatif.step("ns/busy", "max")], [], [{"p1": 1}], id="copies-of-an-assigned-item"),
+        pytest.param([run("busy", on=P1), RUNS], [], [{"p1": 1}, {}], id="a-manifest-is-new-whatever-its-uid"),
+        pytest.param(
+            ["ns/busy", RUNS], [whatif.without("ns/busy")], [{"p1": 1}, {"p1": 1}], id="a-removed-item-is-placed-anew"
+        ),
+        pytest.param([RUNS], [whatif.without(whatif.node("n1"))], [{}], id="a-node-takes-its-runtime-pods-along"),
+        pytest.param(
+            [PODS], [whatif.without(berth.composite_pod_group("top", namespace="ns"))], [{"n1": 4}], id="without-a-tree"
+        ),
+        pytest.param([G, G, PODS], [], [{"n1": 2}, {}, {"n1": 1}], id="a-waiting-group-is-placed-once"),
+        pytest.param([berth.pod("g-1", namespace="ns")], [], [{"n1": 2}], id="a-member-stands-for-its-tree"),
+        pytest.param([GANG, member_pod("late", "new")], [], [{"n1": 2}, {"n1": 1}], id="joining-an-earlier-step"),
+        pytest.param([owner("Deployment", replicas=2)], [], [{"n1": 2}], id="replicas"),
+        pytest.param([owner("Deployment", replicas=0)], [], [{}], id="no-replicas"),
+        pytest.param([owner("Job", parallelism=4)], [], [{"n1": 3}], id="parallelism"),
+        pytest.param(
+            [owner("Job", parallelism=4, scheduling={"schedulingPolicy": {"gang": {}}})], [], [{}], id="a-gang-job"
+        ),
+        pytest.param(
+            [PODS],
+            [whatif.add(whatif.node(), 1, {"cpu": "1500m"})] * 2,
+            [{"n1": 3, "n1-new-1": 1, "n1-new-2": 1}],
+            id="typical-nodes",
+        ),
+    ],
+)
+async def test_steps(steps: list[whatif.StepLike], changes: list[pb.ClusterChange], want: list[dict[str, int]]) -> None:
+    """Each step sees the changes and the steps before it."""
+    assert [placements(each) for each in await simulate(await stage(*CLUSTER), *steps, changes=changes)] == want
+
+
+async def test_reserved_room_is_taken_until_its_candidate_goes() -> None:
+    """The reserved item then needs a place again."""
+    harness, p1 = await stage(*CLUSTER), whatif.runtime_pod("p1", namespace="ns")
+    await harness.reserve("waits")
+    assert [each.reason for each in await simulate(harness, run(), "ns/waits")] == ["InsufficientCapacity", "Assigned"]
+    (moved,) = await simulate(harness, "ns/waits", changes=[whatif.add(p1), whatif.without(p1)])
+    assert placements(moved) == {"p1-new-1": 1}
+
+
+@pytest.mark.parametrize("what", [pytest.param(pod_json(), id="items"), pytest.param(GANG, id="trees")])
+async def test_limits_give_a_lower_bound(what: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Of size, and of time."""
+    monkeypatch.setattr(placer, "MAX_PLACED", 6)
+    harness = await stage(node_json(cpu="99"))
+    full, later = await simulate(harness, whatif.step(what, "max"), what)
+    (late,) = await simulate(harness, what, deadline=harness.clock.monotonic())
+    assert placements(full) == {"n1": 6}
+    assert [(each.reason, each.fits) for each in (full, later, late)] == [
+        ("LimitReached", fits) for fits in (True, False, False)
+    ]
+
+
+async def test_the_cluster_moves_on_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
+    """When every piece of work fills a step, the loop turns between any two copies. The answer is of one moment."""
+    monkeypatch.setattr("berth_server.placement.context.steps.STEP_SECONDS", -STEP_SECONDS)
+    harness = await stage(ROOMY, *(run(f"r{number}", on=ROOMY) for number in range(10)))
+    running, turns = asyncio.create_task(simulate(harness, RUNS)), 0
+    await asyncio.sleep(0)
+    for uid in list(harness.core.state.items):
+        harness.core.state.remove_item(uid)
+    harness.core.state.remove_candidate("ns/p1")
+    while not running.done():
+        await asyncio.sleep(0)
+        turns += 1
+    assert turns > running.result()[0].placed == 40
+
+
+async def test_forks_are_few_and_freed_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Also those of cancelled calls, and without the garbage collector."""
+    monkeypatch.setattr("berth_server.placement.context.steps.STEP_SECONDS", -STEP_SECONDS)
+    harness = await stage(ROOMY)
+    calls = [asyncio.create_task(simulate(harness, RUNS)) for _ in range(AT_ONCE + 3)]
+    await asyncio.sleep(0)
+    forks = [each for each in gc.get_objects() if type(each) is Fork and vars(each)]
+    for call in calls[:-1]:
+        call.cancel()
+    assert (await calls[-1])[0].placed == 50
+    assert [vars(each) for each in forks] == [{}] * AT_ONCE
+
+
+async def test_a_follower_answers_if_any_replica_will_do() -> None:
+    """It says that it knows no reservations."""
+    harness = await Harness(P1, leader=False).start()
+    with pytest.raises(PlacementError) as caught:
+        await simulate(harness, RUNS)
+    assert caught.value.reason is Reason.NOT_LEADER
+    request = ParseDict({"read": {"consistency": "CONSISTENCY_ANY"}}, pb.SimulateRequest(steps=[RUNS]))
+    answer = await harness.service.inspector.simulate(simulate_question(request, deadline=None))
+    assert (answer.results[0].placed, answer.snapshot.reservations_included) == (2, False)
+
+
+@pytest.mark.parametrize(
+    ("steps", "change", "want"),
+    [
+        pytest.param([], None, "steps: must have 1 to 100", id="no-steps"),
+        pytest.param([pb.SimulationStep()], None, "steps[0].item: must hold", id="empty-step"),
+        pytest.param([whatif.step(run(), 10**6)], None, "steps[0].count: must be 0 to 50000", id="too-many"),
+        pytest.param([whatif.step(G, 2)], None, "steps[0].count: copies of a group", id="copies-of-a-named-group"),
+        pytest.param(
+            [GANG, whatif.step(GANG, 2)], None, "steps[1].count: PodGroup ns/new exists", id="copies-of-a-taken-name"
+        ),
+        pytest.param(
+            [whatif.step(member_pod("m"), "max")], None, "steps[0].count: must be a number", id="filling-a-group"
+        ),
+        pytest.param([pod_json(on="n1")], None, "steps[0].item.manifest: Pod ns/a is assigned", id="node-name"),
+        pytest.param([node_json()], None, "steps[0].item.manifest.kind: Node can't be placed", id="other-kind"),
+        pytest.param([owner("DaemonSet")], None, "steps[0].item.manifest.kind: a DaemonSet", id="daemon-set"),
+        pytest.param([RUNS], pb.ClusterChange(), "changes[0]: must hold a change", id="unknown-change"),
+        pytest.param([RUNS], whatif.without("ns/x"), "there is no Run x", id="unknown-item"),
+        pytest.param([RUNS], whatif.without(run()), "changes[0].without_item: must be a run", id="without-a-manifest"),
+        pytest.param([RUNS], whatif.cordon(whatif.node("x")), "none of the nodes is named x", id="unknown-node"),
+        pytest.param([PODS], whatif.add(whatif.node(), 5001), "changes: must add at most", id="too-many-nodes"),
+        pytest.param(
+            [RUNS], whatif.add(whatif.node()), "changes[0].add.like.name: the steps use 0 pools", id="no-such-pool"
+        ),
+        pytest.param(
+            [PODS], whatif.resize(whatif.node("n1"), {"cpu": "-1"}), "changes[0].resize.capacity[cpu]: ", id="negative"
+        ),
+        pytest.param(
+            [PODS],
+            whatif.resize(whatif.node("n1"), {"gpu": 1}),
+            "changes[0].resize.capacity[gpu]: ",
+            id="no-resource-of-nodes",
+        ),
+    ],
+)
+async def test_bad_requests(steps: list[whatif.StepLike], change: pb.ClusterChange | None, want: str) -> None:
+    """One sentence names the field."""
+    with pytest.raises(PlacementError) as caught:
+        await simulate(await stage(*CLUSTER), *steps, changes=[] if change is None else [change])
+    assert caught.value.message.startswith(want)

@@ -1,0 +1,77 @@
+"""The numbers that are read off the state now and then."""
+
+from dataclasses import replace
+
+from berth_server.api.requests import ReleaseRequest
+from berth_server.driver.loop import OWNER
+from berth_server.inspection.gauges import refresh
+from tests.builders import pod, run
+from tests.harness import Harness
+from tests.listing import listed
+
+
+async def test_gauges_tell_what_the_state_is() -> None:
+    """Each gauge shows the figure that the state has, after a refresh and not before."""
+    small, gone = pod("p1", capacity={"runs": 1}), pod("gone")
+    harness = await Harness(
+        small,
+        run("a", on=small),
+        run("over", on=small),
+        run("lost", on=gone, phase="Scheduled"),
+        run("waits"),
+    ).start()
+    await harness.drive()
+    assert harness.metric("berth_pending", queue="unschedulable") == 0
+    refresh(harness.core, harness.service.work)
+    want = {
+        "berth_overcommitted_candidates": 1,
+        "berth_overcommits_total": 1,
+        "berth_scheduled_on_missing_pod": 1,
+        "berth_assumed": 0,
+        "berth_leader": 1,
+    }
+    assert {name: harness.metric(name) for name in want} == want
+    assert harness.metric("berth_pending", queue="unschedulable") == 1
+
+
+async def test_too_much_for_a_moment_is_counted() -> None:
+    """A write of an old leader lands late, and the Run is over before anybody looks at the gauges."""
+    p1 = pod("p1", capacity={"runs": 1})
+    harness = await Harness(p1, run("a", on=p1), run("b")).start()
+    await harness.set_status("Run", "b", phase="Scheduled", assignedPod="p1", assignedPodUID="ns/p1")
+    harness.pump()
+    await harness.set_status("Run", "a", phase="Succeeded")
+    harness.pump()
+    refresh(harness.core, harness.service.work)
+    assert harness.metric("berth_overcommitted_candidates") == 0
+    assert harness.metric("berth_overcommits_total") == 1
+
+
+async def test_what_a_list_shows_in_the_wrong_order_is_not_counted() -> None:
+    """The Run that took the place of another one is on a page before that of the other one's end."""
+    p1 = pod("p1", capacity={"runs": 1})
+    harness = await Harness(p1, run("a"), run("b", on=p1)).start()
+    await harness.set_status("Run", "b", phase="Succeeded")
+    await harness.set_status("Run", "a", phase="Scheduled", assignedPod="p1", assignedPodUID="ns/p1")
+    harness.skip("Run")
+    whole = await listed(harness.store, "Run")
+    ended, assigned = sorted(whole.resources, key=lambda each: each.metadata.name, reverse=True)
+    harness.core.ingest.replace(replace(whole, resources=[assigned], last=False))
+    await harness.set_ready("p1", "False")
+    harness.pump("Pod")
+    assert list(harness.core.state.overcommits) == ["ns/p1"]
+    harness.core.ingest.replace(replace(whole, resources=[ended], first=False))
+    refresh(harness.core, harness.service.work)
+    assert harness.metric("berth_overcommits_total") == 0
+
+
+async def test_the_oldest_reservation_has_an_age() -> None:
+    """The age rises with the clock while room is held, and is 0 when none is."""
+    harness = await Harness(pod(), run("a")).start()
+    reservation = await harness.reserve("a", hold=60)
+    await harness.advance(7)
+    refresh(harness.core, harness.service.work)
+    assert harness.metric("berth_assumed_oldest_age_seconds") == 7
+    assert await harness.service.release(ReleaseRequest(reservation.id, OWNER))
+    refresh(harness.core, harness.service.work)
+    assert harness.metric("berth_assumed_oldest_age_seconds") == 0

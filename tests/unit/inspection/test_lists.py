@@ -1,0 +1,95 @@
+"""Lists: in order, whole over their pages, and in steps between which others go on."""
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+import pytest
+
+from berth_server.api.errors import PlacementError
+from berth_server.api.results import Page
+from tests.builders import pod, run
+from tests.harness import Harness
+
+MANY = 3000
+Listing = Callable[[Harness, str], Coroutine[Any, Any, Page[Any]]]
+
+
+def _runs(harness: Harness, token: str) -> Coroutine[Any, Any, Page[Any]]:
+    return harness.service.inspector.list_items(kind="Run", namespace="", phases=(), page_size=1000, page_token=token)
+
+
+def _pending(harness: Harness, token: str) -> Coroutine[Any, Any, Page[Any]]:
+    return harness.service.inspector.list_pending(namespace="", page_size=1000, page_token=token)
+
+
+def _candidates(harness: Harness, token: str) -> Coroutine[Any, Any, Page[Any]]:
+    return harness.service.inspector.list_candidates(
+        kind="Run", namespace="", pool="", page_size=1000, page_token=token
+    )
+
+
+async def _all(harness: Harness, listing: Listing) -> list[str]:
+    names: list[str] = []
+    token = ""
+    while True:
+        page = await listing(harness, token)
+        names += [getattr(row, "name", "") or row.candidate.name for row in page.rows]
+        token = page.next_page_token
+        if not token:
+            return names
+
+
+@pytest.mark.parametrize("listing", [_runs, _pending, _candidates])
+async def test_pages_are_the_whole_in_order(listing: Listing) -> None:
+    """Every one once, also when pages end on a step."""
+    runs = [run(f"r{number:04}", runtime="none") for number in range(MANY)]
+    pods = [pod(f"r{number:04}") for number in range(MANY)]
+    harness = await Harness(*(pods if listing is _candidates else runs)).start()
+    assert await _all(harness, listing) == [f"r{number:04}" for number in range(MANY)]
+
+
+async def test_only_what_is_named() -> None:
+    """In whatever namespace, over pages; a token belongs to the names that it was given for."""
+    runs = [run(name, namespace=namespace) for namespace in ("a", "b") for name in ("x", "y", "z")]
+    harness = await Harness(*runs, pod("x"), pod("y")).start()
+    inspector = harness.service.inspector
+    named: dict[str, Any] = {"kind": "Run", "namespace": "", "phases": (), "page_size": 3}
+    first = await inspector.list_items(**named, names=["z", "x"], page_token="")
+    rest = await inspector.list_items(**named, names=["x", "z"], page_token=first.next_page_token)
+    assert [f"{row.namespace}/{row.name}" for row in [*first.rows, *rest.rows]] == ["a/x", "a/z", "b/x", "b/z"]
+    with pytest.raises(PlacementError, match="start again"):
+        await inspector.list_items(**named, names=["x"], page_token=first.next_page_token)
+    pods = await inspector.list_candidates(kind="Run", namespace="", pool="", names=["y"], page_size=9, page_token="")
+    assert [row.candidate.name for row in pods.rows] == ["y"]
+
+
+@pytest.mark.parametrize("listing", [_runs, _pending])
+async def test_others_go_on_meanwhile(listing: Listing) -> None:
+    """A list of many takes several turns of the loop, and what changes in one of them does not break it."""
+    harness = await Harness(*(run(f"r{number:04}", runtime="none") for number in range(MANY))).start()
+    task = asyncio.create_task(listing(harness, ""))
+    await asyncio.sleep(0)
+    assert not task.done()
+    for number in range(0, MANY, 7):
+        await harness.delete("Run", f"r{number:04}")
+    harness.pump()
+    assert len((await task).rows) >= 800
+
+
+async def test_the_waiting_are_listed_by_state_across_steps() -> None:
+    """Active ones first, then the others, each with its position in its state."""
+    harness = await Harness(*(run(f"r{number:04}") for number in range(1200))).start()
+    await harness.driver.step(wait=0)
+    await harness.driver.settle()
+    page = await harness.service.inspector.list_pending(namespace="", page_size=1000, page_token="")
+    rest = await harness.service.inspector.list_pending(namespace="", page_size=1000, page_token=page.next_page_token)
+    rows = [*page.rows, *rest.rows]
+    by_state: dict[str, list[int]] = {}
+    for row in rows:
+        by_state.setdefault(row.state.name, []).append(row.position)
+    assert {state: positions == list(range(1, len(positions) + 1)) for state, positions in by_state.items()} == {
+        "ACTIVE": True,
+        "UNSCHEDULABLE": True,
+    }
+    assert len(rows) == 1200

@@ -1,0 +1,17 @@
+"""What every kind must have a word for."""
+
+import pytest
+
+from berth_server.kinds.pod.kind import PodKind
+from berth_server.kinds.run.kind import RunKind
+from berth_server.objects.changes import ChangeKind
+from tests.harness import new_metrics
+
+
+@pytest.mark.parametrize("kind", [RunKind, PodKind])
+def test_every_change_is_counted_under_one_label(kind: type[RunKind | PodKind]) -> None:
+    """Groups wait for changes that no plugin of the kind names, and a wake-up without a label ends the watch."""
+    words, metrics = kind.MESSAGES, new_metrics()
+    assert sorted([*words.wakeups, *words.causes]) == sorted(ChangeKind)
+    assert set(words.wakeups.values()) <= set(metrics.pending_run_wakeups)
+    assert set(words.causes.values()) <= set(metrics.queue_activations)

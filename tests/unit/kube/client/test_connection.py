@@ -1,0 +1,163 @@
+"""What goes along with a request to the API server."""
+
+import asyncio
+import socket
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+
+import pytest
+import yaml
+from aiohttp import web
+
+from berth_server.api.ports import FencedError
+from berth_server.kube.client.connection import Connection
+from berth_server.kube.client.credentials import Source
+from berth_server.kube.election.election import LeaseRecord
+from berth_server.kube.election.lease import LeaseClient
+
+TRACEPARENT = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
+
+
+@asynccontextmanager
+async def answering(seen: list[Mapping[str, str]], folder: Path, binds_done=None) -> AsyncIterator[Source]:
+    """Answer every request, keep its headers, and give the way there. Binds wait for the event `binds_done`."""
+
+    async def answer(request: web.BaseRequest) -> web.Response:
+        seen.append(request.headers)
+        if request.path.endswith("/binding"):
+            await binds_done.wait()
+        return web.Response(text='{"metadata": {"resourceVersion": "1"}}')
+
+    server = web.Server(answer)
+    runner = web.ServerRunner(server)
+    await runner.setup()
+    try:
+        site = web.TCPSite(runner, "127.0.0.1", 0)
+        await site.start()
+        yield Source(str(_kubeconfig(runner.addresses[0][1], folder)))
+    finally:
+        await runner.cleanup()
+
+
+def _kubeconfig(port: int, folder: Path) -> Path:
+    content = {
+        "apiVersion": "v1",
+        "kind": "Config",
+        "current-context": "c",
+        "clusters": [{"name": "c", "cluster": {"server": f"http://127.0.0.1:{port}"}}],
+        "users": [{"name": "c", "user": {"token": "secret"}}],
+        "contexts": [{"name": "c", "context": {"cluster": "c", "user": "c"}}],
+    }
+    path = folder / "config"
+    path.write_text(yaml.safe_dump(content))
+    return path
+
+
+async def test_the_trace_is_asked_for_each_request(tmp_path: Path) -> None:
+    """Each request and each watch names the trace in which it is sent, beside everything else that it says."""
+    seen: list[Mapping[str, str]] = []
+    trace: dict[str, str] = {}
+    async with answering(seen, tmp_path) as source, Connection(source, "berth-tests", lambda: trace) as connection:
+        await connection.request("GET", "/")
+        trace = {"traceparent": TRACEPARENT, "User-Agent": "somebody else"}
+        await connection.request("PATCH", "/", body=b"{}")
+        async with connection.stream("/", params={}, accept="application/json", silence=1.0):
+            pass
+    assert [headers.get("traceparent") for headers in seen] == [None, TRACEPARENT, TRACEPARENT]
+    assert {headers["User-Agent"] for headers in seen} == {"berth-tests"}
+    assert {headers["Authorization"] for headers in seen} == {"Bearer secret"}
+
+
+async def test_nothing_is_traced_by_default(tmp_path: Path) -> None:
+    """Whoever gives no trace sends none."""
+    seen: list[Mapping[str, str]] = []
+    async with answering(seen, tmp_path) as source, Connection(source, "berth-tests") as connection:
+        await connection.request("GET", "/")
+    assert "traceparent" not in seen[0]
+
+
+async def test_what_is_not_acknowledged_is_given_up_by_the_system(tmp_path: Path) -> None:
+    """In milliseconds, RFC 5482: else a write of an old leader would be sent again for a quarter of an hour."""
+    gone = asyncio.Event()
+
+    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{")
+        with suppress(ConnectionError):
+            await reader.read()
+        writer.close()
+        with suppress(ConnectionError):
+            await writer.wait_closed()
+        gone.set()
+
+    server = await asyncio.start_server(answer, "127.0.0.1", 0)
+    source = Source(str(_kubeconfig(server.sockets[0].getsockname()[1], tmp_path)))
+    async with (
+        server,
+        Connection(source, "berth-tests") as connection,
+        connection.stream("/", params={}, accept="application/json", silence=1.0) as response,
+    ):
+        assert response.connection is not None
+        assert response.connection.transport is not None
+        opened = response.connection.transport.get_extra_info("socket")
+        assert opened.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) == 2000
+    await gone.wait()
+
+
+@pytest.mark.parametrize("method", ["PATCH", "POST"])
+@pytest.mark.parametrize("reads_before", [pytest.param(0, id="new connection"), pytest.param(1, id="kept connection")])
+async def test_a_write_is_fenced_while_it_gets_its_connection(tmp_path: Path, method: str, reads_before: int) -> None:
+    """As when the process is stopped just then: the server sees nothing of it, and the next request works."""
+    seen: list[Mapping[str, str]] = []
+    verdicts = iter([True, False])
+    async with (
+        answering(seen, tmp_path) as source,
+        Connection(source, "berth-tests", may_write=lambda: next(verdicts)) as connection,
+    ):
+        for _ in range(reads_before):
+            await connection.request("GET", "/")
+        with pytest.raises(FencedError):
+            await connection.request(method, "/", body=b"{}")
+        assert (await connection.request("GET", "/")).code == 200
+    assert len(seen) == reads_before + 1
+
+
+async def test_writes_are_asked_for_where_they_are_sent(tmp_path: Path) -> None:
+    """Who may not write sends none; reads, and what is no leader's alone, go on."""
+    seen: list[Mapping[str, str]] = []
+    allowed = True
+    async with (
+        answering(seen, tmp_path) as source,
+        Connection(source, "berth-tests", may_write=lambda: allowed) as connection,
+    ):
+        await connection.request("PATCH", "/", body=b"{}")
+        allowed = False
+        with pytest.raises(FencedError):
+            await connection.request("PATCH", "/", body=b"{}")
+        with pytest.raises(FencedError):
+            await connection.request("POST", "/", body=b"{}")
+        assert len(seen) == 1
+        await connection.request("GET", "/")
+        await connection.request("PATCH", "/", body=b"{}", fenced=False)
+        allowed = True
+        await connection.request("PATCH", "/", body=b"{}")
+    assert len(seen) == 4
+
+
+async def test_the_lease_does_not_wait_behind_binds(tmp_path, monkeypatch):
+    """Binds that hang hold every connection of the pool, and the Lease is still created, read and renewed."""
+    monkeypatch.setattr("berth_server.kube.client.connection.CONNECTIONS", 2)
+    seen, binds_done = [], asyncio.Event()
+    async with answering(seen, tmp_path, binds_done) as source, Connection(source, "berth-tests") as connection:
+        binds = asyncio.gather(*(connection.request("POST", "/binding", body=b"{}") for _ in range(2)))
+        try:
+            while len(seen) < 2:  # noqa: ASYNC110 -- the server has no event for it
+                await asyncio.sleep(0.01)
+            lease = LeaseClient(connection, "default", "berth")
+            await lease.write(LeaseRecord(holder="me", duration=15.0, renewed=""), "", 10.0)
+            record = await lease.read(10.0)
+            await lease.write(record, record.version, 10.0)
+            assert len(seen) == 5
+        finally:
+            binds_done.set()
+            await binds

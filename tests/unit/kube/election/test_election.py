@@ -1,0 +1,162 @@
+"""What a replica concludes from the Lease, and when, on its own clock alone."""
+
+import pytest
+
+from berth_server.kube.election.election import Election, LeaderState, LeaseRecord, Timing
+
+TIMING = Timing()
+ME, OTHER = "me", "other"
+THEIRS = LeaseRecord(OTHER, 15.0, "then", "then", 3, "o:1", "7")
+
+
+def leading(at: float = 100.0) -> Election:
+    """Return an election that was won by a proposal sent at that moment."""
+    election = Election(ME)
+    won(election, "t", at)
+    return election
+
+
+def won(election: Election, stamp: str, at: float, *, answered: float = 0.1) -> None:
+    """Let a proposal be sent, land, and be answered."""
+    proposal = election.proposal(at, stamp, "me:1")
+    assert proposal is not None
+    election.sends(stamp, at)
+    election.sees(proposal, at + answered)
+
+
+def standing_of(election: Election) -> LeaderState:
+    """Return where it stands now."""
+    return election.standing
+
+
+def test_a_lease_that_is_not_there_is_taken_at_once() -> None:
+    """The first replica of all need not wait for anybody."""
+    election = Election(ME)
+    election.sees(None, 0.0)
+    assert election.proposal(0.0, "t", "me:1") == LeaseRecord(ME, 15.0, "t", "t", 0, "me:1")
+
+
+@pytest.mark.parametrize(
+    ("record", "seen_again", "want_free_at"),
+    [
+        pytest.param(THEIRS, (), 15.0, id="silent-since-it-was-first-seen"),
+        pytest.param(THEIRS, (LeaseRecord(OTHER, 15.0, "later", "then", 3, "o:1", "8"),), 20.0, id="renewed"),
+        pytest.param(THEIRS, (THEIRS,), 15.0, id="the-same-again-is-no-renewal"),
+        pytest.param(THEIRS, (None,), 15.0, id="deleted-and-its-holder-may-not-know"),
+        pytest.param(LeaseRecord(OTHER, 40.0, version="1"), (), 40.0, id="who-asks-for-longer-gets-it"),
+        pytest.param(LeaseRecord(OTHER, 1.0, version="1"), (), 15.0, id="who-asks-for-less-does-not"),
+        pytest.param(LeaseRecord(OTHER, -5.0, version="1"), (), 15.0, id="nonsense"),
+        pytest.param(LeaseRecord("", 1.0, version="1"), (), 0.0, id="released"),
+    ],
+)
+def test_when_it_is_free(record: LeaseRecord, seen_again: tuple[LeaseRecord | None, ...], want_free_at: float) -> None:
+    """Free 15 s after the last change was seen, boundary included; what the stamps say does not matter."""
+    election = Election(ME)
+    election.sees(record, 0.0)
+    for each in seen_again:
+        election.sees(each, 5.0)
+    just_before = election.proposal(want_free_at - 0.001, "t", "")
+    assert (just_before is None) == (want_free_at > 0)
+    taken = election.proposal(want_free_at, "t", "")
+    assert taken is not None
+    assert (taken.holder, taken.transitions) == (ME, record.transitions + 1)
+
+
+def test_a_renewal_counts_from_when_it_was_sent() -> None:
+    """An answer that takes 3 s gives no 3 s more: the others count from before it came."""
+    election = leading(at=100.0)
+    won(election, "u", 102.0, answered=3.0)
+    assert election.may_write(102.0 + 5.0)
+    assert not election.may_write(102.0 + 5.001)
+
+
+def test_who_can_not_renew_gives_up() -> None:
+    """After 10 s, before anybody else may take over; nothing leads back."""
+    election = leading(at=100.0)
+    election.passes(109.999)
+    assert standing_of(election) is LeaderState.LEADING
+    election.passes(110.0)
+    assert standing_of(election) is LeaderState.LOST
+    assert election.proposal(110.0, "u", "") is None
+    election.sees(LeaseRecord(ME, 15.0, "t", "t", 0, "", "1"), 111.0)
+    assert not election.may_write(111.0)
+
+
+@pytest.mark.parametrize(
+    "seen",
+    [pytest.param(THEIRS, id="taken"), pytest.param(LeaseRecord("", 1.0, "x", version="9"), id="released-by-somebody")],
+)
+def test_who_sees_another_holder_has_lost(seen: LeaseRecord) -> None:
+    """At once, whatever time was left."""
+    election = leading()
+    election.sees(seen, 101.0)
+    assert standing_of(election) is LeaderState.LOST
+    assert not election.may_write(101.0)
+
+
+def test_an_own_renewal_whose_answer_was_lost_is_recognised() -> None:
+    """It landed, and is seen at the next look: it counts from when it was sent, and is no other holder's."""
+    election = leading(at=100.0)
+    proposal = election.proposal(104.0, "u", "me:1")
+    assert proposal is not None
+    election.sends("u", 104.0)
+    election.sees(proposal, 108.0)
+    election.passes(110.5)
+    assert standing_of(election) is LeaderState.LEADING
+    assert election.may_write(109.0)
+    assert not election.may_write(109.001)
+
+
+def test_an_own_first_proposal_that_lands_too_late_is_renewed_first() -> None:
+    """What was sent 10 s ago is nothing to lead by; it is ours, so nobody is waited for."""
+    election = Election(ME)
+    election.sees(None, 0.0)
+    proposal = election.proposal(0.0, "t", "")
+    assert proposal is not None
+    election.sends("t", 0.0)
+    election.sees(proposal, 10.0)
+    assert standing_of(election) is LeaderState.WAITING
+    won(election, "u", 10.0)
+    assert standing_of(election) is LeaderState.LEADING
+
+
+def test_a_name_that_is_found_in_the_lease_is_nothing_to_lead_by() -> None:
+    """Also right after the machine was started, when its clock shows less than a renewal lasts."""
+    election = Election(ME)
+    election.sees(LeaseRecord(ME, 15.0, "of another process", version="1"), 3.0)
+    assert standing_of(election) is LeaderState.WAITING
+
+
+def test_a_renewal_is_sent_two_seconds_after_the_last_one_was() -> None:
+    """However long its answer took, so that a slow API server does not keep a leader from writing."""
+    election = leading(at=100.0)
+    won(election, "u", 102.0, answered=1.5)
+    assert election.wait(103.5) == 0.5
+    won(election, "v", 104.0, answered=2.5)
+    assert election.wait(106.5) == 0.0
+
+
+def test_a_leader_whose_lease_is_deleted_makes_it_again() -> None:
+    """The others wait as long as ever, so nobody leads in between."""
+    election = leading()
+    election.sees(None, 101.0)
+    assert standing_of(election) is LeaderState.LEADING
+    assert election.absent
+    assert election.proposal(101.0, "u", "me:1") == LeaseRecord(ME, 15.0, "u", "t", 0, "me:1")
+
+
+def test_who_is_no_candidate_never_proposes() -> None:
+    """A reader looks who leads."""
+    election = Election(ME, candidate=False)
+    election.sees(None, 0.0)
+    assert election.proposal(0.0, "t", "") is None
+    election.sees(THEIRS, 0.0)
+    assert election.proposal(100.0, "t", "") is None
+    assert election.leader(14.0) == THEIRS
+    assert election.leader(15.0) is None
+
+
+def test_a_write_has_its_whole_time_before_anybody_else_leads() -> None:
+    """The figures fit: what is sent at the last moment is over a second before the lease is."""
+    assert TIMING.renew + TIMING.margin < TIMING.lease
+    assert TIMING.retry + TIMING.request + TIMING.write + TIMING.margin <= TIMING.lease

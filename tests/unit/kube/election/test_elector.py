@@ -1,0 +1,163 @@
+"""The election of real replicas over a Lease in memory, on a clock that the test moves."""
+
+import asyncio
+
+import pytest
+
+from berth_server.api.ports import ConflictError, KubeError, NotFoundError
+from berth_server.kube.election.election import Election, LeaderState, LeaseRecord
+from berth_server.kube.election.elector import Elector
+from tests.fakes.clock import FakeClock, rest
+from tests.fakes.lease import FakeLease, LeaseWay
+from tests.fakes.log import NullLog
+
+
+class Replica:
+    """One elector that runs, and its way to the Lease."""
+
+    def __init__(self, name: str, lease: FakeLease, clock: FakeClock, *, candidate: bool = True) -> None:
+        self.clock = clock
+        self.way: LeaseWay = lease.way(clock.sleep)
+        self.log = NullLog()
+        self.election = Election(name, candidate=candidate)
+        self.elector = Elector(self.way, self.election, clock, self.log, sleep=clock.sleep)
+        self.elector.address = f"{name}:1"
+        self.task = asyncio.create_task(self.elector.run())
+
+    @property
+    def leads(self) -> bool:
+        """Whether it leads as far as it knows."""
+        return self.election.standing is LeaderState.LEADING
+
+    async def kill(self) -> None:
+        """End it at once; nothing is released."""
+        self.task.cancel()
+        await asyncio.gather(self.task, return_exceptions=True)
+
+
+async def test_the_next_one_leads_after_a_crash() -> None:
+    """One leads and renews for ever; within 17 s of its end the other does, and nobody did in between."""
+    lease, clock = FakeLease(), FakeClock()
+    first = Replica("a", lease, clock)
+    await clock.run_for(1)
+    second = Replica("b", lease, clock)
+    await clock.run_for(3600)
+    assert (first.leads, second.leads) == (True, False)
+    assert ("another replica leads", {"lease": str(second.way), "holder": "a"}) in second.log.lines
+    await first.kill()
+    await clock.run_for(12.9)
+    assert not second.leads
+    await clock.run_for(4.1)
+    assert second.leads
+    assert lease.record is not None
+    assert (lease.record.holder, lease.record.address, lease.record.transitions) == ("b", "b:1", 1)
+    await second.kill()
+
+
+async def test_a_lease_that_is_released_is_taken_at_once() -> None:
+    """Whoever ends in order lets the next one lead within a second."""
+    lease, clock = FakeLease(), FakeClock()
+    first = Replica("a", lease, clock)
+    await clock.run_for(1)
+    second = Replica("b", lease, clock)
+    await clock.run_for(10)
+    await first.kill()
+    await first.elector.release()
+    assert not first.election.may_write(clock.monotonic())
+    await clock.run_for(1)
+    assert second.leads
+    await first.elector.release()
+    assert lease.record is not None
+    assert lease.record.holder == "b"
+    await second.kill()
+
+
+async def test_requests_that_hang_do_not_keep_a_leader_from_giving_up() -> None:
+    """It has lost after 10 s, though no answer ever came, and before the other leads."""
+    lease, clock = FakeLease(), FakeClock()
+    first = Replica("a", lease, clock)
+    await clock.run_for(1)
+    second = Replica("b", lease, clock)
+    await clock.run_for(20)
+    first.way.there = 3600.0
+    await clock.run_for(10)
+    await rest()
+    assert first.task.done()
+    assert first.election.standing is LeaderState.LOST
+    assert not second.leads
+    await clock.run_for(10)
+    assert second.leads
+    await second.kill()
+
+
+async def test_lost_answers_are_no_lost_leadership() -> None:
+    """Renewals land and no answer comes for a while: the looks in between tell."""
+    lease, clock = FakeLease(), FakeClock()
+    first = Replica("a", lease, clock)
+    await clock.run_for(3)
+    for _ in range(20):
+        first.way.back = 3600.0
+        await clock.run_for(2.5)
+        first.way.back = 0.0
+        await clock.run_for(6)
+    assert first.leads
+    await first.kill()
+
+
+async def test_refusals_pass() -> None:
+    """Eight seconds without an API server cost nothing, and are said once."""
+    lease, clock = FakeLease(), FakeClock()
+    first = Replica("a", lease, clock)
+    await clock.run_for(2.5)
+    first.way.refusing = True
+    await clock.run_for(7)
+    first.way.refusing = False
+    await clock.run_for(60)
+    assert first.leads
+    assert [line for line, _ in first.log.lines] == ["the lease can't be read or written"]
+    await first.kill()
+
+
+@pytest.mark.parametrize("error", [NotFoundError("no such namespace"), ConflictError("says a webhook")])
+async def test_a_lease_that_can_never_be_written_is_not_asked_for_in_a_loop(error: KubeError) -> None:
+    """A namespace that does not exist answers 404 to each proposal: two looks a second, and one line in the log."""
+    lease, clock = FakeLease(), FakeClock()
+    lease.refuses = error
+    first = Replica("a", lease, clock)
+    await clock.run_for(10)
+    assert not first.leads
+    assert 15 <= lease.writes <= 25
+    assert first.log.lines == [("the lease can't be read or written", {"lease": str(first.way), "reason": str(error)})]
+    lease.refuses = None
+    await clock.run_for(1)
+    assert first.leads
+    await first.kill()
+
+
+async def test_a_wall_clock_that_jumps_changes_nothing() -> None:
+    """An hour forth and back, on a leader: it renews on, and the other waits on."""
+    lease, clock = FakeLease(), FakeClock()
+    first = Replica("a", lease, clock)
+    await clock.run_for(1)
+    second = Replica("b", lease, clock)
+    for step in (3600.0, -7200.0, 3600.0):
+        clock.step_wall(step)
+        await clock.run_for(60)
+        assert (first.leads, second.leads) == (True, False)
+    await first.kill()
+    await second.kill()
+
+
+async def test_a_lease_of_somebody_else_is_waited_for() -> None:
+    """Another scheduler with the same Lease leads for as long as it renews."""
+    lease, clock = FakeLease(), FakeClock()
+    lease.put(LeaseRecord("kruntimes-scheduler-0", 15.0, "0"), "")
+    waiting = Replica("a", lease, clock)
+    for renewal in range(20):
+        assert lease.record is not None
+        lease.put(LeaseRecord("kruntimes-scheduler-0", 15.0, str(renewal + 1)), lease.record.version)
+        await clock.run_for(9)
+        assert not waiting.leads
+    await clock.run_for(8)
+    assert waiting.leads
+    await waiting.kill()

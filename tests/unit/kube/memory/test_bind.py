@@ -1,0 +1,21 @@
+"""Bindings on the embedded store."""
+
+import pytest
+
+from berth_server.framework.kinds import Kinds
+from berth_server.kinds.pod.eligibility import Ownership
+from berth_server.kinds.pod.kind import PodKind
+from berth_server.kube.memory.store import EmbeddedStore
+from berth_server.kube.scheme import Scheme
+from tests.contract.bind_contract import BindContract, BindSubject
+
+
+class TestContract(BindContract):
+    """The suite that a real API server passes, too."""
+
+    @pytest.fixture
+    def subject(self) -> BindSubject:
+        """An empty store."""
+        kinds = Kinds([PodKind(Ownership())])
+        store = EmbeddedStore(Scheme(kinds.followed, kinds.decoder))
+        return BindSubject(store, "ns", store.create, store.delete)

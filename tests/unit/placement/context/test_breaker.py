@@ -1,0 +1,241 @@
+"""The brakes: when no keys are taken, what is said of it, and how they come off."""
+
+from collections.abc import Sequence
+from itertools import pairwise
+from typing import Any
+
+import pytest
+
+from berth_server.api.errors import PlacementError
+from berth_server.api.ports import ConflictError, KubeError, ObjectRef, OutcomeUnknownError, RefusedError
+from berth_server.api.results import PoppedItem, Reserved
+from berth_server.objects.resources import Resource
+from berth_server.placement.context import breaker
+from tests.builders import pod, run
+from tests.harness import Harness
+from tests.pods import node_json, node_of, pod_json, stage
+
+FORBIDDEN = RefusedError("runs.kruntimes.io is forbidden", code=403, reason="Forbidden")
+INVALID = RefusedError("a webhook says no", code=422, reason="Invalid")
+
+
+class Policy:
+    """An API server that refuses assignments: for the next of `failures`, and for ever those of the `denied` Runs."""
+
+    def __init__(self, harness: Harness, *denied: str, failures: Sequence[KubeError] = ()) -> None:
+        self.denied = frozenset(denied)
+        self.failures = list(failures)
+        self.asked: list[float] = []
+        self._clock = harness.clock
+        self._patch = harness.store.api.patch_status
+        harness.store.api.patch_status = self  # type: ignore[method-assign]
+
+    async def __call__(self, ref: ObjectRef, status: Any, *, version: int) -> Resource:
+        """See Store."""
+        if status.get("phase") == "Scheduled":
+            if self.failures:
+                raise self.failures.pop(0)
+            if ref.name in self.denied:
+                self.asked.append(self._clock.monotonic())
+                raise INVALID
+        return await self._patch(ref, status, version=version)
+
+
+async def refused_by_turns(*failures: KubeError, runs: int = 25) -> Harness:
+    """Return a world in which one attempt after the other was refused, each for the next of `failures`."""
+    harness = await Harness(pod(capacity={"runs": 100}), *(run(f"r{number:02}") for number in range(runs))).start()
+    policy = Policy(harness, failures=failures)
+    while policy.failures:
+        (taken,) = await attempts(harness, 1)
+        reserved = await harness.plan(taken.item.name, attempt_id=taken.attempt_id)
+        assert isinstance(reserved, Reserved)
+        with pytest.raises(PlacementError, match=r"refused|changed"):
+            await harness.bind(reserved.reservation.id, attempt_id=taken.attempt_id)
+        await harness.service.done(taken.attempt_id)
+    return harness
+
+
+async def attempts(harness: Harness, count: int) -> Sequence[PoppedItem]:
+    """Take keys, waiting for backoffs where everything backs off."""
+    while not (taken := harness.service.work.take(count)):
+        await harness.advance(1.0)
+    return taken
+
+
+@pytest.mark.parametrize(
+    ("failures", "runs", "want_braked"),
+    [
+        pytest.param([FORBIDDEN] * 19, 25, False, id="one-too-few"),
+        pytest.param([FORBIDDEN] * 20, 25, True, id="twenty-of-one-kind"),
+        pytest.param([FORBIDDEN] * 20, 5, True, id="of-five-items"),
+        pytest.param([FORBIDDEN] * 40, 4, False, id="of-four-items"),
+        pytest.param([FORBIDDEN] * 40, 1, False, id="of-one-item"),
+        pytest.param([*[FORBIDDEN] * 19, INVALID], 25, False, id="another-kind-begins-anew"),
+        pytest.param([ConflictError("newer")] * 20, 25, False, id="conflicts-are-no-fault"),
+    ],
+)
+async def test_refusals_of_different_items_stop_the_taking(
+    failures: list[KubeError], runs: int, *, want_braked: bool
+) -> None:
+    """Twenty in a row, of one kind and of five items: no key is taken any more, and the server says why, once."""
+    harness = await refused_by_turns(*failures, runs=runs)
+    info = await harness.service.inspector.server_info()
+    assert bool(info.brake) is want_braked
+    said = [line for line in harness.log.lines if line[0] == "the driver stops taking keys"]
+    assert len(said) == want_braked
+    harness.put(run("late"))
+    harness.pump()
+    assert bool(harness.service.work.take(8)) is not want_braked
+
+
+async def test_an_outside_callers_refusals_do_not_count() -> None:
+    """What somebody asks for by name is no sign of lost rights of the driver."""
+    harness = await Harness(pod(capacity={"runs": 100}), *(run(f"r{number:02}") for number in range(25))).start()
+    Policy(harness, failures=[FORBIDDEN] * 25)
+    for number in range(25):
+        reserved = await harness.reserve(f"r{number:02}", owner="client")
+        with pytest.raises(PlacementError, match="refused"):
+            await harness.bind(reserved.id, owner="client")
+    assert not harness.core.breaker.reason()
+
+
+async def drive_for(harness: Harness, seconds: int) -> None:
+    """Drive for that long."""
+    for _ in range(seconds):
+        await harness.drive()
+        await harness.advance(1.0)
+
+
+async def test_one_item_that_is_refused_for_ever_holds_up_nobody() -> None:
+    """The oldest of its pool: younger ones are bound at once, it backs off alone, and says so."""
+    harness = await Harness(pod(capacity={"runs": 100}), *(run(name) for name in ("bad", "b", "c"))).start()
+    policy = Policy(harness, "bad")
+    await drive_for(harness, 1)
+    assert harness.placements() == {"ns/b": "ns/p1", "ns/c": "ns/p1"}
+    await drive_for(harness, 2000)
+    pauses = [later - sooner for sooner, later in pairwise(policy.asked)]
+    assert pauses[-1] == pytest.approx(300.0, abs=1.0)
+    assert len(policy.asked) < 20
+    assert not harness.core.breaker.reason()
+    assert harness.status("bad")["message"] == "the API server refuses the assignment: 422 Invalid"
+    harness.put(run("late"))
+    harness.pump()
+    await harness.drive()
+    assert "ns/late" in harness.placements()
+
+
+async def test_items_that_are_refused_alike_back_off_no_longer_than_others() -> None:
+    """While nobody is bound it may be the rights: what is given back is used within seconds."""
+    harness = await Harness(pod(capacity={"runs": 100}), run("a"), run("b")).start()
+    policy = Policy(harness, "a", "b")
+    await drive_for(harness, 200)
+    policy.denied = frozenset()
+    await drive_for(harness, 11)
+    assert set(harness.placements()) == {"ns/a", "ns/b"}
+
+
+async def test_probes_go_to_other_items() -> None:
+    """Five that are refused for ever at the head of the queue do not keep the brake on for those behind them."""
+    bad = [f"bad{number}" for number in range(5)]
+    harness = await Harness(pod(capacity={"runs": 100}), *(run(name) for name in bad)).start()
+    Policy(harness, *bad)
+    await drive_for(harness, 30)
+    assert harness.core.breaker.reason()
+    harness.put(run("good"))
+    harness.pump()
+    await drive_for(harness, 70)
+    assert "ns/good" in harness.placements()
+    assert not harness.core.breaker.reason()
+
+
+async def test_rights_that_are_given_back_are_used_within_a_probe() -> None:
+    """Then the rest follows at once."""
+    names = [f"r{number}" for number in range(12)]
+    harness = await Harness(pod(capacity={"runs": 100}), *(run(name) for name in names)).start()
+    policy = Policy(harness, *names)
+    await drive_for(harness, 100)
+    assert harness.core.breaker.reason()
+    policy.denied = frozenset()
+    await drive_for(harness, 11)
+    assert len(harness.placements()) == 12
+
+
+@pytest.mark.parametrize("priority", [pytest.param(0, id="equal priority"), pytest.param(-5, id="Pods rank lower")])
+async def test_each_kind_has_its_own_brake(priority: int) -> None:
+    """Pods that are bound meanwhile neither hide that all Runs are refused, nor wait for them."""
+    names = [f"r{number}" for number in range(12)]
+    harness = await stage(pod(capacity={"runs": 100}), node_json(cpu="100"), *(run(name) for name in names))
+    policy = Policy(harness, *names)
+    for number in range(80):
+        harness.put(pod_json(f"web{number}", priority=priority))
+        await drive_for(harness, 1)
+        assert node_of(harness, f"web{number}")
+    assert "runs/status" in harness.core.breaker.reason()
+    assert not harness.core.breaker.reason("Pod")
+    assert len(policy.asked) <= 2 * len(names) + 80 / breaker.PROBE_SECONDS
+    policy.denied = frozenset()
+    await drive_for(harness, 10)
+    assert len(harness.placements()) == len(names)
+
+
+async def test_a_probe_that_finds_no_room_does_not_count() -> None:
+    """Items that fit nowhere, ahead in the queue, do not delay the recovery by one period each."""
+    harness = await refused_by_turns(*[FORBIDDEN] * 20)
+    for number in range(30):
+        harness.put(run(f"lost{number}", namespace=f"empty{number}"))
+    await drive_for(harness, round(breaker.PROBE_SECONDS) + 1)
+    assert len(harness.placements()) == 25
+
+
+async def test_no_connection_is_no_matter_of_rights() -> None:
+    """The remedy names the network."""
+    harness = await refused_by_turns(*[RefusedError("connection refused", code=0, reason="Unreachable")] * 20)
+    assert "check the way to the API server" in harness.core.breaker.reason()
+
+
+async def test_a_probe_that_is_bound_releases_the_brake() -> None:
+    """After a while one key is taken, alone; once it is bound the rest follows."""
+    harness = await refused_by_turns(*[FORBIDDEN] * 20)
+    await harness.advance(breaker.PROBE_SECONDS + 1)
+    assert await harness.driver.step(wait=0) == 1
+    await harness.driver.settle()
+    harness.pump()
+    assert not harness.core.breaker.reason()
+    await harness.drive()
+    assert len(harness.placements()) == 25
+
+
+async def test_a_probe_that_is_refused_leaves_the_brake_on() -> None:
+    """The next key is not taken before the next probe is due."""
+    harness = await refused_by_turns(*[FORBIDDEN] * 20)
+    await harness.advance(breaker.PROBE_SECONDS + 1)
+    Policy(harness, failures=[FORBIDDEN])
+    assert await harness.driver.step(wait=0) == 1
+    await harness.driver.settle()
+    assert await harness.driver.step(wait=0) == 0
+    assert harness.core.breaker.reason()
+
+
+async def test_writes_that_cannot_be_settled_stop_the_taking(monkeypatch: pytest.MonkeyPatch) -> None:
+    """So many unknown outcomes, and no key is taken until some are settled."""
+    monkeypatch.setattr(breaker, "MAX_UNCONFIRMED", 2)
+    harness = await Harness(pod(capacity={"runs": 9}), *(run(f"r{number}") for number in range(4))).start()
+    harness.store.failures = [OutcomeUnknownError("reset"), OutcomeUnknownError("reset")]
+    for name in ("r0", "r1"):
+        reserved = await harness.reserve(name)
+        with pytest.raises(Exception, match="unknown"):
+            await harness.bind(reserved.id)
+    assert "2 writes of unknown outcome" in harness.core.breaker.reason()
+    assert harness.service.work.take(8) == []
+    await harness.delete("Run", "r0")
+    harness.pump()
+    assert {taken.item.name for taken in harness.service.work.take(8)} >= {"r2", "r3"}
+
+
+async def test_the_brake_names_no_tenant() -> None:
+    """Every caller may ask GetServerInfo, so the API server's own message is in the log only."""
+    refusal = RefusedError('runs "secret" is forbidden in the namespace "team-b"', code=403, reason="Forbidden")
+    harness = await refused_by_turns(*[refusal] * 20)
+    brake = (await harness.service.inspector.server_info()).brake
+    assert ("403 Forbidden" in brake, "secret" in brake) == (True, False)
+    assert ("the driver stops taking keys", {"reason": brake, "error": str(refusal)}) in harness.log.lines

@@ -1,0 +1,129 @@
+"""Which decisions are recorded, where their ids appear, and what a watcher sees."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import pytest
+
+from berth_server.api.decisions import DecisionsRequest, DecisionsResult, Gap
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.app.decision_log import log_decisions
+from berth_server.inspection.watch import watch
+from berth_server.placement.context import decision_ring
+from tests.builders import pod, run
+from tests.group_objects import member_run, pod_group, stage
+from tests.harness import Harness
+
+
+async def decided(count: int) -> Harness:
+    """Start a service that has found a Run unschedulable so many times."""
+    harness = await Harness(run("a"), run("b", namespace="other")).start()
+    for _ in range(count):
+        await harness.plan("a")
+    return harness
+
+
+@asynccontextmanager
+async def watching(harness: Harness, namespace: str = "") -> AsyncIterator[list[DecisionsResult]]:
+    """Collect what a watcher is sent."""
+    seen: list[DecisionsResult] = []
+
+    async def collect() -> None:
+        async for each in watch(harness.service.inspector, DecisionsRequest(namespace=namespace), harness.clock):
+            seen.append(each)  # noqa: PERF401 - the stream has no end
+
+    task = asyncio.create_task(collect())
+    await harness.rest()
+    yield seen
+    assert task.cancel()
+    await harness.rest()
+    assert not len(harness.core.decisions._news)
+
+
+@pytest.mark.parametrize(
+    ("since_id", "want_numbers", "want_gap"),
+    [
+        pytest.param("", [3, 4, 5], None, id="from-the-oldest"),
+        pytest.param("test-4", [5], None, id="resumes"),
+        pytest.param("test-5", [], None, id="up-to-date"),
+        pytest.param("test-2", [3, 4, 5], None, id="just-in-time"),
+        pytest.param("test-1", [3, 4, 5], Gap(1, "test-2"), id="one-lost"),
+        pytest.param("other-4", [3, 4, 5], Gap(0, "test-2"), id="another-process"),
+        pytest.param("test-6", [3, 4, 5], Gap(0, "test-2"), id="never-issued"),
+    ],
+)
+async def test_no_loss_is_silent(
+    monkeypatch: pytest.MonkeyPatch, since_id: str, want_numbers: list[int], want_gap: Gap | None
+) -> None:
+    """A ring of three after five decisions."""
+    monkeypatch.setattr(decision_ring, "CAPACITY", 3)
+    answer = await (await decided(5)).service.inspector.decisions(DecisionsRequest(since_id))
+    assert [each.id for each in answer.decisions] == [f"test-{number}" for number in want_numbers]
+    assert (answer.gap, answer.resume_id) == (want_gap, "test-5")
+
+
+async def test_large_gangs_evict_older_decisions(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Placements are bounded too, but the newest decision is always kept."""
+    monkeypatch.setattr(decision_ring, "MAX_PLACEMENTS", 2)
+    members = [member_run(f"{group}{number}", group) for group in "gh" for number in range(3)]
+    harness = await stage(pod(capacity={"runs": 6}), pod_group("g"), pod_group("h"), *members)
+    await harness.drive()
+    assert [(each.id, len(each.result.placements)) for each in harness.core.decisions] == [("test-2", 3)]
+
+
+async def test_reads_and_repeats_are_not_decisions() -> None:
+    """Only the call that takes room is recorded, and its reservation has the id."""
+    harness = await Harness(run("a"), pod()).start()
+    await harness.plan("a", dry_run=True)
+    await harness.plan("a")
+    await harness.plan("a")
+    assert [each.id for each in harness.core.decisions] == [(await harness.reserve("a")).decision_id]
+
+
+async def test_events_and_the_log_have_the_id(monkeypatch: pytest.MonkeyPatch) -> None:
+    """For an item that is placed, one that is not, and the members of such groups."""
+    groups = [pod_group("g", 1), member_run("g1"), pod_group("h", 1), member_run("h1", "h", requests={"gpu": 1})]
+    harness = await stage(pod(), run("a"), run("b", requests={"gpu": 2}), *groups)
+    events: dict[str, str] = {}
+    monkeypatch.setattr(
+        harness.core.recorder, "record", lambda ref, *_, decision_id="", **__: events.setdefault(ref.name, decision_id)
+    )
+    logging = asyncio.create_task(log_decisions(harness.core, harness.log))
+    await harness.drive()
+    await harness.rest()
+    logging.cancel()
+    names = {each.id: each.name for each in harness.core.decisions}
+    assert [names[events[name]] for name in ("a", "b", "g1", "h1")] == ["a", "b", "g", "h"]
+    assert [values["decision_id"] for event, values in harness.log.lines if event == "decision"] == list(names)
+
+
+async def test_a_watcher_gets_each_decision_once() -> None:
+    """The backlog at once, then new ones in batches."""
+    harness = await decided(1)
+    async with watching(harness) as seen:
+        await harness.advance(1)
+        for _ in range(3):
+            await harness.plan("a")
+            await harness.rest()
+        await harness.advance(1)
+    assert [[each.id for each in answer.decisions] for answer in seen] == [["test-1"], ["test-2"], ["test-3", "test-4"]]
+
+
+async def test_other_namespaces_cause_only_heartbeats() -> None:
+    """One at the start and one every 15 seconds, with a cursor that keeps up."""
+    harness = await decided(0)
+    async with watching(harness, "other") as seen:
+        for _ in range(8):
+            await harness.plan("a")
+            await harness.advance(4)
+    assert seen == [DecisionsResult([], each) for each in ("test-0", "test-4", "test-8")]
+
+
+async def test_a_follower_refuses() -> None:
+    """It has neither decisions nor reservations."""
+    inspector = (await Harness(run("a"), leader=False).start()).service.inspector
+    for call in (inspector.decisions(DecisionsRequest()), inspector.dump(redact=True)):
+        with pytest.raises(PlacementError) as caught:
+            await call
+        assert caught.value.reason is Reason.NOT_LEADER

@@ -1,0 +1,236 @@
+"""Time: whatever falls due happens at its moment, for every look, whether or not anything else happens."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from math import inf
+
+import pytest
+
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.requests import BindRequest, FilterRequest, PlanRequest, ReserveRequest, ScoreRequest
+from berth_server.api.results import AlreadyReserved, Reserved, Unschedulable
+from berth_server.placement.context.timekeeper import Timekeeper
+from berth_server.queue.outcomes import Error
+from tests.builders import ago, pod, run
+from tests.fakes.clock import FakeClock, rest
+from tests.harness import Harness
+
+ONE = {"runs": 1}
+Look = Callable[[Harness], Awaitable[bool]]
+"""Says whether the room that a holds on p1 is back."""
+
+
+async def _refusal(call: Awaitable[object]) -> Reason | None:
+    try:
+        await call
+    except PlacementError as error:
+        return error.reason
+    return None
+
+
+async def _plan(harness: Harness) -> bool:
+    return isinstance(await harness.plan("b", owner="other"), Reserved)
+
+
+async def _dry_run(harness: Harness) -> bool:
+    result = (await harness.service.plan(PlanRequest(harness.run("b"), "other", dry_run=True))).result
+    return not isinstance(result, Unschedulable)
+
+
+async def _reserve(harness: Harness) -> bool:
+    question = ReserveRequest(harness.run("b"), harness.pod("p1"), "other")
+    return await _refusal(harness.service.reserve(question)) is not Reason.RESERVATION_CONFLICT
+
+
+async def _filter(harness: Harness) -> bool:
+    return (await harness.service.filter(FilterRequest(harness.run("b")))).diagnosis.feasible == 1
+
+
+async def _score(harness: Harness) -> bool:
+    return (await harness.service.score(ScoreRequest(harness.run("b")))).chosen is not None
+
+
+async def _reservations(harness: Harness) -> bool:
+    return not (await harness.service.inspector.list_reservations(namespace="", page_size=9, page_token="")).rows
+
+
+async def _candidates(harness: Harness) -> bool:
+    page = await harness.service.inspector.list_candidates(
+        kind="Run", namespace="", pool="", page_size=9, page_token=""
+    )
+    return page.rows[0].resources["runs"] == (1, 0)
+
+
+async def _server(harness: Harness) -> bool:
+    return (await harness.service.inspector.server_info()).counts["reservations_held"] == 0
+
+
+async def _bind(harness: Harness) -> bool:
+    reservation = next(iter(harness.core.reservations._by_id), "gone")
+    return await _refusal(harness.service.bind(BindRequest(reservation, "client"))) is Reason.UNKNOWN_RESERVATION
+
+
+async def _plan_own(harness: Harness) -> bool:
+    return not isinstance(await harness.plan("a", owner="client"), AlreadyReserved)
+
+
+@pytest.mark.parametrize(
+    "look",
+    [_plan, _dry_run, _reserve, _filter, _score, _reservations, _candidates, _server, _bind, _plan_own],
+    ids=lambda look: look.__name__.strip("_"),
+)
+@pytest.mark.parametrize(("after", "want"), [(0.999, False), (1.0, True), (90.0, True)])
+@pytest.mark.parametrize("kept", [True, False], ids=["kept", "nobody waits for time"])
+async def test_a_hold_is_over_for_every_look(look: Look, after: float, want: bool, *, kept: bool) -> None:  # noqa: FBT001
+    """At `held_until` the room is back, also if no task waited for it."""
+    harness = await Harness(pod("p1", capacity=ONE), run("a"), run("b")).start()
+    assert isinstance(await harness.plan("a", owner="client", hold=1.0), Reserved)
+    if kept:
+        await harness.advance(after)
+    else:
+        harness.clock._move_to(harness.clock.monotonic() + after)
+    assert await look(harness) is want
+
+
+async def test_who_waits_for_room_is_woken_when_a_hold_ends() -> None:
+    """By the clock alone, at that moment; a waiting driver does not sleep until its own deadline."""
+    harness = await Harness(pod("p1", capacity=ONE), run("a"), run("b")).start()
+    await harness.plan("a", owner="client", hold=1.0)
+    await harness.drive()
+    popping = asyncio.create_task(harness.service.pop(max_items=9, wait=20.0))
+    await harness.advance(0.999)
+    assert not popping.done()
+    await harness.advance(0.001)
+    assert "ns/b" in {each.item.uid for each in await popping}
+
+
+async def _hold(harness: Harness) -> float:
+    await harness.plan("a", owner="client", hold=2.0)
+    return 2.0
+
+
+async def _lease(harness: Harness) -> float:
+    assert harness.service.work.take(1)
+    return 60.0
+
+
+async def _heartbeat(harness: Harness) -> float:
+    await harness.set_ready("p1", stamp=ago(0))
+    harness.pump()
+    return 15.0
+
+
+async def _backoff(harness: Harness) -> float:
+    (taken,) = harness.service.work.take(1)
+    attempt = harness.core.attempts.end(taken.attempt_id)
+    harness.core.queue.done(attempt.number, Error("down"), harness.clock.monotonic())
+    return 1.0
+
+
+async def _retry_delay(harness: Harness) -> float:
+    ended = {"type": "Running", "status": "False", "lastTransitionTime": ago(0)}
+    await harness.set_status("Run", "a", attempt=2, conditions=[ended])
+    harness.pump()
+    await harness.drive()
+    return 1.0
+
+
+async def _message(harness: Harness) -> float:
+    reporter = harness.service.reporter
+    reporter.waits(harness.item("a"), "0/1 runtime pods: 1 X")
+    await harness.advance(0.0)
+    harness.pump()
+    reporter.waits(harness.item("a"), "0/1 runtime pods: 1 Y")
+    return 60.0
+
+
+@pytest.mark.parametrize(
+    "deadline",
+    [_hold, _lease, _heartbeat, _backoff, _retry_delay, _message],
+    ids=lambda each: each.__name__.strip("_"),
+)
+async def test_whoever_waits_hears_of_a_nearer_deadline(deadline: Callable[[Harness], Awaitable[float]]) -> None:
+    """It waits for a moment that is far away when a nearer one is set: it acts on that at its moment."""
+    harness = await Harness(pod("p1", capacity=ONE, stamp=ago(0)), run("a"), standing=False).start()
+    await harness.set_ready("p1", stamp=ago(0))
+    harness.pump()
+    await harness.rest()
+    seconds = await deadline(harness)
+    due = harness.clock.monotonic() + seconds
+    sources = harness.core.time._sources
+    before = min(source.next_due() for source in sources)
+    assert before <= due + 1e-6
+    await harness.advance(seconds + 0.001)
+    assert min(source.next_due() for source in sources) > harness.clock.monotonic()
+
+
+class Fuse:
+    """Something that falls due when a test says so, and then perhaps again."""
+
+    def __init__(self, keeper: Timekeeper, clock: FakeClock) -> None:
+        self.due = inf
+        self.burnt: list[float] = []
+        self.again: list[float] = []
+        self._keeper = keeper
+        self._clock = clock
+        keeper.add(self)
+
+    def set(self, at: float) -> None:
+        """Fall due then."""
+        self.due = at
+        self._keeper.schedule_wakeup(at)
+
+    def next_due(self) -> float:
+        """See Timed."""
+        return self.due
+
+    def pass_time(self, now: float) -> None:
+        """See Timed."""
+        if self.due <= now:
+            self.burnt.append(self._clock.monotonic())
+            self.due = inf
+            if self.again:
+                self.set(self.again.pop(0))
+
+
+@pytest.fixture
+async def fuses() -> tuple[Timekeeper, FakeClock, Fuse, Fuse]:
+    """A timekeeper that waits, with two things that may fall due."""
+    clock = FakeClock(monotonic=0.0)
+    keeper = Timekeeper(clock)
+    fuses = Fuse(keeper, clock), Fuse(keeper, clock)
+    keeping = asyncio.create_task(keeper.keep())
+    await rest()
+    assert not keeping.done()
+    return keeper, clock, *fuses
+
+
+async def test_each_at_its_own_moment(fuses: tuple[Timekeeper, FakeClock, Fuse, Fuse]) -> None:
+    """Also what is set while somebody waits, in any order."""
+    _, clock, one, other = fuses
+    one.set(10.0)
+    await clock.run_for(1.0)
+    other.set(3.0)
+    await clock.run_for(20.0)
+    assert (one.burnt, other.burnt) == ([10.0], [3.0])
+
+
+async def test_what_one_sets_off_in_another_is_not_lost(fuses: tuple[Timekeeper, FakeClock, Fuse, Fuse]) -> None:
+    """A source that is let change may set a deadline that is over already."""
+    _, clock, one, _ = fuses
+    one.again = [4.0, 5.0]
+    one.set(5.0)
+    await clock.run_for(5.0)
+    assert one.burnt == [5.0, 5.0, 5.0]
+
+
+async def test_an_early_look_costs_nobody_a_wake_up(fuses: tuple[Timekeeper, FakeClock, Fuse, Fuse]) -> None:
+    """Somebody catches up before the task is woken: it goes on waiting for what comes next."""
+    keeper, clock, one, other = fuses
+    one.set(1.0)
+    other.set(2.0)
+    clock._move_to(1.5)
+    keeper.catch_up()
+    assert one.burnt == [1.5]
+    await clock.run_for(1.0)
+    assert other.burnt == [2.0]

@@ -1,0 +1,85 @@
+"""How much a caller who is known may hold without binding it."""
+
+from collections.abc import Awaitable
+
+import pytest
+
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.driver.loop import OWNER
+from berth_server.placement.cycle.quota import MOST_HELD, TRUSTED
+from berth_server.rpc.callers import LOCAL_IDENTITY, UNIX_IDENTITY
+from tests.builders import pod, run
+from tests.harness import Harness
+
+GREEDY = "user:greedy"
+
+
+async def world(runs: int, *, slots: int, pods: int = 1) -> Harness:
+    """Start with so many Runs, and Runtime Pods with so many slots each."""
+    there = [pod(f"p{number}", capacity={"runs": slots}) for number in range(pods)]
+    return await Harness(*(run(f"r{number}") for number in range(runs)), *there).start()
+
+
+async def error_of(call: Awaitable[object]) -> PlacementError:
+    """Return how a call failed."""
+    with pytest.raises(PlacementError) as caught:
+        await call
+    return caught.value
+
+
+async def held(harness: Harness, owner: str, runs: range) -> int:
+    """Plan these Runs for an owner; return how many it got before it was told to stop."""
+    for count, number in enumerate(runs):
+        try:
+            await harness.plan(f"r{number}", owner=owner)
+        except PlacementError as error:
+            if error.reason is not Reason.TOO_MANY_HELD:
+                raise
+            return count
+    return len(runs)
+
+
+@pytest.mark.parametrize(
+    ("slots", "want"),
+    [
+        pytest.param(40, 10, id="a-quarter"),
+        pytest.param(43, 10, id="rounded-down"),
+        pytest.param(3, 1, id="always-one"),
+        pytest.param(400, MOST_HELD, id="sixty-four"),
+    ],
+)
+async def test_a_caller_that_never_binds(slots: int, want: int) -> None:
+    """It gets no more, by whatever owner tokens; the driver and others go on; after its hold everything is back."""
+    harness = await world(100, slots=slots)
+    assert await held(harness, GREEDY, range(70)) == want
+    assert await held(harness, f"{GREEDY}/token", range(70, 72)) == 0
+    error = await error_of(harness.plan("r71", owner=GREEDY))
+    assert error.metadata == {"subject": GREEDY}
+    assert error.retry_after == pytest.approx(30.0)
+    assert await held(harness, OWNER, range(71, 73)) == min(2, slots - want)
+    await harness.advance(30.0)
+    assert not [each for each in harness.reservations if each.owner == GREEDY]
+    assert await held(harness, GREEDY, range(70)) == want
+
+
+async def test_another_caller_has_a_quota_of_its_own() -> None:
+    """And names that begin alike are not the same."""
+    harness = await world(40, slots=40)
+    assert await held(harness, GREEDY, range(20)) == 10
+    assert await held(harness, f"{GREEDY}2", range(20, 40)) == 10
+
+
+async def test_what_is_renewed_or_bound_takes_no_more() -> None:
+    """A hold that is renewed is the same one, and what is bound is held no more."""
+    harness = await world(20, slots=8)
+    assert await held(harness, GREEDY, range(3)) == 2
+    renewed = await harness.reserve("r0", "p0", owner=GREEDY)
+    assert len(harness.reservations) == 2
+    assert (await error_of(harness.reserve("r2", "p0", owner=GREEDY))).reason is Reason.TOO_MANY_HELD
+    await harness.bind(renewed.id, owner=GREEDY)
+    assert await held(harness, GREEDY, range(2, 4)) == 1
+
+
+def test_who_is_trusted() -> None:
+    """Whoever the way in vouches for, and nobody by the name of a user: those begin with `user:` or `cert:`."""
+    assert {OWNER, UNIX_IDENTITY, LOCAL_IDENTITY} == TRUSTED

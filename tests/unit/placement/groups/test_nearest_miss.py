@@ -1,0 +1,96 @@
+"""What PlanGroup says a group lacks, for each domain and for the one that comes closest."""
+
+import pytest
+
+from berth_server.api.group_results import GroupOutcome, NearestMiss
+from berth_server.framework.contracts import Lack
+from tests.builders import Json
+from tests.group_objects import RACK, composite, member_pod, pod_group, stage
+from tests.members import KINDS, Members
+from tests.pods import node_json
+from tests.unit.placement.groups.test_plan_group import asked
+
+
+def pods(*cpus: int, group: str = "g") -> list[Json]:
+    """Build members of these sizes, in the order in which they are tried."""
+    return [member_pod(f"{group}{number}", group, cpu=str(cpu)) for number, cpu in enumerate(cpus)]
+
+
+def rack(name: str, *cpus: int) -> list[Json]:
+    """Build the Nodes of a rack. Its zone is the first letter of its name."""
+    labels = {RACK: name, "zone": name[0]}
+    return [node_json(f"{name}-{number}", cpu=str(cpu), labels=labels) for number, cpu in enumerate(cpus)]
+
+
+@pytest.mark.parametrize(
+    ("things", "want"),
+    [
+        pytest.param(
+            [pod_group("g", 3), *pods(2, 2, 2), *rack("a", 5)], "lacks 1 member: cpu 5 of 6 free", id="no key"
+        ),
+        pytest.param(
+            [pod_group("g", 3), *pods(2, 2, 2, 2, 2), *rack("a", 3)],
+            "lacks 2 members: cpu 3 of 6 free",
+            id="members beyond the minimum are not needed",
+        ),
+        pytest.param(
+            [pod_group("g", 3), *pods(2, 2), member_pod("on", cpu="2", on="a-0"), *rack("a", 5)],
+            "lacks 1 member: cpu 3 of 4 free",
+            id="a member runs",
+        ),
+        pytest.param(
+            [pod_group("g", 3), *pods(2, 2, 2), *rack("a", 3, 3)],
+            "lacks 1 member: cpu 6 free but not in pieces of 2",
+            id="fragmented",
+        ),
+        pytest.param(
+            [
+                pod_group("g", 2),
+                *pods(2, 2),
+                *rack("a", 2),
+                node_json("z", cpu="8") | {"spec": {"unschedulable": True}},
+            ],
+            "lacks 1 member: cpu 2 of 4 free, 1 NodeUnschedulable",
+            id="cordoned room is not free",
+        ),
+        pytest.param(
+            [pod_group("g", 3), *pods(1, 8, 1), *rack("a", 4)],
+            "lacks up to 2 members: cpu 4 of 10 free",
+            id="members differ",
+        ),
+        pytest.param(
+            [
+                *(composite("c", 2, key="zone"), pod_group("d", 1, parent="c"), *pods(1, group="d")),
+                *(pod_group("g", 4, parent="c", key=RACK), *pods(2, 2, 2, 2)),
+                *(*rack("a1", 5), *rack("b1", 2), *rack("b2", 8)),
+            ],
+            "zone b, g: rack b2 lacks 1 member: cpu 7 of 8 free",
+            id="the nearest rack of the nearest zone, beside a sibling",
+        ),
+        pytest.param([pod_group("g", 1, key=RACK), *pods(2), *rack("a", 1), *rack("b", 2)], None, id="it fits"),
+    ],
+)
+async def test_the_sentence(things: list[Json], want: str | None) -> None:
+    """It counts the members that the minimum needs and the room that they could use."""
+    root = (await asked(await stage(*things))).root
+    assert root is not None
+    assert (root.nearest_miss and root.nearest_miss.message) == want
+
+
+@pytest.mark.parametrize(("kind", "resource", "unit"), [(KINDS[0], "runs", 1), (KINDS[1], "cpu", 1000)])
+async def test_adding_what_is_lacking_makes_it_fit(kind: Members, resource: str, unit: int) -> None:
+    """Each domain has its own miss, and the numbers are exact: one less is not enough."""
+    places = [*kind.place("p", 1, rack="r1"), *kind.place("q", 3, rack="r2")]
+    harness = await stage(*places, pod_group("g", 5, key=RACK), *(kind.member(f"m{n}") for n in range(5)))
+    root = (await asked(harness)).root
+    assert root is not None
+    assert [each.nearest_miss and each.nearest_miss.members for each in root.domains] == [4, 2]
+    message = f"rack r2 lacks 2 members: {resource} 3 of 5 free"
+    assert root.nearest_miss == NearestMiss("g", 2, message, "r2", [Lack(resource, 5 * unit, 3 * unit)])
+    for name, want in (("x", GroupOutcome.UNSCHEDULABLE), ("y", GroupOutcome.FITS)):
+        for each in kind.place(name, 1, rack="r2"):
+            harness.put(each)
+        harness.pump()
+        assert (await asked(harness)).outcome is want
+    await harness.drive()
+    assert (await asked(harness)).outcome is GroupOutcome.SCHEDULED

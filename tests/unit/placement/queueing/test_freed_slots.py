@@ -1,0 +1,148 @@
+"""Three slots are freed while 10,000 Runs of one class wait for them: each is used, in queue order."""
+
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import pytest
+
+from berth_server.api.ports import RefusedError
+from berth_server.api.requests import ReleaseRequest
+from berth_server.queue.class_probe import TURN_SECONDS
+from berth_server.queue.key import PendingState
+from tests.builders import ago, pod, run
+from tests.harness import Harness
+
+WAITING = 10_000
+SLOTS = 3
+LATER = 30.0
+FULL = pod("p1", capacity={"runs": SLOTS})
+NAMES = [f"w{number:05}" for number in range(WAITING)]
+Case = Callable[[Harness], Awaitable[list[str]]]
+
+
+async def waiting(**of_first: Any) -> Harness:
+    """Return a world in which they wait, the first of them with something of its own."""
+    holders = [run(f"holder{number}", on=FULL) for number in range(SLOTS)]
+    first = run(NAMES[0], **of_first)
+    harness = await Harness(FULL, *holders, first, *(run(name) for name in NAMES[1:])).start()
+    harness.log.lines.clear()
+    await quiet(harness)
+    assert harness.placements().keys() == {f"ns/holder{number}" for number in range(SLOTS)}
+    await harness.clock.run_for(LATER)
+    return harness
+
+
+async def quiet(harness: Harness) -> None:
+    """Drive until there is nothing to try."""
+    while await harness.drive() or harness.core.queue.counts()[PendingState.ACTIVE]:
+        pass
+
+
+async def end(harness: Harness, *numbers: int) -> None:
+    """End Runs that hold a slot."""
+    for number in numbers:
+        await harness.set_status("Run", f"holder{number}", phase="Succeeded")
+
+
+async def _one_event(harness: Harness) -> list[str]:
+    """Three Runs end, and the view is told of nothing but the Pod that has room for three more."""
+    await harness.set_capacity("p1", "ns", runs=2 * SLOTS)
+    harness.pump()
+    return NAMES[:SLOTS]
+
+
+async def _head_in_flight(harness: Harness) -> list[str]:
+    """The first one that ended lets the head be tried; it is taken by a driver that dies, and then the others end."""
+    await end(harness, 0)
+    harness.pump()
+    (head,) = await harness.service.pop(max_items=32, wait=0)
+    await end(harness, 1)
+    harness.pump()
+    await end(harness, 2)
+    harness.pump()
+    # Its driver is gone: nobody decides, and the others do not wait for the end of its lease.
+    assert head.item.name == NAMES[0]
+    await harness.clock.run_for(TURN_SECONDS)
+    return NAMES[1 : SLOTS + 1]
+
+
+async def _head_refused(harness: Harness) -> list[str]:
+    """A webhook dislikes the head."""
+    harness.store.failures = [RefusedError("a webhook says no", code=422, reason="Invalid")]
+    await end(harness, 0, 1, 2)
+    harness.pump()
+    return NAMES[1 : SLOTS + 1]
+
+
+async def _head_reserved(harness: Harness) -> list[str]:
+    """A client takes room for the head, and keeps it: two slots are left for the next two."""
+    await end(harness, 0, 1, 2)
+    harness.pump("Run")
+    held = await harness.reserve(NAMES[0], owner="client", hold=120.0)
+    await quiet(harness)
+    assert placed(harness) == NAMES[1:SLOTS]
+    await harness.service.release(ReleaseRequest(held.id, "client"))
+    return NAMES[:SLOTS]
+
+
+async def _head_in_backoff(harness: Harness) -> list[str]:
+    """The head was tried a moment ago: the capacity changed in vain. The slots do not wait for its backoff."""
+    await harness.set_capacity("p1", "ns", runs=SLOTS - 1)
+    harness.pump()
+    await harness.set_capacity("p1", "ns", runs=SLOTS)
+    harness.pump()
+    await harness.driver.step(wait=0)
+    assert harness.core.queue.unschedulable()
+    await end(harness, 0, 1, 2)
+    harness.pump()
+    return NAMES[1 : SLOTS + 1]
+
+
+async def _driven_meanwhile(harness: Harness) -> list[str]:
+    """The same with a driver that goes on: the head is decided after all three."""
+    await end(harness, 0)
+    harness.pump()
+    (head,) = await harness.service.pop(max_items=32, wait=0)
+    for number in (1, 2):
+        await end(harness, number)
+        harness.pump()
+    await harness.driver._place(head)
+    return NAMES[:SLOTS]
+
+
+@pytest.mark.parametrize(
+    "free",
+    [
+        pytest.param(_one_event, id="in one event"),
+        pytest.param(_driven_meanwhile, id="in three events while the head is in flight"),
+        pytest.param(_head_in_flight, id="in three events while the head is in flight with a driver that is gone"),
+        pytest.param(_head_refused, id="the head is refused"),
+        pytest.param(_head_reserved, id="the head is reserved by a client"),
+        pytest.param(_head_in_backoff, id="the head is in its backoff"),
+    ],
+)
+async def test_every_slot_is_used(free: Case) -> None:
+    """Whatever happens to the head, the next ones take what is free; no more are tried than that takes."""
+    harness = await waiting()
+    harness.metrics.sync["no_pods"].reset()
+    want = await free(harness)
+    await quiet(harness)
+    assert placed(harness) == want
+    assert harness.metrics.sync["no_pods"]._value.get() <= SLOTS
+    assert harness.metric("berth_queue_activations_total", cause="sweep") == 0
+
+
+async def test_the_head_waits_for_its_retry_delay() -> None:
+    """It is Pending after a failed attempt, for a minute: three others take the slots."""
+    running = {"type": "Running", "status": "False", "lastTransitionTime": ago(0)}
+    delayed = {"attempt": 8, "conditions": [running]}
+    harness = await waiting(status=delayed)
+    await end(harness, 0, 1, 2)
+    harness.pump()
+    await quiet(harness)
+    assert placed(harness) == NAMES[1 : SLOTS + 1]
+
+
+def placed(harness: Harness) -> list[str]:
+    """Return those of the waiting that are assigned, in queue order."""
+    return sorted(uid.removeprefix("ns/") for uid in harness.placements() if uid.startswith("ns/w"))

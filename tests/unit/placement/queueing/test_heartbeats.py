@@ -1,0 +1,59 @@
+"""Heartbeats by the thousand wake nobody; a verdict that changes with time alone is acted on at its moment."""
+
+from berth_server.kinds.run.messages import Availability
+from berth_server.objects.candidate import PoolKey
+from berth_server.queue.key import PendingState
+from tests.builders import ago, pod, run
+from tests.harness import Harness
+
+PODS = 1_000
+PERIOD = 5
+
+
+def activations(harness: Harness) -> float:
+    """Return how many keys were woken, by whatever."""
+    metrics = harness.metrics
+    families = (*metrics.pending_run_wakeups.values(), *metrics.queue_activations.values())
+    return sum(float(counter._value.get()) for counter in families)
+
+
+def available(harness: Harness) -> int:
+    """Return how many Pods take Runs, as decisions see them, without letting time pass by looking."""
+    columns = harness.core.state.pools[PoolKey("Run", "ns", "py")].columns()
+    return int((columns.availability == Availability.AVAILABLE).sum())
+
+
+async def test_a_thousand_pods() -> None:
+    """Heartbeats activate no key; when they stop, all Pods are out within a second after the 15."""
+    full = [pod(f"p{number}", capacity={"runs": 0}, stamp=ago(0)) for number in range(PODS)]
+    harness = await Harness(run("a"), *full, standing=False).start()
+    await harness.drive()
+    assert harness.core.queue.state_of("ns/a") is PendingState.UNSCHEDULABLE
+    before = activations(harness)
+    for beat in range(1, 5):
+        await harness.advance(PERIOD)
+        for number in range(PODS):
+            await harness.set_ready(f"p{number}", stamp=ago(-PERIOD * beat))
+        assert harness.pump() == PODS
+        assert available(harness) == PODS
+    assert activations(harness) == before
+    await harness.advance(15.0)
+    assert available(harness) == PODS
+    await harness.advance(1.0)
+    assert available(harness) == 0
+
+
+async def test_a_clock_that_is_ahead_is_caught_up_with() -> None:
+    """The last heartbeat of the only Pod is 40 s ahead of us: ten seconds later, without a word, it takes the Run."""
+    harness = await Harness(pod("p1", stamp=ago(0)), standing=False).start()
+    await harness.advance(1.0)
+    await harness.set_ready("p1", stamp=ago(-41))
+    harness.put(run("a"))
+    harness.pump()
+    await harness.drive()
+    await harness.advance(9.0)
+    await harness.drive()
+    assert not harness.placements()
+    await harness.advance(2.0)
+    await harness.drive()
+    assert harness.placements() == {"ns/a": "ns/p1"}

@@ -1,0 +1,135 @@
+"""Runs that were assigned to a Runtime Pod which went before they began: taken back after a minute, and placed anew."""
+
+from typing import Any
+
+import pytest
+
+from berth_server.api.ports import RefusedError
+from berth_server.placement.recovery.rescue import MOST_AT_ONCE
+from tests.builders import pod, run
+from tests.harness import Harness
+
+GONE = pod("gone")
+
+
+async def looked(harness: Harness, seconds: float = 60.0) -> None:
+    """Look, let time pass, and look again."""
+    harness.service.rescuer.look()
+    await harness.advance(seconds)
+    harness.service.rescuer.look()
+    await harness.service.rescuer.drain()
+    harness.pump()
+
+
+async def test_it_is_placed_anew() -> None:
+    """The attempt is the same, the condition says why, and the Run goes where there is room."""
+    harness = await Harness(pod("p1"), run("a", on=GONE, phase="Scheduled", status={"attempt": 3})).start()
+    await looked(harness)
+    status = harness.status("a")
+    assert (status["phase"], status["attempt"]) == ("Pending", 3)
+    assert "assignedPod" not in status
+    assert "assignedPodUID" not in status
+    (scheduled,) = [each for each in status["conditions"] if each["type"] == "Scheduled"]
+    assert (scheduled["status"], scheduled["reason"]) == ("False", "CandidateGone")
+    assert scheduled["message"] == "gone was gone before it began"
+    await harness.drive()
+    assert harness.placements() == {"ns/a": "ns/p1"}
+
+
+@pytest.mark.parametrize(
+    "lives",
+    [
+        pytest.param(run("a", on=GONE, phase="Running"), id="it runs: runtimed's reaper knows of it"),
+        pytest.param(run("a", on=pod("p1"), phase="Scheduled"), id="its Pod is there"),
+        pytest.param(run("a", on=GONE, phase="Succeeded"), id="it has ended"),
+    ],
+)
+async def test_others_are_left_alone(lives: dict[str, Any]) -> None:
+    """Whatever others have begun, or may still begin, is theirs."""
+    harness = await Harness(pod("p1"), lives).start()
+    await looked(harness, 600.0)
+    assert not harness.store.written
+
+
+async def test_not_before_a_minute() -> None:
+    """The view of Pods may lag behind that of Runs; what was lost for a moment begins a new minute."""
+    harness = await Harness(run("a", on=GONE, phase="Scheduled")).start()
+    await looked(harness, 59.0)
+    harness.put(GONE)
+    harness.pump()
+    harness.service.rescuer.look()
+    await harness.delete("Pod", "gone")
+    harness.pump()
+    await looked(harness, 59.0)
+    assert not harness.store.written
+    await harness.advance(1.0)
+    await looked(harness, 0.0)
+    assert harness.status("a")["phase"] == "Pending"
+
+
+async def test_not_while_the_view_is_older_than_the_loss() -> None:
+    """The API server is away: the Pod may be new, and not yet in the view."""
+    harness = await Harness(run("a", on=GONE, phase="Scheduled")).start()
+    harness.store.seconds_old = 1.0
+    harness.service.rescuer.look()
+    await harness.advance(60.0)
+    harness.store.seconds_old = 61.0
+    await looked(harness, 0.0)
+    assert not harness.store.written
+    harness.store.seconds_old = 1.0
+    await looked(harness, 0.0)
+    assert harness.status("a")["phase"] == "Pending"
+
+
+async def test_a_claim_wins() -> None:
+    """Runtimed sets it Running just before the write, which then is refused."""
+    harness = await Harness(run("a", on=GONE, phase="Scheduled")).start()
+    harness.service.rescuer.look()
+    await harness.advance(60.0)
+    await harness.set_status("Run", "a", phase="Running")
+    harness.service.rescuer.look()
+    await harness.service.rescuer.drain()
+    assert harness.status("a")["phase"] == "Running"
+
+
+async def test_a_write_that_fails_is_tried_again() -> None:
+    """With the next look, and the log says so."""
+    harness = await Harness(run("a", on=GONE, phase="Scheduled")).start()
+    harness.store.failures = [RefusedError("no", code=403, reason="Forbidden")]
+    await looked(harness)
+    assert harness.status("a")["phase"] == "Scheduled"
+    assert harness.log.lines[-1][0] == "a lost assignment was not taken back"
+    await looked(harness, 5.0)
+    assert harness.status("a")["phase"] == "Pending"
+
+
+async def test_a_follower_writes_nothing() -> None:
+    """It knows since when they are lost, and acts when it leads."""
+    harness = await Harness(run("a", on=GONE, phase="Scheduled"), leader=False).start()
+    await looked(harness)
+    assert not harness.store.written
+    harness.core.reader.identity.leader = True
+    await looked(harness, 0.0)
+    assert harness.status("a")["phase"] == "Pending"
+
+
+async def test_many_are_taken_back_a_few_at_a_time() -> None:
+    """A Node that goes takes hundreds with it; assignments must not wait for all of them."""
+    names = [f"r{number:03}" for number in range(3 * MOST_AT_ONCE)]
+    harness = await Harness(*(run(name, on=GONE, phase="Scheduled") for name in names), held=True).start()
+    harness.service.rescuer.look()
+    await harness.advance(60.0)
+    harness.service.rescuer.look()
+    await harness.rest()
+    assert len(harness.store.writes) == MOST_AT_ONCE
+
+
+@pytest.mark.parametrize(
+    ("name", "want_phase"),
+    [pytest.param("gone", "Pending", id="no Pod has the name"), pytest.param("p1", "Scheduled", id="a Pod has it")],
+)
+async def test_assigned_by_name_alone(name, want_phase):
+    """The CRD of kruntimes v0.0.3 prunes status.assignedPodUID."""
+    harness = await Harness(pod("p1"), run("a", phase="Scheduled", status={"assignedPod": name})).start()
+    await looked(harness)
+    assert harness.status("a")["phase"] == want_phase

@@ -1,0 +1,284 @@
+"""The status of groups: what is written on them, by whom, and how seldom."""
+
+import itertools
+from math import inf
+from typing import Any
+
+import pytest
+
+from berth_server.api.ports import ConflictError, NotFoundError, OutcomeUnknownError, ThrottledError
+from berth_server.groups.algorithm.context import PlacementContext
+from berth_server.groups.algorithm.evaluation import evaluate
+from berth_server.groups.model.assembly import ReadyTree, assemble
+from berth_server.kinds.pod.eligibility import Ownership
+from berth_server.placement.context.budget import MESSAGES_A_SECOND
+from berth_server.state.trial import Trial
+from tests.builders import Json, pod
+from tests.group_objects import composite, member_pod, member_run, pod_group, stage
+from tests.harness import Harness
+from tests.pods import node_json
+
+POD = pod("p1", capacity={"runs": 1})
+LEAF = "PodGroupInitiallyScheduled"
+TOO_FEW = "scheduling policy's minimum threshold (2) cannot be satisfied: 1 scheduled, 1 unschedulable, 0 not-evaluated"
+
+
+async def quiet(harness: Harness, seconds: float = 1.0) -> None:
+    """Let time pass, and what is written by then be seen."""
+    await harness.advance(seconds)
+    await harness.service.drain()
+    harness.pump()
+
+
+async def attempt(harness: Harness, name: str = "g", kind: str = "PodGroup") -> None:
+    """Decide on a tree as an attempt does, and tell what it came to."""
+    core = harness.core
+    root = core.state.groups.named(kind, "ns", name)
+    assert root is not None
+    whole = assemble(core.state, root, takes_part=lambda _: True, is_gated=lambda _: False)
+    assert isinstance(whole, ReadyTree)
+    engines = core.reader.engines_of("")
+    outcome = await evaluate(PlacementContext(core.state, engines, core.kinds, Trial(core.state)), whole.tree)
+    harness.service.group_reporter.decided(whole, outcome)
+
+
+def conditions(harness: Harness, name: str = "g", kind: str = "PodGroup") -> dict[str, tuple[str, str, str]]:
+    """Return type -> status, reason and message, as the API has them."""
+    status = harness.api.get(harness.ref(kind, name)).get("status") or {}
+    return {each["type"]: (each["status"], each["reason"], each["message"]) for each in status.get("conditions") or []}
+
+
+def events_of(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, str, str]]:
+    """Return a list that will have every Event: the object's name, the reason, the note."""
+    found: list[tuple[str, str, str]] = []
+
+    def record(regarding: Any, reason: str, note: str, **_: Any) -> None:
+        found.append((regarding.name, reason, note))
+
+    monkeypatch.setattr(harness.core.recorder, "record", record)
+    return found
+
+
+async def bind(harness: Harness, *names: str) -> None:
+    """Let members run, as if each had been placed."""
+    for name in names:
+        await harness.set_status("Run", name, phase="Running", assignedPod="p1", assignedPodUID=POD["metadata"]["uid"])
+    harness.pump()
+
+
+async def test_from_waiting_to_scheduled(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Why it waits, in the words of kube-scheduler; then that it is scheduled, which stays when members are lost."""
+    harness = await stage(POD, pod_group(), member_run("a"), member_run("b"))
+    events = events_of(harness, monkeypatch)
+    await quiet(harness)
+    assert conditions(harness) == {}
+    await attempt(harness)
+    await quiet(harness)
+    assert conditions(harness) == {LEAF: ("False", "Unschedulable", TOO_FEW)}
+    await bind(harness, "a", "b")
+    await quiet(harness)
+    scheduled = {LEAF: ("True", "Scheduled", "")}
+    assert conditions(harness) == {**scheduled, "berth.dev/MinCountSatisfied": ("True", "Satisfied", "")}
+    await harness.delete("Run", "b")
+    harness.pump()
+    await quiet(harness)
+    lost = ("False", "BelowMinCount", "1 of 2 members that it needs are there")
+    assert conditions(harness) == {**scheduled, "berth.dev/MinCountSatisfied": lost}
+    assert events == [
+        ("g", "FailedScheduling", TOO_FEW),
+        ("g", "Scheduled", "all that it needs is scheduled"),
+        ("g", "GroupBelowMinCount", lost[2]),
+    ]
+
+
+async def test_what_holds_is_written_once() -> None:
+    """Neither events of members nor time make another write, nor attempts that come to the same with other counts."""
+    harness = await stage(POD, pod_group("g", 3), *(member_run(name) for name in "abc"))
+    await attempt(harness)
+    await quiet(harness)
+    assert harness.store.written == 1
+    harness.put(pod("p2", capacity={"runs": 1}))
+    harness.pump()
+    await attempt(harness)
+    await harness.label("Run", "a", some="label")
+    harness.pump()
+    await quiet(harness, 3600.0)
+    assert harness.store.written == 1
+
+
+async def test_a_text_changes_once_a_minute() -> None:
+    """Members that come and go one by one cost a write a minute; the last word is written."""
+    members = [member_run(name, phase="Running", on=POD) for name in "abc"]
+    harness = await stage(POD, pod_group("g", 4), *members)
+    await quiet(harness)
+    for count, name in ((2, "a"), (1, "b")):
+        await harness.delete("Run", name)
+        harness.pump()
+        await quiet(harness)
+        assert harness.store.written == 1, count
+    await quiet(harness, 60.0)
+    want = ("False", "PartiallyBound", "1 of 4 members that it needs are there")
+    assert conditions(harness) == {"berth.dev/MinCountSatisfied": want}
+    assert harness.store.written == 2
+
+
+@pytest.mark.parametrize(
+    ("claims", "scheduler", "want"),
+    [
+        pytest.param(Ownership(), "default-scheduler", 0, id="only reading"),
+        pytest.param(Ownership(schedulers=frozenset({"berth"})), "default-scheduler", 0, id="another scheduler's"),
+        pytest.param(Ownership(schedulers=frozenset({"berth"})), "berth", 1, id="ours"),
+    ],
+)
+async def test_whose_group_it_is(claims: Ownership, scheduler: str, want: int) -> None:
+    """Another scheduler writes the status of its groups itself."""
+    things = [node_json("n1"), pod_group("g", 1), member_pod("a", on="n1", scheduler=scheduler)]
+    harness = await stage(*things, claims=claims)
+    await quiet(harness)
+    assert harness.store.written == want
+
+
+async def test_true_is_final() -> None:
+    """Somebody else said that it was scheduled: an attempt that failed on an older view does not take that back."""
+    harness = await stage(POD, pod_group(), member_run("a"), member_run("b"))
+    await attempt(harness)
+    scheduled = {"type": LEAF, "status": "True", "reason": "Scheduled", "message": "", "lastTransitionTime": None}
+    await harness.set_status("PodGroup", "g", conditions=[scheduled])
+    await quiet(harness)
+    await quiet(harness, 60.0)
+    assert conditions(harness) == {LEAF: ("True", "Scheduled", "")}
+
+
+@pytest.mark.parametrize(
+    ("failure", "want"),
+    [
+        pytest.param(ConflictError("another version"), 1, id="409"),
+        pytest.param(ThrottledError("slow down", retry_after=1.0), 1, id="429"),
+        pytest.param(OutcomeUnknownError("timed out"), 1, id="unknown outcome"),
+        pytest.param(NotFoundError("gone"), 0, id="404"),
+    ],
+)
+async def test_a_write_that_failed(failure: Exception, want: int) -> None:
+    """It is tried again with what holds by then, and told to the operator, unless the group is gone."""
+    harness = await stage(POD, pod_group(), member_run("a"), member_run("b"))
+    await attempt(harness)
+    harness.store.failures = [failure]
+    await quiet(harness, 0.5)
+    assert conditions(harness) == {}
+    assert len([line for line, _ in harness.log.lines if "status of a group" in line]) == want
+    await quiet(harness, 2.0)
+    assert conditions(harness) == {LEAF: ("False", "Unschedulable", TOO_FEW)}
+
+
+async def test_only_the_leader_writes() -> None:
+    """Another replica knows all the same, and writes once it leads."""
+    harness = await stage(POD, pod_group("g", 1), member_run("a", phase="Running", on=POD))
+    harness.core.reader.identity.leader = False
+    await quiet(harness, 60.0)
+    assert harness.store.written == 0
+    harness.core.reader.identity.leader = True
+    await quiet(harness, 5.0)
+    assert conditions(harness)[LEAF] == ("True", "Scheduled", "")
+
+
+@pytest.mark.parametrize(
+    ("minor", "leaf", "tree"),
+    [
+        pytest.param(38, "PodGroupError", "CompositePodGroupError", id="1.38"),
+        pytest.param(37, "SchedulerError", "SchedulerError", id="1.37"),
+    ],
+)
+async def test_a_tree_that_is_not_valid(minor: int, leaf: str, tree: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each group of it says what is wrong, in the words that the API server's version has, once."""
+    monkeypatch.setattr("berth_server.kube.memory.store.MINOR", minor)
+    harness = await stage(POD, composite("c", 1), pod_group("g", 1, parent="c", workload="x"), member_run("a"))
+    await quiet(harness)
+    message = "PodGroup ns/g: it is of Workload x, its root of w"
+    assert conditions(harness) == {LEAF: ("False", leaf, message)}
+    want = {"CompositePodGroupInitiallyScheduled": ("False", tree, message)}
+    assert conditions(harness, "c", "CompositePodGroup") == want
+    await harness.label("Run", "a", some="label")
+    harness.pump()
+    await quiet(harness, 60.0)
+    assert harness.store.written == 2
+
+
+async def test_a_circle_of_parents() -> None:
+    """It has no root, and its groups say so all the same."""
+    harness = await stage(composite("c", 1, parent="c"), pod_group("g", 1, parent="c"), member_run("a"))
+    await quiet(harness)
+    message = "its tree has more than 5 levels, or a cycle of parents"
+    assert conditions(harness) == {LEAF: ("False", "PodGroupError", message)}
+    want = {"CompositePodGroupInitiallyScheduled": ("False", "CompositePodGroupError", message)}
+    assert conditions(harness, "c", "CompositePodGroup") == want
+
+
+async def test_many_groups_cost_no_more_than_the_budget() -> None:
+    """Two hundred groups that are scheduled at once wait for their turn, and each is written once."""
+    things: list[Json] = []
+    for number in range(200):
+        group = f"g{number}"
+        things += [pod_group(group, 1), member_run(f"a{number}", group, phase="Running", on=POD)]
+    harness = await stage(POD, *things)
+    for second in range(3):
+        await quiet(harness)
+        # Seconds are counted from some moment in the first one.
+        assert 0 < harness.store.written <= (second + 2) * MESSAGES_A_SECOND
+    await quiet(harness, 10.0)
+    assert harness.store.written == 200
+
+
+async def test_a_store_that_was_restored() -> None:
+    """Versions count from an older number again: the next condition is written all the same."""
+    harness = await stage(POD, pod_group("g", 1), member_run("a"))
+    await attempt(harness)
+    await quiet(harness)
+    sent = harness.service.group_reporter._conditions._sent
+    for each in sent.values():
+        each.version = 10**9
+    for rewound in harness.core.ingest._rewound:
+        rewound()
+    await bind(harness, "a")
+    await quiet(harness)
+    assert conditions(harness)[LEAF] == ("True", "Scheduled", "")
+
+
+async def test_a_group_that_is_gone_leaves_nothing() -> None:
+    """Groups that come and go cost no memory."""
+    harness = await stage(POD, pod_group(), member_run("a"), member_run("b"))
+    await attempt(harness)
+    await quiet(harness)
+    await harness.delete("PodGroup", "g")
+    harness.pump()
+    reporter = harness.service.group_reporter
+    assert not reporter._failures
+    assert not reporter._conditions._sent
+    assert not len(reporter._looks)
+
+
+async def test_on_a_clock_that_moves_between_two_readings(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A real one does. The condition and the members' messages are written, and then nothing is due."""
+    harness = await stage(pod_group(), member_run("a"), member_run("b"), POD)
+    standing, readings = harness.clock.monotonic, itertools.count()
+    monkeypatch.setattr(harness.clock, "monotonic", lambda: standing() + next(readings) * 1e-6)
+    for _ in range(4):
+        harness.clock.advance(1)
+        await harness.drive()
+    assert conditions(harness)[LEAF] == ("False", "Unschedulable", TOO_FEW)
+    assert harness.status("a")["message"].startswith(TOO_FEW)
+    assert harness.service.group_reporter.next_due() == harness.service.work.next_due() == inf
+
+
+async def test_a_change_while_a_write_is_unanswered() -> None:
+    """It is written after the answer, even if the echo came long before."""
+    harness = await stage(pod_group(), member_run("a", on=POD), member_run("b", on=POD), POD, held=True)
+    await harness.advance(1)
+    (write,) = harness.store.writes
+    await harness.store.land(write)
+    await harness.delete("Run", "b")
+    harness.pump()
+    await harness.advance(1)
+    harness.store.held = False
+    await harness.store.answer(write)
+    await quiet(harness)
+    assert conditions(harness)["berth.dev/MinCountSatisfied"][1] == "BelowMinCount"

@@ -1,0 +1,236 @@
+"""The message of a Run that waits: what it says, and how seldom it is written."""
+
+import asyncio
+from contextvars import ContextVar
+from typing import Any
+
+import pytest
+
+from berth_server.api.ports import ConflictError, OutcomeUnknownError, RefusedError, ThrottledError
+from berth_server.placement.context.budget import MESSAGES_A_SECOND
+from berth_server.placement.status.reporter import same_reasons
+from tests.builders import pod, run
+from tests.harness import Harness
+
+FULL = pod("p1", capacity={"runs": 0})
+
+
+async def quiet(harness: Harness) -> None:
+    """Drive, and let the messages that are due by then be written."""
+    await harness.drive()
+    await harness.advance(0.0)
+    await harness.service.drain()
+    harness.pump()
+
+
+async def test_says_why() -> None:
+    """Counts and reason words, nothing else of the status is touched."""
+    harness = await Harness(run("a"), FULL).start()
+    await quiet(harness)
+    want_message = "0/1 runtime pods: 1 InsufficientCapacity"
+    assert harness.status("a") == {"phase": "Pending", "message": want_message}
+
+
+async def test_belongs_to_no_call(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A message falls due in whatever step looks at the time: it is no part of that call, nor of its trace."""
+    call: ContextVar[str] = ContextVar("call", default="")
+    harness = await Harness(run("a"), FULL).start()
+    note, seen = harness.writer.note, list[str]()
+
+    async def noting(*args: Any) -> int | None:
+        seen.append(call.get())
+        return await note(*args)
+
+    monkeypatch.setattr(harness.writer, "note", noting)
+    call.set("somebody's")
+    await harness.driver.step(wait=0)
+    harness.core.time.catch_up()
+    await harness.service.drain()
+    assert seen == [""]
+
+
+async def test_counts_alone_are_no_news() -> None:
+    """Other numbers of the same reasons in the same order are not written."""
+    harness = await Harness(run("a"), FULL).start()
+    await quiet(harness)
+    version = harness.item("a").version
+    await harness.advance(3600.0)
+    harness.put(pod("p2", capacity={"runs": 0}))
+    harness.pump()
+    await quiet(harness)
+    assert harness.item("a").version == version
+    assert same_reasons("0/1 runtime pods: 1 X", "0/20 runtime pods: 20 X")
+    assert not same_reasons("0/2 runtime pods: 1 X, 1 Y", "0/2 runtime pods: 1 Y, 1 X")
+
+
+async def test_once_a_minute() -> None:
+    """What is news within a minute waits for its end, and then the last word is written."""
+    harness = await Harness(run("a", requests={"gpu": 1}), FULL).start()
+    await quiet(harness)
+    first = harness.item("a").message
+    for change in ({"gpu": 0}, {"gpu": "x"}):
+        await harness.set_capacity("p1", "ns", **change)
+        harness.pump()
+        await harness.advance(11.0)
+        await quiet(harness)
+        assert harness.item("a").message == first
+    written = harness.store.written
+    await harness.advance(60.0)
+    await quiet(harness)
+    assert harness.store.written == written + 1
+    assert harness.item("a").message == "0/1 runtime pods: 1 InvalidCapacity"
+
+
+async def test_no_message_over_an_assignment() -> None:
+    """A message that is due when its Run is reserved or bound is not sent."""
+    harness = await Harness(run("a"), FULL).start()
+    await quiet(harness)
+    written = harness.store.written
+    await harness.set_ready("p1", "False")
+    harness.pump()
+    await harness.advance(11.0)
+    await quiet(harness)
+    await harness.set_ready("p1")
+    await harness.set_capacity("p1", "ns", runs=1)
+    harness.pump()
+    await harness.plan("a", owner="client", hold=120.0)
+    await harness.advance(60.0)
+    assert harness.store.written == written
+
+
+async def test_many_that_wait_cost_no_more_than_the_budget() -> None:
+    """A thousand Runs that are alike get the one text of their class, fifty a second, and each gets it once."""
+    harness = await Harness(*(run(f"r{number:04}") for number in range(1000)), FULL).start()
+    await harness.drive()
+    for second in range(3):
+        await harness.advance(1.0)
+        await harness.service.drain()
+        assert 0 < harness.store.written <= (second + 2) * MESSAGES_A_SECOND
+    await harness.advance(60.0)
+    await harness.service.drain()
+    assert harness.store.written == 1000
+    assert {harness.status(f"r{number:04}")["message"] for number in range(1000)} == {
+        "0/1 runtime pods: 1 InsufficientCapacity"
+    }
+
+
+@pytest.mark.slow
+async def test_the_budget_does_not_grow_with_the_queue() -> None:
+    """100,000 waiting Runs cause no more writes a second than 1,000 do."""
+    harness = await Harness(*(run(f"r{number:06}") for number in range(100_000)), FULL).start()
+    while harness.core.queue.ready(harness.clock.monotonic()):
+        await harness.driver.step(wait=0)
+        await harness.driver.settle()
+    for second in range(5):
+        await harness.advance(1.0)
+        await harness.service.drain()
+        assert 0 < harness.store.written <= (second + 2) * MESSAGES_A_SECOND
+
+
+async def test_bind_supersedes_a_message_that_waits() -> None:
+    """While one write of a Run is out, its message gives way to its bind, which carries what came of the first."""
+    harness = await Harness(run("a"), pod("p1"), held=True).start()
+    for message in ("0/1 runtime pods: 1 X", "0/1 runtime pods: 1 Y"):
+        harness.service.reporter.waits(harness.item("a"), message)
+        await harness.advance(60.0)
+    reservation = await harness.reserve("a")
+    binding = harness.bind(reservation.id)
+    task = asyncio.create_task(binding)
+    await harness.rest()
+    (first,) = harness.store.writes
+    await harness.store.answer(first)
+    await harness.rest()
+    (second,) = harness.store.writes
+    assert second.status["phase"] == "Scheduled"
+    await harness.store.answer(second)
+    await task
+    await harness.rest()
+    assert harness.store.written == 2
+    assert harness.status("a")["message"] == ""
+
+
+@pytest.mark.parametrize(
+    "failure",
+    [
+        pytest.param(ConflictError("somebody touched an annotation"), id="409"),
+        pytest.param(ThrottledError("too many requests", retry_after=5.0), id="429"),
+        pytest.param(RefusedError("forbidden", code=403, reason="Forbidden"), id="403"),
+        pytest.param(RefusedError("a webhook says no", code=422, reason="Invalid"), id="422"),
+        pytest.param(OutcomeUnknownError("internal error"), id="500"),
+        pytest.param(OutcomeUnknownError("timed out"), id="unknown outcome"),
+    ],
+)
+async def test_a_message_whose_write_failed_is_owed(failure: Exception) -> None:
+    """Nothing else happens, and a minute later it is written, on whatever version is the newest then."""
+    harness = await Harness(run("a"), FULL).start()
+    harness.store.failures = [failure]
+    await quiet(harness)
+    assert harness.status("a").get("message", "") == ""
+    assert [line for line, _ in harness.log.lines] == ["message not written yet"]
+    await harness.change("Run", "a", {"metadata": {"annotations": {"touched": "yes"}}})
+    harness.pump()
+    await harness.advance(59.0)
+    assert harness.store.written == 0
+    await harness.advance(1.0)
+    assert harness.status("a")["message"] == "0/1 runtime pods: 1 InsufficientCapacity"
+
+
+async def test_it_is_owed_for_as_long_as_it_fails() -> None:
+    """Once a minute, until it is written; then it is written no more."""
+    harness = await Harness(run("a"), FULL).start()
+    harness.store.failures = [OutcomeUnknownError("down")] * 3
+    await quiet(harness)
+    await harness.advance(179.0)
+    assert harness.store.written == 0
+    await harness.advance(1.0)
+    assert harness.store.written == 1
+    harness.pump()
+    await harness.advance(600.0)
+    assert harness.store.written == 1
+
+
+async def test_a_message_that_landed_unseen_is_not_written_twice() -> None:
+    """Its outcome was unknown, and the watch shows that it is there."""
+    harness = await Harness(run("a"), FULL, held=True).start()
+    await harness.driver.step(wait=0)
+    await harness.advance(0.0)
+    (write,) = harness.store.writes
+    await harness.store.land(write)
+    harness.store.lose(write)
+    harness.pump()
+    await harness.advance(600.0)
+    assert not harness.store.writes
+
+
+@pytest.mark.parametrize("how", ["deleted", "fits", "another"])
+async def test_what_is_owed_is_dropped_when_it_is_true_no_more(how: str) -> None:
+    """The item is gone, or bound; or another message has taken its place."""
+    harness = await Harness(run("a"), FULL).start()
+    harness.store.failures = [ConflictError("changed")]
+    await quiet(harness)
+    if how == "deleted":
+        await harness.delete("Run", "a")
+    elif how == "fits":
+        await harness.set_capacity("p1", "ns", runs=1)
+    else:
+        await harness.set_ready("p1", "False")
+        harness.pump()
+        harness.service.reporter.waits(harness.item("a"), "0/1 runtime pods: 1 RuntimePodNotReady")
+    harness.pump()
+    await harness.drive()
+    await harness.advance(60.0)
+    want_messages = {"deleted": None, "fits": "", "another": "0/1 runtime pods: 1 RuntimePodNotReady"}
+    found = None if how == "deleted" else harness.status("a")["message"]
+    assert found == want_messages[how]
+    assert not harness.service.reporter._wanted
+
+
+async def test_a_message_that_fails_costs_its_run_nothing() -> None:
+    """It is bound as soon as it fits."""
+    harness = await Harness(run("a"), FULL).start()
+    harness.store.failures = [ConflictError("changed")]
+    await quiet(harness)
+    await harness.set_capacity("p1", "ns", runs=1)
+    harness.pump()
+    await quiet(harness)
+    assert harness.placements() == {"ns/a": "ns/p1"}

@@ -1,0 +1,93 @@
+"""Who waits for what, and what it costs to find out."""
+
+from berth_server.objects.changes import ChangeKind
+from berth_server.queue.events import ClusterEvent, QueueingHint
+from berth_server.queue.key import QueueKey
+from berth_server.queue.unschedulable import KeyClass, UnschedulablePool
+from tests.unit.queue.rig import FOREIGN, HINTS, NOW, RELEASED, event, key
+
+ADDED = event(ChangeKind.TARGET_ADDED, "ns/js")
+ALIKE = ("cpu", 1)
+
+
+def wait(
+    room: UnschedulablePool, one: QueueKey, hints: frozenset[QueueingHint], *, rest: float = 0.0, alike: bool = False
+) -> KeyClass:
+    """Let a key wait for `hints`, by itself or with those like it, its backoff over `rest` seconds after NOW."""
+    known = room.add(one, (one.pool, ALIKE if alike else one.uid), NOW + rest)
+    room.judge(known, hints, (), "")
+    return known
+
+
+def cured_by(room: UnschedulablePool, happened: ClusterEvent) -> list[str]:
+    """Return the members of all classes that it cures."""
+    return sorted(uid for known in room.cured_by(happened) for uid in known.members)
+
+
+def test_finds_those_that_an_event_can_cure() -> None:
+    """By kind and place; a key that several of its cures hit is found once."""
+    room = UnschedulablePool()
+    wait(room, key("full"), HINTS["Full"])
+    wait(room, key("elsewhere", pool="ns/js"), HINTS["Full"])
+    wait(room, key("lonely"), HINTS["Lonely"])
+    wait(room, key("both"), HINTS["Full"] | HINTS["Lonely"])
+    wait(room, key("held"), HINTS["Hopeless"])
+    assert cured_by(room, RELEASED) == ["both", "full"]
+    assert cured_by(room, FOREIGN) == ["elsewhere"]
+    assert cured_by(room, ADDED) == ["both", "lonely"]
+    assert cured_by(room, event(ChangeKind.CAPACITY_RELEASED, "ns/")) == ["both", "elsewhere", "full"]
+    assert len(room) == 5
+
+
+def test_an_event_does_not_touch_what_it_cannot_cure() -> None:
+    """The lots of others are not looked at: that they are broken shows nowhere."""
+    room = UnschedulablePool()
+    wait(room, key("full"), HINTS["Full"])
+    for number in range(50):
+        wait(room, key(f"other{number}", pool=f"ns/r{number}"), HINTS["Full"])
+    for lot in room._lots.values():
+        if lot.key[0][0].name != "py":
+            del lot.classes
+    assert cured_by(room, RELEASED) == ["full"]
+
+
+def test_an_event_finds_a_class_once_however_many_wait_in_it() -> None:
+    """Its members are not looked at, until one of them is next."""
+    room = UnschedulablePool()
+    classes = {id(wait(room, key(f"u{number:02}"), HINTS["Full"], alike=True)) for number in range(50)}
+    (known,) = room.cured_by(RELEASED)
+    assert classes == {id(known)}
+    assert known.next(NOW) == "u00"
+
+
+def test_the_next_is_the_first_whose_backoff_is_over() -> None:
+    """By priority and arrival; while all have one to wait for, the one that is over first."""
+    room = UnschedulablePool()
+    known = wait(room, key("first", arrival=1), HINTS["Full"], rest=5.0, alike=True)
+    wait(room, key("second", arrival=2), HINTS["Full"], rest=2.0, alike=True)
+    assert known.next(NOW) == "second"
+    wait(room, key("third", arrival=3), HINTS["Full"], alike=True)
+    assert known.next(NOW) == "third"
+    wait(room, key("urgent", arrival=9, priority=1), HINTS["Full"], alike=True)
+    assert known.next(NOW) == "urgent"
+    room.discard("urgent")
+    assert known.next(NOW + 5.0) == "first"
+
+
+def test_a_class_waits_for_what_its_last_verdict_says() -> None:
+    """Those who wait in it wait for the new cures, too."""
+    room = UnschedulablePool()
+    wait(room, key("a"), HINTS["Full"], alike=True)
+    wait(room, key("b"), HINTS["Lonely"], alike=True)
+    assert cured_by(room, RELEASED) == []
+    assert cured_by(room, ADDED) == ["a", "b"]
+
+
+def test_nothing_stays_of_those_that_left() -> None:
+    """Pools and namespaces come and go; the index does not remember them."""
+    room = UnschedulablePool()
+    for number in range(100):
+        wait(room, key(f"u{number}", pool=f"n{number}/r"), HINTS["Full"] | HINTS["Lonely"], alike=number % 2 == 0)
+    for number in range(100):
+        room.discard(f"u{number}")
+    assert (room._classes, room._pools, room._lots, room._index, len(room)) == ({}, {}, {}, {}, 0)
