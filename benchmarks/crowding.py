@@ -89,7 +89,7 @@ async def _placements(apiserver: Cluster, api: Api, *, callers: int) -> tuple[fl
 
 @asynccontextmanager
 async def _listening(berth: Berth) -> AsyncIterator[str]:
-    server = build_server([TcpAddress("127.0.0.1", 0)], berth.service, berth.service.inspector, berth.parts.metrics)
+    server = build_server([TcpAddress("127.0.0.1", 0)], berth.service, berth.inspector, berth.parts.metrics)
     await server.start()
     await server.set_synced(synced=True)
     yield str(server.addresses[0])

@@ -15,6 +15,7 @@ from berth_server.app.wiring import engines_of, metrics_of
 from berth_server.config.file import Config
 from berth_server.driver.loop import Driver
 from berth_server.framework.kinds import Kinds
+from berth_server.inspection.inspector import Inspector
 from berth_server.kinds.run.kind import RunKind
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.writer import StatusWriter
@@ -46,6 +47,11 @@ def driving() -> Iterator[Figure]:
     yield Figure("driver in process, placements", placed, f"{placed:,.0f}/s")
 
 
+def inspector_of(service: PlacementService) -> Inspector:
+    """Build the read-only tools of a service."""
+    return Inspector(service, Config(), None, RECORDS)
+
+
 def service_of(store: EmbeddedStore, kinds: Kinds = KINDS, *, standing: bool = True) -> PlacementService:
     """Return placement over `store`, as the server wires it; `standing`: heartbeats do not expire."""
     engines = engines_of(Config(), kinds)
@@ -59,8 +65,7 @@ def service_of(store: EmbeddedStore, kinds: Kinds = KINDS, *, standing: bool = T
             metrics=metrics_of(CollectorRegistry(), kinds, engines),
             log=Silent(),
             jitter=lambda: 0.0,
-            identity=Replica("bench"),
-            dump_records=RECORDS,
+            replica=Replica("bench"),
             standing_at=micros(STAMP) if standing else None,
         )
     )
@@ -95,7 +100,7 @@ async def _placements() -> float:
     while taken < RUNS:
         taken += await driver.step(wait=1.0)
     await driver.settle()
-    while len(service.core.reservations):  # noqa: ASYNC110 -- measures until the last echo, nothing to wait on
+    while len(service.reservations):  # noqa: ASYNC110 -- measures until the last echo, nothing to wait on
         await asyncio.sleep(0)
     took = time.perf_counter() - start
     await service.stop()

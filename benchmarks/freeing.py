@@ -36,7 +36,7 @@ async def _measure(waiting: int) -> float:
     await service.start()
     driver = Driver(service, Silent())
     assigned: deque[Item] = deque()
-    service.core.ingest.subscribe(
+    service.ingest.subscribe(
         lambda change: (
             assigned.append(change.after) if change.after is not None and change.after.holds_capacity else None
         )
@@ -59,14 +59,14 @@ async def _measure(waiting: int) -> float:
 async def _free(item: Item, service: PlacementService, store: EmbeddedStore) -> None:
     """End a Run that is assigned."""
     ref = ObjectRef("Run", item.namespace, item.name, item.uid)
-    await store.patch_status(ref, {"phase": "Succeeded"}, version=service.core.state.items[item.uid].version)
-    while service.core.state.items[item.uid].holds_capacity:  # noqa: ASYNC110 -- until its echo
+    await store.patch_status(ref, {"phase": "Succeeded"}, version=service.state.items[item.uid].version)
+    while service.state.items[item.uid].holds_capacity:  # noqa: ASYNC110 -- until its echo
         await asyncio.sleep(0)
 
 
 async def _quiet(service: PlacementService, driver: Driver) -> None:
     """Drive until nothing is left to try, and every assignment was seen."""
-    while await driver.step(wait=0) or service.core.queue.ready(service.core.clock.monotonic()):
+    while await driver.step(wait=0) or service.queue.ready(service.clock.monotonic()):
         await driver.settle()
-    while len(service.core.reservations):  # noqa: ASYNC110 -- until the last echo, nothing to wait on
+    while len(service.reservations):  # noqa: ASYNC110 -- until the last echo, nothing to wait on
         await asyncio.sleep(0)

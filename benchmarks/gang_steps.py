@@ -57,9 +57,9 @@ async def _measure(things: list[Json]) -> float:
         store.load([*(node_json(f"n{at}", cpu="64", labels={RACK: f"r{at % RACKS}"}) for at in range(NODES)), *things])
         service = service_of(store, KINDS)
         await service.start()
-        state = service.core.state
+        state = service.state
         # Laying out a pool is a cost of the start, whoever asks first.
-        service.core.reader.new_cycle(next(iter(state.items.values()))).choose()
+        service.reader.new_cycle(next(iter(state.items.values()))).choose()
     collecting = asyncio.create_task(Collector(time.monotonic, Silent()).run())
     _, longest = await timed(_place(service))
     collecting.cancel()
@@ -70,10 +70,9 @@ async def _measure(things: list[Json]) -> float:
 
 
 async def _place(service: PlacementService) -> None:
-    core = service.core
     driving = asyncio.create_task(Driver(service, Silent()).run())
-    node = next(iter(core.state.candidates.values()))
-    while not service.work.ended or len(core.reservations):
-        core.state.put_candidate(node, monotonic=0.0, wall=0)
+    node = next(iter(service.state.candidates.values()))
+    while not service.work.ended or len(service.reservations):
+        service.state.put_candidate(node, monotonic=0.0, wall=0)
         await asyncio.sleep(0)
     driving.cancel()

@@ -6,7 +6,7 @@ import timeit
 import tracemalloc
 from collections.abc import Iterator
 
-from benchmarks.driving import Silent, service_of
+from benchmarks.driving import Silent, inspector_of, service_of
 from benchmarks.measure import Figure, timed
 from benchmarks.memory import RUNS, RUNTIME_PODS
 from benchmarks.worlds import SCHEME, pods, runs
@@ -41,20 +41,20 @@ async def _started(pod_count: int, run_count: int) -> PlacementService:
 
 async def _place_all(service: PlacementService) -> None:
     driver = Driver(service, Silent())
-    while len(service.core.queue):
+    while len(service.queue):
         await driver.step(wait=0.01)
     await driver.settle()
 
 
 async def _recording() -> list[Figure]:
     service = await _started(100, PLACED)
-    core, (seconds, _) = service.core, await timed(_place_all(service))
-    cycle = core.reader.new_cycle(next(iter(core.state.items.values())))
+    seconds, _ = await timed(_place_all(service))
+    cycle = service.reader.new_cycle(next(iter(service.state.items.values())))
 
     def record() -> None:
-        core.decisions.record(cycle.item, decision_results.of_cycle(cycle, 0, EMPTY_DIAGNOSIS), "driver", "default")
+        service.decisions.record(cycle.item, decision_results.of_cycle(cycle, 0, EMPTY_DIAGNOSIS), "driver", "default")
         for _ in range(3):
-            core.state.journal.append((core.state.generation, journal.Table.ITEMS, cycle.item.uid, cycle.item))
+            service.state.journal.append((service.state.generation, journal.Table.ITEMS, cycle.item.uid, cycle.item))
 
     whole, part = seconds / PLACED, timeit.timeit(record, timer=time.thread_time, number=ROUNDS) / ROUNDS
     await service.stop()
@@ -70,8 +70,8 @@ async def _retained() -> Figure:
     await _place_all(service)
     await service.stop()
     before, _ = tracemalloc.get_traced_memory()
-    service.core.state.journal.clear()
-    service.core.decisions._kept.clear()  # noqa: SLF001 - nothing else empties it
+    service.state.journal.clear()
+    service.decisions._kept.clear()  # noqa: SLF001 - nothing else empties it
     size = (before - tracemalloc.get_traced_memory()[0]) / 2**20
     tracemalloc.stop()
     return Figure("memory of a full history", size, f"{size:.1f} MiB")
@@ -82,7 +82,7 @@ async def _dumping() -> list[Figure]:
     sizes = []
 
     async def dump() -> None:
-        sizes.extend([len(chunk) async for chunk in await service.inspector.dump(redact=True)])
+        sizes.extend([len(chunk) async for chunk in await inspector_of(service).dump(redact=True)])
 
     seconds, longest = await timed(dump())
     await service.stop()

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Iterator
 
 import uvloop
 
-from benchmarks.driving import service_of
+from benchmarks.driving import inspector_of, service_of
 from benchmarks.measure import Figure
 from benchmarks.worlds import SCHEME, pods, runs
 from berth_server.api import paging
@@ -26,7 +26,7 @@ async def _measure() -> list[Figure]:
     store.load([*pods(PODS), *runs(RUNS)])
     service = service_of(store)
     await service.start()
-    inspector, last = service.inspector, paging.encode("pending/", str(RUNS - 10))
+    inspector, last = inspector_of(service), paging.encode("pending/", str(RUNS - 10))
     calls = {
         "ListRuns, first page": inspector.list_items(
             kind="Run", namespace="", phases=(), page_size=1000, page_token=""

@@ -98,7 +98,7 @@ class _Paged(EmbeddedStore):
 
 
 async def _read(world: _World, pages: Mapping[str, IO[bytes]]) -> dict[str, float]:
-    ingest = service_of(_Paged(world.scheme, pages), world.kinds).core.ingest
+    ingest = service_of(_Paged(world.scheme, pages), world.kinds).ingest
     with reading_much():
         seconds, first = await timed(ingest.start())
     mib = _most_resident() / 1024

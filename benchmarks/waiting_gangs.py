@@ -49,7 +49,7 @@ async def _measure(gangs: list[Json]) -> float:
             await harness.service.group_sweeper.sweep()
     took = time.process_time() - began
     gc.unfreeze()
-    assert len(harness.core.queue) == (GANGS if gangs else 0)
+    assert len(harness.service.queue) == (GANGS if gangs else 0)
     assert not gangs or harness.service.work.ended > GANGS, "no gang was woken"
     return took / (PODS / PACE)
 

@@ -65,7 +65,7 @@ async def _followed() -> float:
             port = int(await server.stdout.readline())
             async with serving(_kubeconfig(folder, port)) as berth:
                 await asyncio.sleep(SETTLE_SECONDS)
-                view = berth.core.ingest.views["Pod"]
+                view = berth.service.ingest.views["Pod"]
                 cpu, began, version = time.process_time(), time.monotonic(), view.version
                 await asyncio.sleep(MEASURED_SECONDS)
                 cpu, took, events = time.process_time() - cpu, time.monotonic() - began, view.version - version
@@ -117,11 +117,11 @@ def _beating_nodes(stamp: datetime, version: int) -> Iterator[Json]:
 
 
 def _feed(service: PlacementService, decoder: Decoder, kind: str, stream: list[bytes]) -> None:
-    splitter, ingest = LineSplitter(), service.core.ingest
+    splitter, ingest = LineSplitter(), service.ingest
     for chunk in stream:
         for line in splitter.feed(chunk):
             ingest.apply(event_of(kind, line, decoder))
-        service.core.reader.run_due_timers()
+        service.run_due_timers()
 
 
 def _stream(event: str, objects: Iterator[Json]) -> list[bytes]:

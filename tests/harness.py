@@ -15,10 +15,12 @@ from berth_server.api import results
 from berth_server.api.ports import EventType, ObjectRef, WatchEvent
 from berth_server.api.requests import BindRequest, ExistingItem, PlanRequest, ReserveRequest
 from berth_server.app.dump_records import RECORDS
+from berth_server.config.file import Config
 from berth_server.driver.loop import OWNER, Driver
 from berth_server.framework.engine import Engine
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import Profile, build
+from berth_server.inspection.inspector import Inspector
 from berth_server.kinds.run.objects import RUNTIMED_READY
 from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.kube.memory.mergepatch import merge_patch
@@ -101,13 +103,12 @@ class Harness:
                 metrics=self.metrics,
                 log=self.log,
                 jitter=lambda: 0.0,
-                identity=Replica("test", leader=leader),
-                dump_records=RECORDS,
+                replica=Replica("test", leader=leader),
                 standing_at=self.standing_at,
                 tracer=tracer or NoTracer(),
             )
         )
-        self.core = self.service.core
+        self.inspector = Inspector(self.service, Config(), None, RECORDS)
         self.driver = Driver(self.service, self.log)
         self.seen: dict[str, dict[Named, Resource]] = {kind: {} for kind in kinds.followed}
         self._told: dict[str, int] = {}
@@ -116,7 +117,7 @@ class Harness:
         """Read the whole cluster, as the service does, but follow nothing."""
         for kind in self.kinds.followed:
             await self.relist(kind)
-        self._time = asyncio.create_task(self.core.time.keep(), name="time")
+        self._time = asyncio.create_task(self.service.timers.keep(), name="time")
         return self
 
     # --- from the API to the view ------------------------------------------------------------------------------
@@ -138,7 +139,7 @@ class Harness:
         for event in events[:count]:
             self._told[event.kind] = event.version
             self._note(event)
-            self.core.ingest.apply(event)
+            self.service.ingest.apply(event)
         return len(events[:count])
 
     def skip(self, kind: str) -> None:
@@ -151,7 +152,7 @@ class Harness:
         listing = await listed(self.store, kind)
         self._told[kind] = listing.version
         self.seen[kind] = {(each.metadata.namespace, each.metadata.name): each for each in listing.resources}
-        self.core.ingest.replace(listing)
+        self.service.ingest.replace(listing)
 
     def _note(self, event: WatchEvent) -> None:
         assert event.resource is not None
@@ -214,7 +215,7 @@ class Harness:
     async def advance(self, seconds: float) -> None:
         """Let time pass by the clock alone; whatever happens, the product does, as it waits for time itself."""
         await self.clock.run_for(seconds)
-        late = [source for source in self.core.time._sources if source.next_due() <= self.clock.monotonic()]
+        late = [source for source in self.service.timers._sources if source.next_due() <= self.clock.monotonic()]
         assert not late, f"due, and not done: {late}"
 
     async def drive(self, *, steps: int = _MOST_STEPS) -> int:
@@ -233,7 +234,7 @@ class Harness:
 
     def item(self, name: str, namespace: str = "ns") -> Item:
         """Return a Run as the view has it."""
-        return self.core.state.items[self.core.state.item_uids["Run", namespace, name]]
+        return self.service.state.items[self.service.state.item_uids["Run", namespace, name]]
 
     def run(self, name: str, namespace: str = "ns") -> ExistingItem:
         """Name a Run as the view has it, with its UID."""
@@ -241,7 +242,7 @@ class Harness:
 
     def pod(self, name: str, namespace: str = "ns") -> CandidateRef:
         """Name a Runtime Pod as the view has it, with its UID."""
-        return CandidateRef(name, self.core.state.candidate_uids["Run", namespace, name])
+        return CandidateRef(name, self.service.state.candidate_uids["Run", namespace, name])
 
     def status(self, name: str, namespace: str = "ns") -> Json:
         """Return the status of a Run as the API has it."""
@@ -260,7 +261,7 @@ class Harness:
     @property
     def reservations(self) -> list[Reservation]:
         """All reservations, oldest first."""
-        return list(self.core.reservations)
+        return list(self.service.reservations)
 
     def metric(self, name: str, **labels: str) -> float:
         """Return the value of a series, 0 if there is none."""

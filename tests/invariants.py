@@ -59,17 +59,17 @@ def check_one(harness: Harness) -> None:
     """ONE: no item is assigned twice in one attempt, nor reserved twice, and each is counted once where it is."""
     twice = {key: count for key, count in harness.store.assigned.items() if count > 1}
     assert not twice, f"ONE: assigned more than once: {twice}"
-    core = harness.core
-    holds = {reservation.item.uid: reservation.candidate.uid for reservation in core.reservations}
-    assert len(holds) == len(core.reservations), "ONE: an item is reserved twice"
-    assert core.state.holds == holds
-    binding = [each for each in core.reservations if each.state is State.BINDING]
+    service = harness.service
+    holds = {reservation.item.uid: reservation.candidate.uid for reservation in service.reservations}
+    assert len(holds) == len(service.reservations), "ONE: an item is reserved twice"
+    assert service.state.holds == holds
+    binding = [each for each in service.reservations if each.state is State.BINDING]
     assert len(binding) <= len(harness.service._binder._writes), "LEAK: a reservation is BINDING without a write"
 
 
 def check_judged(harness: Harness) -> None:
     """What the filters took at this generation they still take: a bind rests on it without asking them again."""
-    state, reader = harness.core.state, harness.core.reader
+    state, reader = harness.service.state, harness.service.reader
     for reservation in harness.reservations:
         if reservation.judged == state.generation and reservation.state is State.HELD:
             cycle = reader.engine(reservation.profile, reservation.item.kind).cycle(
@@ -94,11 +94,11 @@ def check_rebuilt(harness: Harness, everything: Iterable[Seen]) -> None:
     state = ClusterState(harness.standing_at)
     for seen in everything:
         _tell(state, seen, harness)
-    for reservation in harness.core.reservations:
+    for reservation in harness.service.reservations:
         candidate = reservation.candidate
         item = state.items.get(reservation.item.uid, reservation.item)
         state.hold(item, candidate.uid, candidate.name if candidate.by_name else "")
-    grown, rebuilt = canonical(harness.core.state), canonical(state)
+    grown, rebuilt = canonical(harness.service.state), canonical(state)
     assert grown == rebuilt, f"SAME: {[key for key in grown if grown[key] != rebuilt[key]]}"
 
 
@@ -108,7 +108,7 @@ def _tell(state: ClusterState, seen: Seen, harness: Harness) -> None:
             state.put_item(seen)
         case Candidate():
             # While the clock runs, a pulse depends on when its heartbeat was first seen, which no object says.
-            pulse = harness.core.state.heartbeats._pulses.get(seen.uid) if harness.standing_at is None else None
+            pulse = harness.service.state.heartbeats._pulses.get(seen.uid) if harness.standing_at is None else None
             state.put_candidate(seen, monotonic=harness.clock.monotonic(), wall=harness.clock.wall(), pulse=pulse)
         case Related():
             state.put_related(seen)
@@ -143,41 +143,43 @@ def canonical(state: ClusterState) -> dict[str, Any]:
 
 def check_nothing_left(harness: Harness) -> None:
     """Whatever was kept for items that are gone is gone, too."""
-    core, service = harness.core, harness.service
+    service = harness.service
     left = {
-        "reservations": list(core.reservations),
-        "holds": core.state.holds,
-        "use": list(core.state.occupancy.ledger.candidates()),
-        "targets": core.state.occupancy.targets,
-        "attempts": list(core.attempts),
-        "keys": list(core.queue.rows()),
-        "events for attempts in flight": core.queue.inflight_events,
+        "reservations": list(service.reservations),
+        "holds": service.state.holds,
+        "use": list(service.state.occupancy.ledger.candidates()),
+        "targets": service.state.occupancy.targets,
+        "attempts": list(service.attempts),
+        "keys": list(service.queue.rows()),
+        "events for attempts in flight": service.queue.inflight_events,
         "writes": list(service._binder._writes),
         "slots of the writer": harness.writer._slots,
         "messages": [*service.reporter._wanted, *service.reporter._noted_at, *service.reporter._tasks],
-        "views to wait for": service.work.behind,
+        "views to wait for": service.handlers._stale,
     }
     assert not any(left.values()), f"LEAK: {[(name, value) for name, value in left.items() if value]}"
 
 
 def misses(harness: Harness) -> list[str]:
     """WAKE, when the queue is quiet: names of Runs that would fit now and that nobody is going to try."""
-    core = harness.core
-    now = core.clock.monotonic()
+    service = harness.service
+    now = service.clock.monotonic()
     found = []
-    for item in core.state.items.values():
-        if core.reservations.of_item(item.uid) is not None or not _eligible(harness, item):
+    for item in service.state.items.values():
+        if service.reservations.of_item(item.uid) is not None or not _eligible(harness, item):
             continue
-        state = core.queue.state_of(item.uid)
-        cycle = core.reader.new_cycle(item)
+        state = service.queue.state_of(item.uid)
+        cycle = service.reader.new_cycle(item)
         if (cycle.filter() == 0).any() and (state is None or state.name == "UNSCHEDULABLE"):
             found.append(f"{item.name} ({state}) at {now}")
     return found
 
 
 def _eligible(harness: Harness, item: Item) -> bool:
-    core = harness.core
-    return core.ineligibility(item) is None and not core.kind(item).caveats(item, core.state.view(item))
+    service = harness.service
+    return service.reader.ineligibility(item) is None and not service.reader.kind(item).caveats(
+        item, service.state.view(item)
+    )
 
 
 def _active(harness: Harness) -> Amounts:

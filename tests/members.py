@@ -74,7 +74,7 @@ class Pods:
 
     def placed(self, harness: Harness) -> dict[str, str]:
         """See Members."""
-        names = [each.name for each in harness.core.state.items.values() if each.kind == "Pod"]
+        names = [each.name for each in harness.service.state.items.values() if each.kind == "Pod"]
         found = {name: node_of(harness, name) for name in names}
         return {name: on for name, on in found.items() if on}
 

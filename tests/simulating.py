@@ -16,7 +16,7 @@ async def simulate(
     """Return the result of each step."""
     built = [each if isinstance(each, pb.SimulationStep) else whatif.step(each) for each in steps]
     question = simulate_question(pb.SimulateRequest(steps=built, changes=changes), deadline=deadline)
-    return list(simulate_response(await harness.service.inspector.simulate(question)).results)
+    return list(simulate_response(await harness.inspector.simulate(question)).results)
 
 
 def placements(result: pb.SimulationResult) -> dict[str, int]:
@@ -26,15 +26,15 @@ def placements(result: pb.SimulationResult) -> dict[str, int]:
 
 def observable(harness: Harness) -> dict[str, object]:
     """Return a copy of everything in which a side effect would show."""
-    core, state = harness.core, canonical(harness.core.state)
+    service, state = harness.service, canonical(harness.service.state)
     return {
         "targets": repr(state.pop("targets")),
         "state": {name: copy(value) for name, value in state.items()},
-        "groups": [(group, core.state.groups.members(group)) for group in core.state.groups],
-        "versions": (harness.api.version, core.state.generation),
+        "groups": [(group, service.state.groups.members(group)) for group in service.state.groups],
+        "versions": (harness.api.version, service.state.generation),
         "metrics": [sample.value for family in harness.metrics._registry.collect() for sample in family.samples],
-        "decisions": list(core.decisions),
-        "queue": list(core.queue.rows()),
+        "decisions": list(service.decisions),
+        "queue": list(service.queue.rows()),
         "reservations": repr(harness.reservations),
-        "cached classes": [list(engine.classes._classes) for engine in core.reader.engines_of("").values()],
+        "cached classes": [list(engine.classes._classes) for engine in service.reader.engines_of("").values()],
     }

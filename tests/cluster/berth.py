@@ -25,13 +25,13 @@ class Berth:
     def __init__(self, parts: Parts, driver: Driver, log: NullLog) -> None:
         self.parts = parts
         self.service = parts.service
-        self.core = parts.service.core
+        self.inspector = parts.inspector
         self.driver = driver
         self.log = log
 
     def metric(self, name: str, **labels: str) -> float:
         """Return the value of a series as Prometheus would scrape it after the next refresh."""
-        gauges.refresh(self.core, self.service.work)
+        gauges.refresh(self.service)
         return self._sample(name, **labels)
 
     def _sample(self, name: str, **labels: str) -> float:
@@ -47,7 +47,7 @@ class Berth:
 
         def rests() -> bool:
             counts = self.service.work.counts()
-            return not counts["active"] and not counts["in_flight"] and not len(self.core.reservations)
+            return not counts["active"] and not counts["in_flight"] and not len(self.service.reservations)
 
         await until(rests, "Berth rests")
 

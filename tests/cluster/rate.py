@@ -53,7 +53,7 @@ async def bare_rate(cluster: Cluster, runs: Sequence[JSON]) -> float:
 async def placing_rate(berth: Berth, count: int = RUNS) -> float:
     """Return how many Runs a second are placed, from the driver's start until nothing is left to try."""
     started = time.monotonic()
-    berth.core.reader.run_due_timers()
+    berth.service.run_due_timers()
     driving = asyncio.create_task(berth.driver.run())
 
     def is_done() -> bool:

@@ -69,15 +69,15 @@ async def test_a_crd_comes_and_goes(bare_cluster, tmp_path):
     """Each change is logged once, and the view stays fresh while the API is absent."""
     config = Config(groups=GroupsConfig("v1alpha2", "off"))
     async with admin(bare_cluster) as api, serving(bare_cluster.kubeconfig(), config=config) as berth:
-        views, namespace = berth.core.ingest.views, await api.new_namespace()
+        views, namespace = berth.service.ingest.views, await api.new_namespace()
         assert {kind for kind, view in views.items() if view.absent} == {"Run", "PersistentWorkspace", "PodGroup"}
         for _ in range(2):
             await asyncio.to_thread(install_released_crd, bare_cluster, tmp_path)
             await api.create(run_manifest(namespace, "a"))
-            await until(lambda: len(berth.core.state.items) == 1, "the Run is seen")
+            await until(lambda: len(berth.service.state.items) == 1, "the Run is seen")
             await api.send("DELETE", RUN_CRD)
             await until(lambda: views["Run"].absent is Absence.NOT_SERVED, "the API is gone")
-            assert not berth.core.state.items
+            assert not berth.service.state.items
         gone, back = (
             "runs.kruntimes.io v1alpha1 is not served: it counts as empty",
             "runs.kruntimes.io is available now",
@@ -85,7 +85,7 @@ async def test_a_crd_comes_and_goes(bare_cluster, tmp_path):
         lines = [line for line, _ in berth.log.lines]
         assert [line for line in lines if "runs.kruntimes.io" in line] == [gone, back, gone, back, gone]
         assert sum("persistentworkspaces" in line for line in lines) == 1
-        assert berth.core.ingest.age("PersistentWorkspace") < 30
+        assert berth.service.ingest.age("PersistentWorkspace") < 30
 
 
 async def test_unknown_outcomes_without_the_uid(bare_cluster, tmp_path):
@@ -122,7 +122,7 @@ async def test_optional_rights(bare_cluster):
         await create_node(api, "n1", "4")
         await create_pod(api, namespace, "plain", "1")
         async with serving(bare_cluster.kubeconfig("nobody"), config=SCHEDULING) as berth:
-            views = berth.core.ingest.views
+            views = berth.service.ingest.views
             assert (views["Run"].absent, views["Namespace"].absent) == (Absence.NOT_SERVED, Absence.FORBIDDEN)
             await until(lambda: berth.scheduled == 1, "the Pod is bound")
             await grant({"apiGroups": [""], "resources": ["namespaces"], "verbs": ["list", "watch"]})

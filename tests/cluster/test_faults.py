@@ -23,7 +23,7 @@ async def check_drained(tenant: Tenant, berth: Berth) -> None:
     """Every item is placed, none beyond capacity, and once they are deleted Berth has nothing left of them."""
 
     def left() -> bool:
-        return any(item.name.startswith("load-") for item in berth.core.state.items.values())
+        return any(item.name.startswith("load-") for item in berth.service.state.items.values())
 
     await tenant.caught_up()
     await until(lambda: not tenant.waiting and not left(), "every item was placed and is gone")
@@ -68,7 +68,7 @@ async def test_a_list_from_a_lagging_cache_frees_nothing(shared_cluster: Cluster
             await until(lambda: berth.scheduled == 1, "the slot is taken")
             await berth.quiet()
             dropped: list[object] = []
-            berth.core.ingest.subscribe(lambda change: dropped.append(None if change.after else change.before))
+            berth.service.ingest.subscribe(lambda change: dropped.append(None if change.after else change.before))
             proxy.on(lambda request: request.is_watch_of(plural), answering(200, EXPIRED))
             proxy.on(lambda request: request.is_list_of(plural), listing_as_of(before))
             proxy.on(lambda request: request.is_list_of(plural), passing)
@@ -122,19 +122,19 @@ async def test_a_right_is_taken_away(shared_cluster: Cluster, kind: str, lost: s
         async with tenant.loaded({kind: 15, other: 5}, backlog=9):
             await tenant.next_bind(kind)
             await tenant.api.send("PUT", f"{RBAC}/clusterroles/{name}", role(name, kept))
-            await until(lambda: bool(berth.core.breaker.reason()), "the brake engages")
-            brake = (await berth.service.inspector.server_info()).brake
+            await until(lambda: bool(berth.service.breaker.reason()), "the brake engages")
+            brake = (await berth.inspector.server_info()).brake
             assert "refused 20 binds" in brake
             assert f"check the rights on {lost}" in brake
             assert refusals(berth) < 20 + 9, "beyond the 20th, only those that were in flight"
             await tenant.next_bind(other)
-            await until(lambda: all(each.item.kind != kind for each in berth.core.reservations), "no write is left")
+            await until(lambda: all(each.item.kind != kind for each in berth.service.reservations), "no write is left")
 
             await tenant.api.send("PUT", f"{RBAC}/clusterroles/{name}", role(name, kept, lost))
-            given_back, refused = berth.core.clock.monotonic(), refusals(berth)
+            given_back, refused = berth.service.clock.monotonic(), refusals(berth)
             print(f"first {kind} bound {await tenant.next_bind(kind) - given_back:.1f} s after the right came back")
             # Counted in probes, so that a busy machine changes nothing. One may race with the authorizer's cache.
             assert (refusals(berth) - refused + 1) * breaker.PROBE_SECONDS <= 10
         await check_drained(tenant, berth)
-        assert not (await berth.service.inspector.server_info()).brake
+        assert not (await berth.inspector.server_info()).brake
         assert [said["reason"] for line, said in berth.log.lines if line == "the driver stops taking keys"] == [brake]

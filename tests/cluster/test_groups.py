@@ -55,7 +55,7 @@ async def create_member(api: Api, namespace: str, name: str, group: str) -> int:
 
 async def ask(berth: Berth, namespace: str, version: int = 0) -> PlanGroupResult:
     """Ask about the root, once the Pod of that version is seen."""
-    assert await berth.core.ingest.wait_for("Pod", version, berth.core.clock.monotonic() + 30)
+    assert await berth.service.ingest.wait_for("Pod", version, berth.service.clock.monotonic() + 30)
     return await berth.service.plan_group(PlanGroupRequest(GroupRef("CompositePodGroup", namespace, "training")))
 
 
@@ -64,7 +64,7 @@ async def check_placed(cluster: Cluster, api: Api, namespace: str) -> None:
     async with serving(cluster.kubeconfig(), config=PLACING) as berth:
 
         def reasons() -> list[str]:
-            groups = [group for group in berth.core.state.groups if group.namespace == namespace]
+            groups = [group for group in berth.service.state.groups if group.namespace == namespace]
             return sorted(each.reason for group in groups for each in read_conditions(group.conditions).values())
 
         await until(lambda: reasons() == 3 * ["Satisfied"] + 3 * ["Scheduled"], "all groups are scheduled")

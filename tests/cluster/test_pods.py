@@ -89,7 +89,7 @@ async def test_places_pods(shared_cluster: Cluster) -> None:
                 await api.delete(ObjectRef("Pod", namespace, "a"))
                 await api.patch("Node", "", "pods-1", {"status": {"allocatable": {"cpu": "4"}}})
                 await _until_condition(api, namespace, "big", "True")
-                await until(lambda: not len(berth.core.reservations), "nothing is reserved")
+                await until(lambda: not len(berth.service.reservations), "nothing is reserved")
         finally:
             await api.clear(namespace)
             await api.delete(ObjectRef("Node", "", "pods-1"))

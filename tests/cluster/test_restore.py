@@ -39,16 +39,18 @@ async def test_an_etcd_that_is_restored(new_cluster: Callable[[], Cluster]) -> N
         await until(lambda: berth.scheduled == 5, "five are placed")
         await succeed(here.api, await here.api.get("Run", here.namespace, "ended"))
         await here.api.send("DELETE", path_of("Run", here.namespace, "deleted"))
-        await until(lambda: len(berth.core.state.items) == 4, "one is gone")
+        await until(lambda: len(berth.service.state.items) == 4, "one is gone")
         await berth.quiet()
-        seen = berth.core.ingest.views["Run"].version
+        seen = berth.service.ingest.views["Run"].version
         cluster.restore()
         await rest()
         assert cluster.revision() < seen
         names = {"ended", "deleted", "same"}
-        await until(lambda: {item.name for item in berth.core.state.items.values()} == names, "the view is the backup")
+        await until(
+            lambda: {item.name for item in berth.service.state.items.values()} == names, "the view is the backup"
+        )
         await here.same(berth)
-        assert all(item.assigned_uid for item in berth.core.state.items.values())
+        assert all(item.assigned_uid for item in berth.service.state.items.values())
         assert len([line for line, _ in berth.log.lines if "after a restore" in line]) == 1
         await here.create("new")
         await until(lambda: berth.scheduled == 6, "what is new is placed")

@@ -63,13 +63,13 @@ async def test_rights_that_lack(shared_cluster: Cluster) -> None:
         await until(lambda: bool(said(berth, forbidden)), "it says so")
         await asyncio.sleep(1)
         assert len(said(berth, forbidden)) == 1
-        assert not berth.core.ingest.synced
+        assert not berth.service.ingest.synced
         await api.send("POST", bindings, binding)
         try:
             await asyncio.wait_for(started, 60)
         finally:
             await api.send("DELETE", f"{bindings}/nobody")
-        assert berth.core.ingest.synced
+        assert berth.service.ingest.synced
 
 
 async def test_a_server_that_is_not_trusted(
@@ -90,12 +90,12 @@ async def test_a_server_that_is_not_trusted(
         await until(lambda: bool(said(berth, line)), "it says so")
         await asyncio.sleep(1)
         assert said(berth, "certificate") == [line]
-        assert not berth.core.ingest.synced
+        assert not berth.service.ingest.synced
         authority.write_bytes(shared_cluster.certificate.read_bytes())
         await asyncio.wait_for(started, 60)
         namespace = await api.new_namespace()
         created = await api.create(run_manifest(namespace, "a"))
-        await until(lambda: created["metadata"]["uid"] in berth.core.state.items, "the Run is seen")
+        await until(lambda: created["metadata"]["uid"] in berth.service.state.items, "the Run is seen")
         await api.clear(namespace)
 
 
@@ -107,13 +107,13 @@ async def test_a_required_kind_that_is_not_there_yet(bare_cluster: Cluster) -> N
         await until(lambda: bool(said(berth, line)), "it says so")
         await asyncio.sleep(1)
         assert said(berth, "runs.kruntimes.io") == [line]
-        assert not berth.core.ingest.synced
+        assert not berth.service.ingest.synced
         install(bare_cluster, CRDS / "runs.yaml")
         await asyncio.wait_for(started, 60)
-        assert berth.core.ingest.synced
+        assert berth.service.ingest.synced
         namespace = await api.new_namespace()
         created = await api.create(run_manifest(namespace, "a"))
-        await until(lambda: created["metadata"]["uid"] in berth.core.state.items, "the Run is seen")
+        await until(lambda: created["metadata"]["uid"] in berth.service.state.items, "the Run is seen")
 
 
 async def test_lists_come_in_pages(shared_cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -149,7 +149,7 @@ async def test_of_nodes_only_the_metadata_is_asked_for(shared_cluster: Cluster) 
         proxy.on(lambda request: "/nodes?" in request.target, passing, times=2)
         async with serving(shared_cluster.kubeconfig(server=proxy.url)) as berth:
             version = int((await api.create(node))["metadata"]["resourceVersion"])
-            await until(lambda: berth.core.ingest.views["Node"].version >= version, "the Node is seen")
+            await until(lambda: berth.service.ingest.views["Node"].version >= version, "the Node is seen")
         assert [b"as=PartialObjectMetadata" in request.head for request in proxy.seen] == [True, True]
         async with Connection(Source(str(shared_cluster.kubeconfig())), "berth-tests") as connection:
             (found,) = (await listed(WritableKubernetesStore(connection), "Node")).resources

@@ -65,13 +65,13 @@ async def test_a_hold_ends_at_its_moment(shared_cluster: Cluster) -> None:
             held = await planned(here, berth, "a", hold=1.0)
             assert isinstance(held, results.Reserved)
             assert isinstance(await planned(here, berth, "b"), results.Unschedulable)
-            (reservation,) = berth.core.reservations
-            await until(lambda: berth.core.clock.monotonic() >= reservation.held_until, "the hold is over")
+            (reservation,) = berth.service.reservations
+            await until(lambda: berth.service.clock.monotonic() >= reservation.held_until, "the hold is over")
             assert isinstance(await planned(here, berth, "b"), results.Reserved)
             with pytest.raises(PlacementError) as caught:
                 await berth.service.bind(BindRequest(held.reservation.id, OWNER))
             assert caught.value.reason is Reason.UNKNOWN_RESERVATION
-            assert [each.item.name for each in berth.core.reservations] == ["b"]
+            assert [each.item.name for each in berth.service.reservations] == ["b"]
 
 
 async def test_who_waits_for_a_hold_is_woken_by_its_end(shared_cluster: Cluster) -> None:
@@ -153,7 +153,7 @@ async def test_one_run_that_is_refused_for_ever(shared_cluster: Cluster) -> None
             await until(lambda: berth.scheduled == 10, "the younger ones are placed")
             await until_says(here, "bad", "the API server refuses the assignment: 422 Invalid")
             await until_event(here, "bad", "not this one")
-            assert not berth.core.breaker.reason()
+            assert not berth.service.breaker.reason()
             driving.cancel()
             await asyncio.gather(driving, return_exceptions=True)
 

@@ -68,7 +68,7 @@ class World:
         }
 
         def believed() -> dict[tuple[str, int], str]:
-            items = berth.core.state.items.values()
+            items = berth.service.state.items.values()
             return {(each.uid, each.version): each.assigned_uid for each in items if each.namespace == self.namespace}
 
         await until(lambda: believed() == want, "the view is the API server's")
@@ -125,7 +125,7 @@ async def test_a_watch_that_is_cut(shared_cluster: Cluster) -> None:
 async def test_a_watch_that_goes_silent(shared_cluster: Cluster) -> None:
     """The age rises while nothing comes; a watch that is silent for too long is given up, and the age falls."""
     async with watching(shared_cluster) as (here, berth):
-        store = berth.core.store
+        store = berth.service.api.store
         assert isinstance(store, KubernetesStore)
         # The watch that is open keeps the time it was opened with: the next one is the one to go silent.
         store._informers["Run"]._silence = 3.0
@@ -196,7 +196,7 @@ async def test_gone(shared_cluster: Cluster, code: int, body: JSON) -> None:
         await here.api.send("DELETE", path_of("Run", here.namespace, "b"))
         await here.create("b", "c")
         release.set()
-        await until(lambda: b["metadata"]["uid"] not in berth.core.state.items, "the old b is gone")
+        await until(lambda: b["metadata"]["uid"] not in berth.service.state.items, "the old b is gone")
         await here.check(berth, 4)
         assert restarts(berth, "gone") == 1
 
@@ -211,13 +211,13 @@ async def test_a_run_nested_too_deeply(shared_cluster: Cluster) -> None:
         body = msgspec.json.encode(raw).replace(b'"labelSelector":{}', b'"labelSelector":' + nested)
         answer = await here.api.connection.request("POST", path_of("Run", here.namespace), body=body)
         assert answer.code == 201
-        view = berth.core.ingest.views["Run"]
+        view = berth.service.ingest.views["Run"]
         await until(lambda: view.undecodable == 1, "the deep one is told of")
         await here.create("c")
         await until(lambda: berth.scheduled == 3, "c is placed as a and b were")
         async with serving(shared_cluster.kubeconfig(), driven=False) as another:
-            assert another.core.ingest.views["Run"].undecodable == 1
-            assert len(another.core.state.items) == len(berth.core.state.items)
+            assert another.service.ingest.views["Run"].undecodable == 1
+            assert len(another.service.state.items) == len(berth.service.state.items)
         await here.api.send("DELETE", path_of("Run", here.namespace, "deep"))
         await until(lambda: not view.undecodable, "the deep one is gone")
 
@@ -229,7 +229,7 @@ async def test_objects_that_cannot_be_decoded(shared_cluster: Cluster) -> None:
         await until(lambda: berth.scheduled == 4, "all are placed")
         await berth.quiet()
         a, b, c, d = [await here.api.get("Run", here.namespace, name) for name in "abcd"]
-        view, items = berth.core.ingest.views["Run"], berth.core.state.items
+        view, items = berth.service.ingest.views["Run"], berth.service.state.items
         runs_watch(here.proxy).rewrite = breaking_objects
         await here.api.send("DELETE", path_of("Run", here.namespace, "a"))
         await until(lambda: a["metadata"]["uid"] not in items, "a is gone")

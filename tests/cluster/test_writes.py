@@ -55,7 +55,7 @@ class World:
         """Wait until Berth has found no room for an item."""
 
         def waits() -> bool:
-            shown = (shown_row(berth.core, row) for row in berth.core.queue.rows())
+            shown = (shown_row(berth.service.reader, row) for row in berth.service.queue.rows())
             rows = (row for row in shown if (row.namespace, row.name) == (self.namespace, name))
             return any({"InsufficientCapacity", "TooManyPods"} & set(row.reasons) for row in rows)
 
@@ -141,7 +141,7 @@ async def test_a_write_that_lands_before_the_fence(shared_cluster: Cluster, kind
         created = await here.create("a")
         async with here.serving() as berth:
             await fenced.reached()
-            assert [each.state for each in berth.core.reservations] == [State.UNCONFIRMED]
+            assert [each.state for each in berth.service.reservations] == [State.UNCONFIRMED]
             assert await here.get("a") == created
             await here.create("b")
             await here.until_waits(berth, "b")

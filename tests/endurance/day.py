@@ -116,7 +116,7 @@ class Day:
             while True:
                 await rest()
                 await service.drain()
-                counts, views = service.work.counts(), service.core.ingest.views
+                counts, views = service.work.counts(), service.ingest.views
                 behind = any(views[kind].version < version for kind, version in self.churn.versions.items())
                 if not behind and not counts["active"] and not counts["in_flight"]:
                     return
@@ -137,15 +137,15 @@ async def day_on(cluster: Cluster | Path, seed: int) -> AsyncIterator[Day]:
     service = parts.service
     async with AsyncExitStack() as stack:
         if isinstance(cluster, Path):
-            assert isinstance(service.core.store, EmbeddedStore)
-            churn = Churn(EmbeddedWrites(service.core.store), seed)
+            assert isinstance(service.api.store, EmbeddedStore)
+            churn = Churn(EmbeddedWrites(service.api.store), seed)
         else:
             assert parts.connection is not None
             await stack.enter_async_context(parts.connection)
             churn = Churn(ApiWrites(await stack.enter_async_context(admin(cluster))), seed)
         exposition = serve_metrics(parts.registry, "127.0.0.1", 0)
         stack.callback(exposition.close)
-        server = build_server([TcpAddress("127.0.0.1", 0)], service, service.inspector, parts.metrics, audit=log)
+        server = build_server([TcpAddress("127.0.0.1", 0)], service, parts.inspector, parts.metrics, audit=log)
         await server.start()
         stack.push_async_callback(server.stop, 0)
         await service.start()

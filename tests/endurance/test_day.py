@@ -24,10 +24,10 @@ async def test_nothing_is_kept_of_what_is_gone(tmp_path: Path) -> None:
             for _ in range(12):
                 await day.minute()
                 samples.append(await day.sample())
-            day.parts.service.core.state.journal.clear()  # bounded, and meant to keep the past
+            day.parts.service.state.journal.clear()  # bounded, and meant to keep the past
             alive = sum(type(each) is Item for each in gc.get_objects())
             assert day.assigned > 1800
-            assert 0 <= alive - len(day.parts.service.core.state.items) < 100
+            assert 0 <= alive - len(day.parts.service.state.items) < 100
     finally:
         gc.enable()
         gc.unfreeze()

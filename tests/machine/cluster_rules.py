@@ -49,7 +49,7 @@ class ClusterRules:
     def items(self) -> list[Json]:
         """Return the items. Those with a reservation are listed three times: most races concern them."""
         items = list(self.world.cluster.now(self.world.kind.items).values())
-        return items + 2 * [each for each in items if each["metadata"]["uid"] in self.world.replica.core.state.holds]
+        return items + 2 * [each for each in items if each["metadata"]["uid"] in self.world.replica.service.state.holds]
 
     def candidates(self) -> Iterable[Json]:
         """Return the candidates."""

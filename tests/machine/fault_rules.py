@@ -35,7 +35,7 @@ class FaultRules:
 
     def has_attempts(self) -> bool:
         """Whether the driver has taken keys from the queue."""
-        return bool(self.world.replica.core.attempts)
+        return bool(self.world.replica.service.attempts)
 
     def resource(self, watch: str) -> str:
         """Return the resource that `items` or `candidates` stands for; any other name as it is."""
@@ -159,7 +159,7 @@ class FaultRules:
     def disconnect_driver(self) -> None:
         """The driver's stream breaks, which ends its attempts. Calls that it had sent still arrive."""
         replica = self.world.replica
-        replica.service.abandon([attempt.id for attempt in replica.core.attempts])
+        replica.service.abandon([attempt.id for attempt in replica.service.attempts])
 
     @rule(behind=sampled_from((0, 3, 10)), steps=integers(0, 2))
     def lose_leadership(self, behind: int, steps: int) -> None:

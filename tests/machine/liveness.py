@@ -40,17 +40,17 @@ def check_empty(world: World) -> None:
 
 def _unfinished(replica: Replica) -> Iterator[str]:
     """Yield the violations that this state would be if it lasted, the cheapest check first."""
-    core, kind = replica.core, replica.kind
+    service, kind = replica.service, replica.kind
     for resource in kind.kinds.followed:
         if replica.view(resource) is not replica.cluster.now(resource):
             yield f"SAME: the view of {resource} does not catch up"
     if not replica.leads:
         yield "WAKE: the standby never leads"
-    for reservation in core.reservations:
+    for reservation in service.reservations:
         yield f"LEAK: {reservation.item.uid} stays {reservation.state.name}"
-    for attempt in core.attempts:
+    for attempt in service.attempts:
         yield f"LEAK: the attempt of {attempt.uid} never ends"
-    if core.queue.inflight_events:
+    if service.queue.inflight_events:
         yield "LEAK: the log of events for attempts in flight is not empty"
     for task in replica.tasks():
         yield f"LEAK: the task {task!r} never ends"
@@ -58,6 +58,6 @@ def _unfinished(replica: Replica) -> Iterator[str]:
         if item["spec"].get("cancelRequested") and item["status"]["phase"] == "Pending":
             yield f"WAKE: {uid_of(item)} is never cancelled"
         if is_waiting(kind, item) and not kind.group(item) and replica.judge(item, all_fresh=True).feasible:
-            yield f"WAKE: {uid_of(item)} fits and stays {core.queue.state_of(uid_of(item))}"
+            yield f"WAKE: {uid_of(item)} fits and stays {service.queue.state_of(uid_of(item))}"
     for name in placeable_trees(replica):
         yield f"WAKE: the group {name} fits and is not placed"

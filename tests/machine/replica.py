@@ -71,18 +71,18 @@ class Replica(Harness):
         self.log.exception = self._bug  # type: ignore[method-assign]
         self._permanent = {
             loop.spawn(self._serve(), "serve"),
-            loop.spawn(self.core.time.keep(), "time"),
+            loop.spawn(self.service.timers.keep(), "time"),
             loop.spawn(self.service.settler.run(), "settler"),
         }
 
     @property
     def leads(self) -> bool:
         """Whether it has passed the promotion barrier."""
-        return self.core.reader.identity.leader
+        return self.service.reader.replica.leader
 
     def tasks(self) -> list[str]:
         """Return the names of the tasks that an idle server does not have."""
-        tasks = asyncio.all_tasks(self.loop).difference(self._permanent, self.core.ingest._tasks)
+        tasks = asyncio.all_tasks(self.loop).difference(self._permanent, self.service.ingest._tasks)
         return sorted(task.get_name() for task in tasks)
 
     async def upkeep(self) -> None:
@@ -94,7 +94,7 @@ class Replica(Harness):
 
     def view(self, resource: str) -> Snapshot:
         """Return the cluster's objects at the version that the server says it has reached."""
-        return self.cluster.at(resource, self.core.ingest.views[resource].version)
+        return self.cluster.at(resource, self.service.ingest.views[resource].version)
 
     def candidates(self) -> dict[str, Json]:
         """Return the candidates in view, by seat. A Pod without a runtime is none."""
@@ -124,7 +124,7 @@ class Replica(Harness):
         return self.kind.judge(item, list(self.view(self.kind.items).values()), candidates, self.reserved())
 
     def _restamped(self, candidate: Json, *, is_fresh: bool) -> Json:
-        is_fresh = is_fresh or self.core.state.heartbeats.pulse(uid_of(candidate)) is Pulse.FRESH
+        is_fresh = is_fresh or self.service.state.heartbeats.pulse(uid_of(candidate)) is Pulse.FRESH
         return candidate | {"status": candidate["status"] | {"conditions": _FRESH if is_fresh else []}}
 
     # --- the process ----------------------------------------------------------------------------------------------
@@ -136,9 +136,9 @@ class Replica(Harness):
         # The fence: the API server has timed out every write of the old leader before its lease can be taken.
         self.network.late.clear()
         elector: Any = SimpleNamespace()
-        candidacy = Candidacy(elector, self.core.reader.identity, self._newest, self.clock, self.log)
+        candidacy = Candidacy(elector, self.service.reader.replica, self._newest, self.clock, self.log)
         candidacy._leads.set()
-        await candidacy._promote(self.core, self.driver.run)
+        await candidacy._promote(self.service, self.driver.run)
 
     async def _newest(self, kind: str) -> int:
         return self.cluster.revisions[kind][-1].version

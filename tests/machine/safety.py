@@ -32,14 +32,14 @@ class Safety:
         self._judged_at: dict[str, int] = {}
         self._group_holds: dict[str, list[Reservation]] = {}
         """UID of a root -> its last hold, until the binds begin."""
-        reservations = replica.core.reservations
+        reservations = replica.service.reservations
         self._after(reservations, "hold", lambda held, *_: self._held(held))
         self._after(reservations, "hold_all", lambda held, *_: self._held_all(held))
         self._after(reservations, "commit", lambda _, root, *__: check_gang(replica, self._group_holds.pop(root)))
         self._after(reservations, "send", lambda _, sent, *__: self._sent(sent))
         self._after(reservations, "_ended", lambda _, ended, end: self._ended(ended, end))
-        self._apply = replica.core.ingest.apply
-        replica.core.ingest.apply = self._apply_checked  # type: ignore[method-assign]
+        self._apply = replica.service.ingest.apply
+        replica.service.ingest.apply = self._apply_checked  # type: ignore[method-assign]
 
     def _after(self, owner: object, method: str, check: Callable[..., None]) -> None:
         """Call `check` with the result and the positional arguments of every call of a method."""
@@ -67,9 +67,9 @@ class Safety:
             self._check_counted()
             self._check_sleepers()
         for root, held in self._group_holds.items():
-            left = sum(replica.core.reservations.get(each.id) is not None for each in held)
+            left = sum(replica.service.reservations.get(each.id) is not None for each in held)
             assert left in {0, len(held)}, f"GANG: {root} keeps {left} of {len(held)} reservations"
-        now, state = replica.clock.monotonic(), replica.core.state
+        now, state = replica.clock.monotonic(), replica.service.state
         expired = [each.item.uid for each in replica.reservations if each.state is State.HELD and each.held_until < now]
         assert not expired, f"LEAK: expired holds: {expired}"
         if state.generation != self._rebuilt_at:
@@ -82,14 +82,14 @@ class Safety:
 
     def _check_sleepers(self) -> None:
         """WAKE: no item waits for a cure that it already has. By the end of the faults another event may hide that."""
-        core = self._replica.core
-        moment = core.state.generation, self._replica.service.work.ended
+        service = self._replica.service
+        moment = service.state.generation, self._replica.service.work.ended
         if moment == self._swept_at:
             return
         self._swept_at = moment
-        for item in filter(None, map(core.state.items.get, core.queue.unschedulable())):
-            if item.uid not in core.state.holds and core.ineligibility(item) is None:
-                rejections = core.reader.engine("", item.kind).cycle(item, core.state.view(item)).filter()
+        for item in filter(None, map(service.state.items.get, service.queue.unschedulable())):
+            if item.uid not in service.state.holds and service.reader.ineligibility(item) is None:
+                rejections = service.reader.engine("", item.kind).cycle(item, service.state.view(item)).filter()
                 assert rejections.all(), f"WAKE: {item.uid} fits and waits for an event"
 
     def _check_writes(self) -> None:
@@ -112,7 +112,7 @@ class Safety:
 
     def _check_view(self) -> None:
         """SAME: the state has exactly the objects that the cluster had at the version of the view."""
-        replica, state = self._replica, self._replica.core.state
+        replica, state = self._replica, self._replica.service.state
         items = replica.view(self._kind.items).values()
         groups = (*replica.view("PodGroup").values(), *replica.view("CompositePodGroup").values())
         want = {(uid_of(each), version_of(each)) for each in (*items, *replica.candidates().values(), *groups)}
@@ -125,14 +125,14 @@ class Safety:
         replica, kind = self._replica, self._kind
         use = self._use([*self._seated(replica.view(kind.items).values()), *replica.reserved()])
         for seat, candidate in replica.candidates().items():
-            counted = replica.core.state.occupancy.ledger.use(uid_of(candidate))
+            counted = replica.service.state.occupancy.ledger.use(uid_of(candidate))
             for resource in kind.capacity(candidate):
                 got, want = counted.get(resource, 0), use[seat][resource]
                 assert got == want, f"ONE: {got} {resource} counted on {seat}, not {want}"
 
     def _check_counted(self) -> None:
         """CAP: the leader counts all that is assigned or may still become so. Else it could give that room away."""
-        candidates, ledger = self._replica.candidates(), self._replica.core.state.occupancy.ledger
+        candidates, ledger = self._replica.candidates(), self._replica.service.state.occupancy.ledger
         for item, seat in self._committed():
             is_counted = seat not in candidates or ledger.own(uid_of(candidates[seat]), uid_of(item))
             assert is_counted, f"CAP: {uid_of(item)} is on {seat} or may land there, and is not counted"
@@ -162,7 +162,7 @@ class Safety:
         choice = self._replica.judge(item)
         want = choice.best if reservation.owner == OWNER and not self._kind.group(item) else choice.feasible
         assert name in want, f"FIT: {uid_of(item)} is reserved on {name}, the oracle says {sorted(want)}"
-        self._judged_at[reservation.id] = self._replica.core.state.generation
+        self._judged_at[reservation.id] = self._replica.service.state.generation
 
     def _held_all(self, held: list[Reservation]) -> None:
         self._coverage["trees of groups reserved"] += 1
@@ -173,7 +173,7 @@ class Safety:
         item, name = self._check_room(reservation), reservation.candidate.name
         attempt = item["status"].get("attempt", 1)
         assert attempt == reservation.item.attempt, f"ONE: {uid_of(item)} was reserved before attempt {attempt}"
-        if self._judged_at.get(reservation.id) != self._replica.core.state.generation:
+        if self._judged_at.get(reservation.id) != self._replica.service.state.generation:
             assert name in self._replica.judge(item).feasible, f"FIT: {uid_of(item)} no longer fits {name}"
 
     def _check_room(self, reservation: Reservation) -> Json:
@@ -196,13 +196,17 @@ class Safety:
 
     def _apply_checked(self, event: WatchEvent) -> None:
         """IDLE: the echo of the server's own message does not wake an item that waits for room."""
-        replica, queue = self._replica, self._replica.core.queue
+        replica, queue = self._replica, self._replica.service.queue
         _, written = replica.network.changes.get(event.version, (None, None))
         uid = (
             uid_of(written)
             if written and written["kind"] == self._kind.items and is_waiting(self._kind, written)
             else ""
         )
-        sleeps = queue.waits_for_event(uid) and uid not in replica.core.state.holds and not replica.service.work.behind
+        sleeps = (
+            queue.waits_for_event(uid)
+            and uid not in replica.service.state.holds
+            and not replica.service.handlers._stale
+        )
         self._apply(event)
         assert not sleeps or queue.waits_for_event(uid), f"IDLE: its own message woke {uid}"

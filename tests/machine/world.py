@@ -113,7 +113,7 @@ class World:
         self.replace_client()
 
     def _kill_replica(self) -> None:
-        self.replica.core.reader.identity.leader = False
+        self.replica.service.reader.replica.leader = False
         self.loop.cancel_all()
 
     def _keep_beating(self) -> None:

@@ -12,7 +12,6 @@ from berth_server.framework.profile import build
 from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader, Replica
-from berth_server.placement.context.timekeeper import Timekeeper
 from berth_server.state.cluster import ClusterState
 from tests.builders import KINDS
 from tests.fakes.clock import FakeClock
@@ -45,4 +44,4 @@ def reader_of(world: World, kinds: Iterable[str] = tuple(KINDS.followed)) -> Rea
         state.hold(state.items[reservation.run_uid], reservation.pod_uid)
     choices = [PluginConfig("WorkspacePlacement", arguments={"unbound": world.unbound})]
     engines = {"default": {"Run": Engine(build("default", choices, PLUGINS))}}
-    return Reader(ingest, Timekeeper(clock), KINDS, engines, clock, Replica("test"))
+    return Reader(ingest, KINDS, engines, clock, Replica("test"))

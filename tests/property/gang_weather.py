@@ -37,8 +37,8 @@ class GangWeather:
         things += [composite("root", rng.randrange(1, 3), key=rng.choice(("", RACK)))] if rng.random() < 0.7 else []
         things += [self._member() for _ in range(rng.randrange(9))]
         self.harness = await stage(*things, held=True)
-        self._hold_all = self.harness.core.reservations.hold_all
-        self.harness.core.reservations.hold_all = self._judged  # type: ignore[method-assign]
+        self._hold_all = self.harness.service.reservations.hold_all
+        self.harness.service.reservations.hold_all = self._judged  # type: ignore[method-assign]
         return self.harness
 
     # --- GANG -----------------------------------------------------------------------------------------------------
@@ -48,7 +48,7 @@ class GangWeather:
     ) -> list[Reservation]:
         held = self._hold_all(seats, terms, earlier)
         self.decisions += 1
-        state = self.harness.core.state
+        state = self.harness.service.state
         root = state.groups.by_uid(terms.group)
         assert not root.parent
         assert self._has_enough(root), f"GANG: {root.title} got {len(held)} places, and has too few"
@@ -56,14 +56,14 @@ class GangWeather:
         return held
 
     def _has_enough(self, group: Group) -> bool:
-        state = self.harness.core.state
+        state = self.harness.service.state
         if group.kind == POD_GROUP:
             return len(self._seats(group)) >= group.minimum
         return sum(map(self._has_enough, state.groups.children(group))) >= group.minimum
 
     def _check_domain(self, group: Group) -> None:
         """Whoever was placed now is in one domain with all others of its group."""
-        state = self.harness.core.state
+        state = self.harness.service.state
         for child in state.groups.children(group):
             self._check_domain(child)
         there = self._seats(group)
@@ -73,7 +73,7 @@ class GangWeather:
             assert found != {None}
 
     def _seats(self, group: Group) -> list[tuple[str, str]]:
-        state = self.harness.core.state
+        state = self.harness.service.state
         if group.kind != POD_GROUP:
             return [seat for child in state.groups.children(group) for seat in self._seats(child)]
         found = ((uid, seat_of(state, state.items[uid])) for uid in state.groups.members(group))
@@ -89,7 +89,7 @@ class GangWeather:
 
     async def _blow(self) -> None:
         rng, harness, kind = self._rng, self.harness, self._members.kind
-        items = [item for item in harness.core.state.items.values() if item.kind == kind]
+        items = [item for item in harness.service.state.items.values() if item.kind == kind]
         match rng.choice(("member", "member", "member", "gone", "claim", "end", "place", "label", "regroup", "lower")):
             case "member":
                 harness.put(self._member())

@@ -82,7 +82,7 @@ class Model:
         for kind in ("Run", "Pod"):
             if self.harness.waiting(kind):
                 yield f"tell of a {kind}", partial(_at_once, self.harness.pump, kind, count=1)
-        if self.waited < 2 and (self.harness.reservations or self.harness.core.attempts):
+        if self.waited < 2 and (self.harness.reservations or self.harness.service.attempts):
             yield "31 s pass", self.wait
         for change, times in self.left.items():
             if times:
@@ -91,7 +91,7 @@ class Model:
     def _steps_of(self, caller: Caller) -> Iterator[tuple[str, Step]]:
         by_queue = caller.owner == "driver"
         for name in self.runs:
-            known = ("Run", "ns", name) in self.harness.core.state.item_uids
+            known = ("Run", "ns", name) in self.harness.service.state.item_uids
             if by_queue and name in caller.attempts and name not in caller.calls:
                 yield f"driver binds {name}", partial(self.bind, caller, name)
                 yield f"driver is done with {name}", partial(self.done, caller, name)
@@ -100,7 +100,7 @@ class Model:
             elif not by_queue and name in caller.reserved and name not in caller.calls:
                 yield f"{caller.owner} binds {name}", partial(self.bind, caller, name)
                 yield f"{caller.owner} releases {name}", partial(self.release, caller, name)
-        if by_queue and self.harness.core.queue.ready(self.harness.clock.monotonic()):
+        if by_queue and self.harness.service.queue.ready(self.harness.clock.monotonic()):
             yield "driver plans", partial(self.plan, caller)
 
     # --- callers -----------------------------------------------------------------------------------------------
@@ -131,7 +131,7 @@ class Model:
 
     async def reserve(self, caller: Caller, name: str) -> None:
         """Reserve p1 by name, as the view has it."""
-        if ("Run", "ns", "p1") in self.harness.core.state.candidate_uids:
+        if ("Run", "ns", "p1") in self.harness.service.state.candidate_uids:
             try:
                 caller.reserved[name] = (await self.harness.reserve(name, owner=caller.owner)).id
             except PlacementError as error:
@@ -243,7 +243,7 @@ class Model:
 
     def key(self) -> object:
         """Return what tells this state from others: equal keys have equal futures."""
-        harness, core = self.harness, self.harness.core
+        harness, service = self.harness, self.harness.service
         now = harness.clock.monotonic()
         versions = self._ranks()
         rank = versions.__getitem__
@@ -256,10 +256,11 @@ class Model:
             ],
             sorted(
                 (item.uid, rank(item.version), item.phase, item.assigned_uid, item.attempt)
-                for item in core.state.items.values()
+                for item in service.state.items.values()
             ),
             sorted(
-                (each.uid, each.pool, each.unavailable, str(each.capacity)) for each in core.state.candidates.values()
+                (each.uid, each.pool, each.unavailable, str(each.capacity))
+                for each in service.state.candidates.values()
             ),
             [
                 (
@@ -273,14 +274,14 @@ class Model:
                     each.held_until - now if each.state is State.HELD else 0,
                     self._attempt(each.attempt_id),
                 )
-                for each in core.reservations
+                for each in service.reservations
             ],
             [
                 (each.key.uid, each.state, each.attempts, each.errors, each.reasons, _due(each.not_before, now))
-                for each in core.queue.rows()
+                for each in service.queue.rows()
             ],
-            [(entry.key.uid, entry.activated, entry.reset) for entry in core.queue._places.in_flight.values()],
-            sorted((each.uid, each.verdict.value, each.lease_until - now) for each in core.attempts),
+            [(entry.key.uid, entry.activated, entry.reset) for entry in service.queue._places.in_flight.values()],
+            sorted((each.uid, each.verdict.value, each.lease_until - now) for each in service.attempts),
             [(write.ref.uid, rank(write.version), write.landed is None) for write in harness.store.writes],
             [(write.ref.uid, rank(write.version)) for write in harness.store.late],
             [(sorted(each.reserved), sorted(each.attempts), sorted(each.calls)) for each in self.callers],
@@ -294,11 +295,11 @@ class Model:
                 yield name, stored
 
     def _ranks(self) -> dict[int, int]:
-        core, store = self.harness.core, self.harness.store
+        service, store = self.harness.service, self.harness.store
         versions = {0}
         versions.update(stored.version for _, stored in self._stored())
-        versions.update(item.version for item in core.state.items.values())
-        for each in core.reservations:
+        versions.update(item.version for item in service.state.items.values())
+        for each in service.reservations:
             versions.add(each.version)
             if each.newest is not None:
                 versions.add(each.newest.version)
@@ -306,7 +307,7 @@ class Model:
         return {version: rank for rank, version in enumerate(sorted(versions))}
 
     def _attempt(self, attempt_id: str) -> str:
-        attempt = self.harness.core.attempts.find(attempt_id)
+        attempt = self.harness.service.attempts.find(attempt_id)
         return "" if attempt is None else attempt.uid
 
 

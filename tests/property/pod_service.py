@@ -17,7 +17,7 @@ from berth_server.kinds.pod.messages import PHRASES
 from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader, Replica
-from berth_server.placement.context.timekeeper import Timekeeper
+from berth_server.placement.cycle.evaluate import filter_candidates, score_candidates
 from berth_server.state.cluster import ClusterState
 from tests.fakes.clock import FakeClock
 from tests.fakes.log import NullLog
@@ -40,7 +40,7 @@ class PodService:
         self._versions = count(1)
         self._ingest = Ingest(DeafStore(), ClusterState(), kinds, clock, NullLog())
         engines = {"default": {"Pod": Engine(build("default", (), PLUGINS))}}
-        self._reader = Reader(self._ingest, Timekeeper(clock), kinds, engines, clock, Replica("test"))
+        self._reader = Reader(self._ingest, kinds, engines, clock, Replica("test"))
 
     def translate(self, objects: Iterable[Json]) -> None:
         """Take these for all that there is."""
@@ -54,8 +54,8 @@ class PodService:
     async def judge(self, namespace: str, name: str) -> tuple[Verdict, str]:
         """Return the verdict on a Pod that was seen, and the Node that it would go to, empty for none."""
         item = ExistingItem("Pod", namespace, name)
-        filtered = await self._reader.filter(FilterRequest(item, page_size=ALL))
-        scored = await self._reader.score(ScoreRequest(item, limit=ALL))
+        filtered = await filter_candidates(self._reader, FilterRequest(item, page_size=ALL))
+        scored = await score_candidates(self._reader, ScoreRequest(item, limit=ALL))
         return _verdict(filtered, scored), scored.chosen.name if scored.chosen else ""
 
     def _listing(self, kind: str, objects: Sequence[Json], version: int) -> Listing:

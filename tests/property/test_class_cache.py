@@ -184,7 +184,7 @@ def test_a_row_is_judged_alike_alone_and_among_all(seed: int) -> None:
     for world_seed in range(seed, seed + 60):
         rng = Random(world_seed)
         reader = reader_of(random_world(world_seed))
-        for judged in rng.sample(list(reader._state.items.values()), min(5, len(reader._state.items))):
+        for judged in rng.sample(list(reader.state.items.values()), min(5, len(reader.state.items))):
             cycle = reader.new_cycle(judged)
             codes = cycle.filter()
             subset = np.array(sorted(rng.sample(range(len(codes)), rng.randrange(len(codes) + 1))), np.intp)

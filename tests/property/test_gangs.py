@@ -47,14 +47,14 @@ async def test_gangs_in_random_weather(members: Members, number: int) -> None:
 async def missed(harness: Harness) -> list[str]:
     """WAKE: titles of the trees that would fit now and that nobody is going to try."""
     found = []
-    for group in list(harness.core.state.groups):
-        if group.parent or harness.core.queue.state_of(group.uid) not in (PendingState.UNSCHEDULABLE, None):
+    for group in list(harness.service.state.groups):
+        if group.parent or harness.service.queue.state_of(group.uid) not in (PendingState.UNSCHEDULABLE, None):
             continue
         answer = await harness.service.plan_group(
             PlanGroupRequest(GroupRef(group.kind, group.namespace, group.name, group.uid))
         )
         if answer.outcome is GroupOutcome.FITS:
-            found.append(f"{group.title}: {harness.core.queue.state_of(group.uid)}")
+            found.append(f"{group.title}: {harness.service.queue.state_of(group.uid)}")
     return found
 
 

@@ -115,8 +115,8 @@ async def test_every_reason_and_event(reason: str, objects: list[dict[str, Any]]
     engine = ENGINES["wait" if reason in WAITS else "ignore"]
     harness = await Harness(*objects, *BYSTANDERS, standing=False, engine=engine).start()
     await harness.drive()
-    queue = harness.core.queue
-    listening = harness.service.work.handlers._queue = _Listening(queue)  # type: ignore[assignment]
+    queue = harness.service.queue
+    listening = harness.service.handlers._queue = _Listening(queue)  # type: ignore[assignment]
     (row,) = [row for row in queue.rows() if row.key.uid == "ns/a"]
     assert reason in row.reasons
     with suppress(KeyError, NotFoundError):  # not every world has every object

@@ -31,7 +31,7 @@ def test_the_matrix_agrees_with_the_oracle() -> None:
         world = random_world(seed)
         reader = reader_of(world)
         for key in world.runs:
-            item = reader._state.items[reader._state.item_uids["Run", *key]]
+            item = reader.state.items[reader.state.item_uids["Run", *key]]
             if KINDS["Run"].unevaluable(item) is not None:
                 continue
             cycle = reader.new_cycle(item)
@@ -71,7 +71,7 @@ async def test_explain_agrees_with_the_oracle_on_pods(seed: int) -> None:
         for pod in pods:
             item = ExistingItem("Pod", pod["metadata"]["namespace"], pod["metadata"]["name"])
             told, want = (
-                await harness.service.inspector.explain(ExplainRequest(item, matrix_rows=ALL)),
+                await harness.inspector.explain(ExplainRequest(item, matrix_rows=ALL)),
                 rules.judge(world, pod),
             )
             assert told.matrix is not None

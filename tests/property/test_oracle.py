@@ -5,8 +5,8 @@ import os
 import pytest
 
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Invalid, Member
-from berth_server.kinds.run.eligibility import standing
-from berth_server.kinds.run.messages import MESSAGES
+from berth_server.kinds.run.eligibility import ineligibility
+from berth_server.kinds.run.kind import RunKind
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.diagnosis import diagnose, summarize
@@ -25,7 +25,7 @@ LEAST_SHARE = 0.05
 
 def eligibility(reader: Reader, item: Item, world: World) -> str:
     """Return the engine's word for why the item is not planned now, in the oracle's vocabulary."""
-    match standing(item, wall=micros(world.as_of), monotonic=1000.0):
+    match ineligibility(item, wall=micros(world.as_of), monotonic=1000.0):
         case None:
             return "Eligible"
         case AlreadyAssigned():
@@ -40,7 +40,7 @@ def eligibility(reader: Reader, item: Item, world: World) -> str:
 
 def engine_verdict(reader: Reader, world: World, key: tuple[str, str]) -> Verdict:
     """Judge one Run with the engine, by the short way and by the full one."""
-    item = reader._state.items[reader._state.item_uids["Run", *key]]
+    item = reader.state.items[reader.state.item_uids["Run", *key]]
     word = eligibility(reader, item, world)
     if KINDS["Run"].unevaluable(item) is not None:
         return Verdict(word, {}, {}, None, 0, 0, "")
@@ -64,8 +64,8 @@ def engine_verdict(reader: Reader, world: World, key: tuple[str, str]) -> Verdic
             )
         }
         scores[names[row]] = PodScore(by_plugin, int(ranked.total[position]))
-    diagnosis = diagnose(cycle, codes, MESSAGES)
-    summary = summarize(cycle, engine.decide(cycle).counts, MESSAGES)
+    diagnosis = diagnose(cycle, codes, RunKind())
+    summary = summarize(cycle, engine.decide(cycle).counts, RunKind())
     assert (summary.feasible, summary.message) == (diagnosis.feasible, diagnosis.message)
     return Verdict(
         eligibility=word,

@@ -56,12 +56,12 @@ def check_cap(harness: Harness) -> None:
     """CAP: what is bound to a Node in the API and what is reserved there and not bound yet fit together."""
     room = {
         candidate.name: candidate.capacity or {}
-        for candidate in harness.core.state.candidates.values()
+        for candidate in harness.service.state.candidates.values()
         if candidate.pool.kind == "Pod"
     }
     taken: dict[str, Counter[str]] = {}
     bound: dict[str, str] = {}
-    decode, see = harness.kinds.decoder.decode, harness.kinds["Pod"].see
+    decode, see = harness.kinds.decoder.decode, harness.kinds["Pod"].translate
     for stored in harness.api._objects.get("Pod", {}).values():
         item = see(decode("Pod", stored.json), monotonic=0.0, before=None)
         if item.holds_capacity:  # type: ignore[union-attr]  # a Pod is an item

@@ -134,8 +134,8 @@ async def a_world(seed: int) -> Harness:
 
 def pending(harness: Harness) -> list[Item]:
     """Return the Runs that wait in the queue."""
-    uids = sorted(row.key.uid for row in harness.core.queue.rows())
-    return [harness.core.state.items[uid] for uid in uids]
+    uids = sorted(row.key.uid for row in harness.service.queue.rows())
+    return [harness.service.state.items[uid] for uid in uids]
 
 
 async def race(client: Client, seed: int) -> None:
@@ -203,7 +203,7 @@ async def follow(client: Client, seed: int) -> int:
     for asked, result in recorder.decisions:
         if not isinstance(result, (Reserved, Unschedulable)):
             continue
-        item = twin.core.state.items[asked.uid]
+        item = twin.service.state.items[asked.uid]
         chosen = await client.choose(item)
         if isinstance(result, Unschedulable):
             assert not chosen

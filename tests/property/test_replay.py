@@ -90,7 +90,10 @@ async def test_a_dump_replays_identically(start: Callable[[Random], Awaitable[Se
         counts = await check_replay(harness, tmp_path, redact=bool(number % 3))
         assert not counts["skipped"], f"world {number}"
         identical += counts["identical"]
-        dump, state = read((await dump_of(harness, tmp_path, redact=False)).read_bytes(), RECORDS), harness.core.state
+        dump, state = (
+            read((await dump_of(harness, tmp_path, redact=False)).read_bytes(), RECORDS),
+            harness.service.state,
+        )
         assert (list(dump.items), list(dump.journal)) == (list(state.items.values()), list(state.journal))
     assert identical >= WORLDS
 

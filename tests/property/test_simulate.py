@@ -71,7 +71,7 @@ async def _started(scenario: Scenario) -> Harness:
 
 
 def _changed(rng: Random, scenario: Scenario, harness: Harness) -> tuple[list[Json], list[ClusterChange]]:
-    known, objects = harness.core.state.candidates.values(), deepcopy(scenario.objects)
+    known, objects = harness.service.state.candidates.values(), deepcopy(scenario.objects)
     usable = {each.uid for each in known if each.pool.kind == scenario.kind and each.capacity is not None}
     candidates = [each for each in objects if each["metadata"].get("uid") in usable]
     picked = rng.sample(candidates, min(len(candidates), rng.randint(0, 3)))

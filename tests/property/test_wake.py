@@ -272,7 +272,7 @@ async def test_cures(reason: str, objects: list[Json], event: Event) -> None:
     harness = await Harness(*objects, standing=False, engine=ENGINES["wait" if reason in WAITS else "ignore"]).start()
     await harness.drive()
     assert "ns/a" not in harness.placements()
-    (row,) = [row for row in harness.core.queue.rows() if row.key.uid == "ns/a"]
+    (row,) = [row for row in harness.service.queue.rows() if row.key.uid == "ns/a"]
     assert row.state is PendingState.UNSCHEDULABLE
     assert reason in row.reasons
     await harness.drive()
@@ -301,10 +301,10 @@ async def test_reservation_ends(event: Event) -> None:
     harness = await Harness(run("a"), run("b", version=2), P1, ELSEWHERE).start()
     await harness.reserve("b", owner="client")
     await harness.drive()
-    assert harness.core.queue.state_of("ns/a") is PendingState.UNSCHEDULABLE
+    assert harness.service.queue.state_of("ns/a") is PendingState.UNSCHEDULABLE
     await event(harness)
     harness.pump()
-    assert harness.core.queue.state_of("ns/a") in {PendingState.ACTIVE, PendingState.BACKOFF}
+    assert harness.service.queue.state_of("ns/a") in {PendingState.ACTIVE, PendingState.BACKOFF}
     assert not misses(harness)
 
 
@@ -313,7 +313,7 @@ async def test_target_is_assumed() -> None:
     b = run("b", labels=DB, annotations={"berth.dev/pod-group-name": "g"})
     harness = await Harness(AFFINE, b, P2).start()
     await harness.drive()
-    assert harness.core.queue.state_of("ns/a") is PendingState.UNSCHEDULABLE
+    assert harness.service.queue.state_of("ns/a") is PendingState.UNSCHEDULABLE
     await harness.change("Run", "b", {"metadata": {"annotations": {"berth.dev/pod-group-name": None}}})
     harness.pump()
     await harness.drive()

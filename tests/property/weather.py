@@ -92,7 +92,7 @@ class Weather:
         if held and rng.random() < 0.5:
             await harness.service.release(ReleaseRequest(rng.choice(held).id, "client"))
             return "client releases"
-        names = sorted(harness.core.state.item_uids)
+        names = sorted(harness.service.state.item_uids)
         if not names:
             return "nothing to plan"
         _, namespace, name = rng.choice(names)

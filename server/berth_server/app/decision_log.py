@@ -4,15 +4,15 @@ from typing import Any
 
 from berth_server.api.decisions import DecisionsRequest
 from berth_server.inspection.watch import HEARTBEAT_SECONDS
-from berth_server.placement.context.core import Core
 from berth_server.placement.context.steps import ShortSteps
+from berth_server.placement.service import PlacementService
 
 
-async def log_decisions(core: Core, log: Any) -> None:
+async def log_decisions(service: PlacementService, log: Any) -> None:
     """Log decisions until cancelled."""
-    since_id, pause = "", ShortSteps(core.clock)
+    since_id, pause = "", ShortSteps(service.clock)
     while True:
-        answer = await core.decisions.read(DecisionsRequest(since_id, wait=HEARTBEAT_SECONDS))
+        answer = await service.decisions.read(DecisionsRequest(since_id, wait=HEARTBEAT_SECONDS))
         since_id = answer.resume_id
         if answer.gap is not None:
             log.warning("decisions were made faster than they could be logged", missed=answer.gap.missed)

@@ -1,7 +1,8 @@
 """From a candidate to the leader, and out: the barrier before the first decision, and what ends with the lease.
 
 A view was complete when the replica started; whether it still is, nothing tells. So whoever gets the lease asks the API
-server how far it is, and decides nothing before the view is as far. Who holds the lease is for `kube.election.election` to say.
+server how far it is, and decides nothing before the view is as far.
+`kube.election` decides who holds the lease.
 """
 
 import asyncio
@@ -15,8 +16,8 @@ from berth_server.kube.election.election import LeaderState
 from berth_server.kube.election.elector import Elector
 from berth_server.objects.clock import Clock
 from berth_server.objects.followed import Role
-from berth_server.placement.context.core import Core
 from berth_server.placement.context.reader import Replica
+from berth_server.placement.service import PlacementService
 from berth_server.state.reservations import State
 
 PATIENCE_SECONDS: Final = 1.0
@@ -34,19 +35,19 @@ Lead = Callable[[], Awaitable[None]]
 class Candidacy:
     """One replica's way to lead. `address` is where others call it, empty if they can't."""
 
-    def __init__(self, elector: Elector, identity: Replica, newest: Newest, clock: Clock, log: Any) -> None:
+    def __init__(self, elector: Elector, replica: Replica, newest: Newest, clock: Clock, log: Any) -> None:
         self._elector = elector
-        self._identity = identity
+        self._replica = replica
         self._newest = newest
         self._clock = clock
         self._log = log
         self._leads = asyncio.Event()
         elector.changed = self._changed
 
-    async def run(self, core: Core, address: str, lead: Lead) -> None:
+    async def run(self, service: PlacementService, address: str, lead: Lead) -> None:
         """Wait for the lease, then for the view, then call `lead`; return when the lease is lost."""
         self._elector.address = address
-        promoting = asyncio.create_task(self._promote(core, lead), name="promotion")
+        promoting = asyncio.create_task(self._promote(service, lead), name="promotion")
         electing = asyncio.create_task(self._elector.run(), name="elector")
         try:
             await asyncio.wait((promoting, electing), return_when=asyncio.FIRST_COMPLETED)
@@ -56,33 +57,33 @@ class Candidacy:
             await electing
             self._log.error("leadership is lost: this process ends", holder=self._holder())
         finally:
-            self._identity.leader = False
+            self._replica.leader = False
             promoting.cancel()
             electing.cancel()
             await asyncio.gather(promoting, electing, return_exceptions=True)
 
-    async def release(self, core: Core) -> None:
+    async def release(self, service: PlacementService) -> None:
         """Let the next one lead at once, unless a write of this one may still land: then the lease runs out."""
         if self._elector.election.standing is not LeaderState.LEADING:
             return
-        open_writes = sum(each.state in {State.BINDING, State.UNCONFIRMED} for each in core.reservations)
+        open_writes = sum(each.state in {State.BINDING, State.UNCONFIRMED} for each in service.reservations)
         if open_writes:
             self._log.warning("the lease is not released: writes may still land", writes=open_writes)
             return
         await self._elector.release()
 
-    async def _promote(self, core: Core, lead: Lead) -> None:
+    async def _promote(self, service: PlacementService, lead: Lead) -> None:
         await self._leads.wait()
         began = self._clock.monotonic()
         self._log.info("got the lease: looking how far the view is")
-        kinds = [kind for kind, followed in core.kinds.followed.items() if followed.role is not Role.RELATED]
-        await asyncio.gather(*(self._catch_up(core, kind) for kind in kinds))
-        self._identity.leader = True
+        kinds = [kind for kind, followed in service.kinds.followed.items() if followed.role is not Role.RELATED]
+        await asyncio.gather(*(self._catch_up(service, kind) for kind in kinds))
+        self._replica.leader = True
         self._log.info("leading", after_seconds=round(self._clock.monotonic() - began, 3))
         await lead()
 
-    async def _catch_up(self, core: Core, kind: str) -> None:
-        await core.ingest.catch_up(kind, await self._version_of(kind), PATIENCE_SECONDS)
+    async def _catch_up(self, service: PlacementService, kind: str) -> None:
+        await service.ingest.catch_up(kind, await self._version_of(kind), PATIENCE_SECONDS)
 
     async def _version_of(self, kind: str) -> int:
         while True:
@@ -95,8 +96,8 @@ class Candidacy:
     def _changed(self) -> None:
         election = self._elector.election
         leader = election.leader(self._clock.monotonic())
-        self._identity.other = leader is not None
-        self._identity.address = "" if leader is None else leader.address
+        self._replica.other = leader is not None
+        self._replica.address = "" if leader is None else leader.address
         if election.standing is LeaderState.LEADING:
             self._leads.set()
 
@@ -114,8 +115,8 @@ async def drive(driver: Driver) -> None:
             raise
 
 
-async def keep_health(core: Core, tell: Callable[[bool], Awaitable[None]]) -> None:
+async def keep_health(service: PlacementService, tell: Callable[[bool], Awaitable[None]]) -> None:
     """Tell for ever whether this process decides on a view that is fresh."""
     while True:
-        await tell(core.reader.identity.leader and core.reader.view_age() <= FRESH_SECONDS)
+        await tell(service.reader.replica.leader and service.reader.view_age() <= FRESH_SECONDS)
         await asyncio.sleep(_HEALTH_SECONDS)

@@ -29,7 +29,7 @@ from berth_server.kube.memory.documents import ManifestError
 from berth_server.observability.collector import Collector, reading_much
 from berth_server.observability.exposition import Exposition, ExpositionError, Pair, serve_metrics
 from berth_server.observability.logging import configure_logging
-from berth_server.placement.context.core import Core
+from berth_server.placement.service import PlacementService
 from berth_server.rpc.listeners import ListenError
 from berth_server.rpc.server import RpcServer, build_server
 from berth_server.rpc.tls import Certificates, TlsError
@@ -74,7 +74,7 @@ async def _serve(settings: Settings, config: Config, log: Any) -> Stopping:
         server = build_server(
             settings.listen,
             parts.service,
-            parts.service.inspector,
+            parts.inspector,
             parts.metrics,
             reflection_enabled=settings.reflection,
             tracer=parts.tracer,
@@ -117,23 +117,25 @@ async def _run_until(stopping: Stopping, settings: Settings, parts: Parts, serve
     def supervised(name: str, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         return _supervised(name, work, stopping, log)
 
-    core, candidacy = parts.service.core, parts.candidacy
+    service, candidacy = parts.service, parts.candidacy
     background = [supervised(name, begin()) for name, begin in parts.background.items()]
-    background.append(supervised("collector", Collector(core.clock.monotonic, log).run()))
+    background.append(supervised("collector", Collector(service.clock.monotonic, log).run()))
     driver = Driver(parts.service, log) if settings.driver == "in-process" else None
-    ended_first = [supervised("health", keep_health(core, lambda writer: server.set_writer(writer=writer)))]
+    ended_first = [supervised("health", keep_health(service, lambda writer: server.set_writer(writer=writer)))]
 
     async def lead() -> None:
-        await server.set_writer(writer=core.reader.identity.leader)
+        await server.set_writer(writer=service.reader.replica.leader)
         if driver is not None and not stopping.is_set():
             ended_first.append(supervised("driver", drive(driver)))
 
     if candidacy is None:
         await lead()
     else:
-        background.append(supervised("election", _elect(candidacy, core, _address(settings, server), lead, stopping)))
+        background.append(
+            supervised("election", _elect(candidacy, service, _address(settings, server), lead, stopping))
+        )
     if settings.show:
-        console = Console(parts, server.addresses)
+        console = Console(service, parts.inspector, parts.origin, server.addresses, live=parts.play is not None)
         ended_first.append(supervised("console", console.run(driven=driver is not None)))
     await stopping.wait()
     log.info("stopping")
@@ -145,12 +147,12 @@ async def _run_until(stopping: Stopping, settings: Settings, parts: Parts, serve
     await closing
     await _cancel(background)
     if candidacy is not None:
-        await candidacy.release(core)
+        await candidacy.release(service)
 
 
-async def _elect(candidacy: Candidacy, core: Core, address: str, lead: Lead, stopping: Stopping) -> None:
+async def _elect(candidacy: Candidacy, service: PlacementService, address: str, lead: Lead, stopping: Stopping) -> None:
     """Take part in the election. Once lost, the process ends: a new one begins with nothing that is of an old term."""
-    await candidacy.run(core, address, lead)
+    await candidacy.run(service, address, lead)
     stopping.failed = True
     stopping.set()
 

@@ -10,17 +10,16 @@ from berth_server.placement.service import PlacementService
 
 async def upkeep(service: PlacementService, *, rescues: bool = True, sleep: Sleep = asyncio.sleep) -> None:
     """Do it for ever. `rescues`: assignments to what was gone before anybody began are taken back."""
-    sweeper = sweep.Sweeper(service.core)
     rounds = round(sweep.PERIOD_SECONDS / gauges.PERIOD_SECONDS)
     count = 0
     while True:
-        gauges.refresh(service.core, service.work)
+        service.run_due_timers()
         service.partial_groups.look()
-        gauges.show_partial_groups(service.core, service.partial_groups)
+        gauges.refresh(service)
         if rescues:
             service.rescuer.look()
         count += 1
         if count % rounds == 0:
-            sweeper.sweep()
+            service.sweeper.sweep()
             await service.group_sweeper.sweep()
         await sleep(gauges.PERIOD_SECONDS)

@@ -28,6 +28,7 @@ from berth_server.framework.kind import Kind
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import ProfileError, build_all
 from berth_server.groups.model.objects import follows
+from berth_server.inspection.inspector import Inspector
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import PodKind
 from berth_server.kinds.run.kind import RunKind
@@ -73,6 +74,7 @@ class Parts:
     """
 
     service: PlacementService
+    inspector: Inspector
     metrics: Metrics
     registry: CollectorRegistry
     origin: str
@@ -157,8 +159,8 @@ def build_parts(
     build_cluster = _kubernetes if settings.cluster == KUBERNETES else _from_files
     scheme = Scheme(kinds.followed, kinds.decoder)
     elects = settings.cluster == KUBERNETES and settings.leader_elect
-    identity = Replica(instance, leader=settings.role == "scheduler" and not elects, elects=elects)
-    cluster = cluster or build_cluster(settings, scheme, metrics, clock, identity, log, tracer)
+    replica = Replica(instance, leader=settings.role == "scheduler" and not elects, elects=elects)
+    cluster = cluster or build_cluster(settings, scheme, metrics, clock, replica, log, tracer)
     service = PlacementService(
         Dependencies(
             store=cluster.store,
@@ -169,27 +171,25 @@ def build_parts(
             metrics=metrics,
             log=log,
             jitter=random.random,
-            identity=identity,
-            dump_records=RECORDS,
+            replica=replica,
             standing_at=None if cluster.standing_at is None else micros(format_time(cluster.standing_at)),
-            as_of=cluster.standing_at,
             partial_timeout=config.groups.partial_timeout,
             recorder=cluster.recorder,
-            config=config,
             tracer=NoTracer() if tracer is None else tracer,
         )
     )
     background = {
         "ingest": service.follow,
-        "time": service.core.time.keep,
+        "time": service.timers.keep,
         "settler": service.settler.run,
         "upkeep": lambda: upkeep(service, rescues=settings.rescue_scheduled),
         **cluster.background,
     }
     if settings.log_decisions:
-        background["decision log"] = lambda: log_decisions(service.core, log)
+        background["decision log"] = lambda: log_decisions(service, log)
     return Parts(
         service,
+        Inspector(service, config, cluster.standing_at, RECORDS),
         metrics,
         registry,
         cluster.origin,
@@ -216,33 +216,33 @@ def _kubernetes(
     scheme: Scheme,
     metrics: Metrics,
     clock: Clock,
-    identity: Replica,
+    replica: Replica,
     log: Any,
     tracer: OtelTracer | None,
 ) -> Cluster:
     source = Source(settings.kubeconfig, settings.context)
     reads_only = settings.role == "reader"
     # The host's name is that of the Pod: people find the leader by it.
-    election = Election(f"{socket.gethostname()}_{identity.instance}", candidate=not reads_only)
+    election = Election(f"{socket.gethostname()}_{replica.instance}", candidate=not reads_only)
 
     boot = SinceBoot()
 
     def may_write() -> bool:
-        return election.may_write(boot.monotonic()) if identity.elects else not reads_only
+        return election.may_write(boot.monotonic()) if replica.elects else not reads_only
 
     connection = Connection(source, USER_AGENT, dict if tracer is None else tracer.headers, may_write=may_write)
     store = KubernetesStore(connection, scheme, metrics, log, clock.monotonic)
     candidacy = None
-    if identity.elects:
+    if replica.elects:
         lease = LeaseClient(
             connection, settings.lease_namespace or source.namespace or DEFAULT_NAMESPACE, settings.lease_name
         )
-        candidacy = Candidacy(Elector(lease, election, boot, log), identity, store.newest, boot, log)
+        candidacy = Candidacy(Elector(lease, election, boot, log), replica, store.newest, boot, log)
     origin = f"the cluster of {source}"
     if not settings.events or reads_only:
         return Cluster(store, origin, connection=connection, candidacy=candidacy)
     recorder = EventRecorder(
-        connection, scheme, metrics, identity.instance, lambda: datetime.now(UTC), clock.monotonic, store.busy
+        connection, scheme, metrics, replica.instance, lambda: datetime.now(UTC), clock.monotonic, store.busy
     )
     return Cluster(
         store,
@@ -259,7 +259,7 @@ def _from_files(
     scheme: Scheme,
     _metrics: Metrics,
     clock: Clock,
-    _identity: Replica,
+    _replica: Replica,
     _log: Any,
     _tracer: OtelTracer | None,
 ) -> Cluster:

@@ -33,10 +33,13 @@ class Lack:
 
 @dataclass(frozen=True, slots=True)
 class Nearest:
-    """The row that comes nearest to fitting (-1: all alike), what it lacks in words, and the same in numbers."""
+    """The rejected row that comes nearest to fitting; -1 if all are alike.
+
+    A miss of capacity has `lacks`, which `placement.cycle.nearest_miss` puts into words. Any other has a `note`.
+    """
 
     row: int
-    says: str
+    note: str = ""
     lacks: tuple[Lack, ...] = ()
 
 

@@ -15,37 +15,37 @@ from berth_server.objects.clock import SECOND
 from berth_server.objects.conditions import FALSE, TRUE, OwnCondition, read_conditions, transition_time
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.timestamps import instant
-from berth_server.placement.context.core import Core
+from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.groups.trees import Trees
 
 _NO_CONDITION: Final = OwnCondition("", "", "")
 
 
-async def summaries(core: Core, groups: Sequence[Group]) -> list[GroupSummary]:
+async def summaries(reader: Reader, groups: Sequence[Group]) -> list[GroupSummary]:
     """Describe the groups in short steps. One that is deleted meanwhile is left out."""
-    pause, rows = ShortSteps(core.clock), []
+    pause, rows = ShortSteps(reader.clock), []
     faults: dict[str, str] = {}  # by UID of the root; good for one step
     for each in groups:
         if await pause():
             faults.clear()
-        if (group := core.state.groups.get(each.uid)) is not None:
-            rows.append(_summary(core, group, faults))
+        if (group := reader.state.groups.get(each.uid)) is not None:
+            rows.append(_summary(reader, group, faults))
     return rows
 
 
-def _summary(core: Core, group: Group, faults: dict[str, str]) -> GroupSummary:
+def _summary(reader: Reader, group: Group, faults: dict[str, str]) -> GroupSummary:
     stored = read_conditions(group.conditions)
     first = stored.get(INITIALLY_SCHEDULED[group.kind]) or stored.get(SCHEDULED_IN_V1ALPHA2[group.kind], _NO_CONDITION)
-    state, message = _of_tree(core, group, faults) or _of_members(core, group, first)
+    state, message = _of_tree(reader, group, faults) or _of_members(reader, group, first)
     since = _since(group, state, first)
     # A set: in a cycle of parents the walk meets a group more than once.
-    leaves = [headcount(core.state, each) for each in set(Trees(core).below(group)) if each.kind == POD_GROUP]
+    leaves = [headcount(reader.state, each) for each in set(Trees(reader).below(group)) if each.kind == POD_GROUP]
     return GroupSummary(
         group=group,
         state=state,
         message=message,
-        state_age=None if since is None else max(core.clock.wall() - since, 0) / SECOND,
+        state_age=None if since is None else max(reader.clock.wall() - since, 0) / SECOND,
         assigned=sum(each.active for each in leaves),
         reserved=sum(each.coming for each in leaves),
         pending=sum(each.waiting for each in leaves),
@@ -53,18 +53,18 @@ def _summary(core: Core, group: Group, faults: dict[str, str]) -> GroupSummary:
     )
 
 
-def _of_tree(core: Core, group: Group, faults: dict[str, str]) -> tuple[GroupState, str] | None:
+def _of_tree(reader: Reader, group: Group, faults: dict[str, str]) -> tuple[GroupState, str] | None:
     """Return the state of a group whose tree is incomplete or invalid; None: the tree is valid."""
-    root = root_of(core.state, group)
+    root = root_of(reader.state, group)
     if isinstance(root, IncompleteTree | InvalidTree):
         return GroupState.INCOMPLETE if isinstance(root, IncompleteTree) else GroupState.INVALID, root.message
     if root.uid not in faults:
-        faults[root.uid] = fault_of(core.state, root)
+        faults[root.uid] = fault_of(reader.state, root)
     return (GroupState.INVALID, faults[root.uid]) if faults[root.uid] else None
 
 
-def _of_members(core: Core, group: Group, first: OwnCondition) -> tuple[GroupState, str]:
-    count = headcount(core.state, group)
+def _of_members(reader: Reader, group: Group, first: OwnCondition) -> tuple[GroupState, str]:
+    count = headcount(reader.state, group)
     if not (count.active or count.coming or count.waiting) and (count.enough or first.status == TRUE):
         return GroupState.FINISHED, ""
     if count.enough_soon:
@@ -73,7 +73,7 @@ def _of_members(core: Core, group: Group, first: OwnCondition) -> tuple[GroupSta
         what = "members" if group.kind == POD_GROUP else "groups"
         state = GroupState.DEGRADED if first.status == TRUE else GroupState.PARTIALLY_BOUND
         return state, f"{count.there} of the {count.minimum} {what} that it needs are scheduled"
-    if message := missing(core.state, group, core.state.groups.size):
+    if message := missing(reader.state, group, reader.state.groups.size):
         return GroupState.INCOMPLETE, message
     return (GroupState.UNSCHEDULABLE, first.message) if first.status == FALSE else (GroupState.PENDING, "")
 

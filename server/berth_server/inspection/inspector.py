@@ -11,6 +11,7 @@ from berth_server.api import group_results, paging, results, simulation
 from berth_server.api.decisions import DecisionsRequest, DecisionsResult
 from berth_server.api.explanation import ExplainRequest, ExplainResult
 from berth_server.api.requests import ReadOptions
+from berth_server.config.file import Config
 from berth_server.framework.engine import Engine
 from berth_server.framework.profile import Profile
 from berth_server.inspection.explain.explainer import Explainer
@@ -24,26 +25,27 @@ from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.selectors import EVERYTHING, Selector
 from berth_server.objects.timestamps import format_time, instant, micros
-from berth_server.placement.context.core import Core
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.queueing.pending_rows import shown_row
-from berth_server.placement.queueing.work_queue import WorkQueue
+from berth_server.placement.service import PlacementService
 from berth_server.state.reservations import State
 
 
 class Inspector:
     """Implements `ports.Inspection`."""
 
-    def __init__(self, core: Core, work: WorkQueue, as_of: datetime | None, dump_records: Registry) -> None:
-        """`as_of`: where the clock of a cluster from files stands still."""
-        self._core = core
-        self._work = work
+    def __init__(
+        self, service: PlacementService, config: Config, as_of: datetime | None, dump_records: Registry
+    ) -> None:
+        """`as_of`: where the clock of a cluster from files stands still. A dump carries `config`, for its replay."""
+        self._service = service
+        self._config = config
         self._as_of = as_of
         self._dump_records = dump_records
-        self._simulator = Simulator(core)
-        self._explainer = Explainer(core, as_of)
+        self._simulator = Simulator(service.reader)
+        self._explainer = Explainer(service.reader, service.reservations, service.queue, service.breaker, as_of)
 
     async def explain(self, request: ExplainRequest) -> ExplainResult:
         """See ports.Inspection."""
@@ -65,7 +67,7 @@ class Inspector:
         page_token: str,
     ) -> results.Page[results.ItemSummary]:
         """See ports.Inspection."""
-        self._core.reader.check_kind(kind, "kind")
+        self._service.reader.check_kind(kind, "kind")
         wanted, named = {phase or "Pending" for phase in phases}, frozenset(names)
 
         def wants(item: Item) -> bool:
@@ -79,7 +81,7 @@ class Inspector:
 
         scope = f"{kind}/{namespace}/{sorted(wanted)}{_short(named)}"
         items, following = await paging.smallest(
-            self._core.state.items.values(), _by_name, wants, page_size, page_token, scope
+            self._service.state.items.values(), _by_name, wants, page_size, page_token, scope
         )
         return results.Page([self._item(item) for item in items], following)
 
@@ -93,11 +95,10 @@ class Inspector:
         page_token: str,
     ) -> results.Page[group_results.GroupSummary]:
         """See ports.Inspection."""
-        Trees(self._core).check_followed()
-        self._core.reader.run_due_timers()
+        Trees(self._service.reader).check_followed()
         named = frozenset(names)
         groups, following = await paging.smallest(
-            list(self._core.state.groups),
+            list(self._service.state.groups),
             # The two kinds may share a name. A space sorts before every character of a name.
             lambda each: f"{each.namespace}/{each.name} {each.kind}",
             lambda each: (
@@ -109,7 +110,7 @@ class Inspector:
             page_token,
             f"groups/{namespace}{_short(named)}",
         )
-        return results.Page(await summaries(self._core, groups), following)
+        return results.Page(await summaries(self._service.reader, groups), following)
 
     async def list_candidates(
         self,
@@ -123,9 +124,8 @@ class Inspector:
         page_token: str,
     ) -> results.Page[results.CandidateSummary]:
         """See ports.Inspection."""
-        self._core.reader.check_kind(kind, "kind")
-        self._core.reader.run_due_timers()
-        state, named = self._core.state, frozenset(names)
+        self._service.reader.check_kind(kind, "kind")
+        state, named = self._service.state, frozenset(names)
 
         def wants(candidate: Candidate) -> bool:
             return (
@@ -148,29 +148,27 @@ class Inspector:
         self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
     ) -> results.Page[results.ReservationInfo]:
         """See ports.Inspection."""
-        self._core.reader.require_leader()
-        self._core.reader.run_due_timers()
+        self._service.reader.require_leader()
         held, following = await paging.smallest(
-            list(self._core.reservations),
+            list(self._service.reservations),
             lambda each: f"{each.created_at:020d}/{each.id}",
             lambda each: namespace in ("", each.item.namespace) and selector.matches(each.item.labels),
             page_size,
             page_token,
             f"reservations/{namespace}",
         )
-        return results.Page([reservation_info(self._core, each) for each in held], following)
+        return results.Page([reservation_info(self._service.clock, each) for each in held], following)
 
     async def list_pending(
         self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
     ) -> results.Page[results.PendingItem]:
         """See ports.Inspection."""
-        self._core.reader.require_leader()
-        self._core.reader.run_due_timers()
-        scope, state = f"pending/{namespace}", self._core.state
+        self._service.reader.require_leader()
+        scope, state = f"pending/{namespace}", self._service.state
         start = paging.offset(page_token, scope)
         shown: list[results.PendingItem] = []
         number = 0
-        for found in self._core.queue.listed():
+        for found in self._service.queue.listed():
             if found is None:
                 await asyncio.sleep(0)
                 continue
@@ -185,80 +183,80 @@ class Inspector:
             if number > start + page_size:
                 return results.Page(shown, paging.encode(scope, str(number - 1)))
             if number > start:
-                shown.append(shown_row(self._core, self._core.queue.row(entry, position, pool_position)))
+                shown.append(shown_row(self._service.reader, self._service.queue.row(entry, position, pool_position)))
         return results.Page(shown)
 
     async def queue_stats(self) -> results.QueueStats:
         """See ports.Inspection."""
-        self._core.reader.require_leader()
-        self._core.reader.run_due_timers()
-        counts = {state.name.lower(): count for state, count in self._core.queue.counts().items()}
-        return results.QueueStats(counts, self._work.popped, self._work.ended, self._core.breaker.reason())
+        self._service.reader.require_leader()
+        counts = {state.name.lower(): count for state, count in self._service.queue.counts().items()}
+        return results.QueueStats(
+            counts, self._service.work.popped, self._service.work.ended, self._service.breaker.reason()
+        )
 
     async def server_info(self) -> results.ServerInfo:
         """See ports.Inspection."""
-        core = self._core
-        core.reader.run_due_timers()
+        service = self._service
         counts = await self._counts()
         views = [
             results.ViewInfo(
                 kind,
                 len(view.held),
                 view.version,
-                core.ingest.age(kind),
+                service.ingest.age(kind),
                 view.undecodable,
                 view.absent,
-                core.kinds.followed[kind].limitation if view.absent is Absence.FORBIDDEN else "",
+                service.kinds.followed[kind].limitation if view.absent is Absence.FORBIDDEN else "",
             )
-            for kind, view in core.ingest.views.items()
+            for kind, view in service.ingest.views.items()
         ]
-        identity = core.reader.identity
+        replica = service.reader.replica
         return results.ServerInfo(
             version=version_of("berth-scheduler"),
-            instance=identity.instance,
-            leader=identity.leader,
-            synced=core.ingest.synced,
-            generation=core.state.generation,
+            instance=replica.instance,
+            leader=replica.leader,
+            synced=service.ingest.synced,
+            generation=service.state.generation,
             views=views,
-            profiles=[_profile(name, engines.values()) for name, engines in core.reader.engines.items()],
+            profiles=[_profile(name, engines.values()) for name, engines in service.reader.engines.items()],
             counts=counts,
-            brake=core.breaker.reason(),
+            brake=service.breaker.reason(),
             as_of=self._as_of,
         )
 
     async def decisions(self, request: DecisionsRequest) -> DecisionsResult:
         """See ports.Inspection."""
-        self._core.reader.require_leader()
-        return await self._core.decisions.read(request)
+        self._service.reader.require_leader()
+        return await self._service.decisions.read(request)
 
     async def dump(self, *, redact: bool) -> AsyncGenerator[str, None]:
         """See ports.Inspection."""
-        self._core.reader.check_view(ReadOptions())
+        self._service.reader.check_view(ReadOptions())
         as_of = None if self._as_of is None else micros(format_time(self._as_of))
-        return dump.write(await dump.take(self._core, as_of, redact=redact), self._dump_records)
+        return dump.write(await dump.take(self._service, self._config, as_of, redact=redact), self._dump_records)
 
     async def _counts(self) -> dict[str, int]:
-        core = self._core
-        state = core.state
+        service = self._service
+        state = service.state
         by_kind, uncompiled = Counter[str](), 0
-        async for item in ShortSteps(core.clock).each(list(state.items.values())):
+        async for item in ShortSteps(service.clock).each(list(state.items.values())):
             by_kind[item.kind] += 1
             if state.occupancy.where(item.uid):
-                uncompiled += core.kind(item).uncompiled(item)
+                uncompiled += service.reader.kind(item).uncompiled(item)
         by_state = dict.fromkeys((f"reservations_{each.value.lower()}" for each in State), 0)
-        for reservation in core.reservations:
+        for reservation in service.reservations:
             by_state[f"reservations_{reservation.state.value.lower()}"] += 1
         return {
             "candidates": len(state.candidates),
-            **{kind.MESSAGES.items: by_kind[kind.NAME] for kind in core.kinds},
+            **{kind.MESSAGES.items: by_kind[kind.NAME] for kind in service.kinds},
             "overcommitted_candidates": len(state.overcommits),
             "uncompiled_terms": uncompiled,
             **by_state,
-            **{f"pending_{name}": count for name, count in self._work.counts().items()},
+            **{f"pending_{name}": count for name, count in self._service.work.counts().items()},
         }
 
     def _item(self, item: Item) -> results.ItemSummary:
-        fault = self._core.kind(item).fault(item)
+        fault = self._service.reader.kind(item).fault(item)
         assigned = CandidateRef(item.assigned_name, item.assigned_uid) if item.holds_capacity else None
         return results.ItemSummary(
             kind=item.kind,
@@ -278,13 +276,13 @@ class Inspector:
         )
 
     def _candidate(self, candidate: Candidate) -> results.CandidateSummary:
-        state = self._core.state
+        state = self._service.state
         use = state.occupancy.ledger.use(candidate.uid)
         capacity = candidate.capacity or {}
         return results.CandidateSummary(
             candidate=candidate.ref,
             pool=candidate.pool,
-            reason=self._core.kinds[candidate.pool.kind].MESSAGES.unavailable[state.availability(candidate)],
+            reason=self._service.kinds[candidate.pool.kind].MESSAGES.unavailable[state.availability(candidate)],
             resources={name: (amount, min(use.get(name, 0), MAX_UNITS)) for name, amount in sorted(capacity.items())},
             node=candidate.node,
             overcommitted=any(use.get(name, 0) > amount for name, amount in capacity.items()),

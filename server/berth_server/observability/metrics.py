@@ -29,6 +29,7 @@ ACTIVATION_CAUSES: Final = (
     "workspace",
     "volume_or_namespace",
     "sweep",
+    "group_sweep",
 )
 CYCLE_PHASES: Final = ("decide", "bind")
 QUEUES: Final = ("active", "backoff", "unschedulable", "gated")

@@ -15,8 +15,8 @@ class Entry:
     one. `backoff_until` outlives the state BACKOFF: an activation looks at it whenever it comes. `attempt`: the one in
     flight. `activated` and `reset` came while it was, and take effect when it is done.
 
-    `signature`: what its class has in common, as of its last attempt; None: nobody is like it. `alone`: its last outcome
-    says nothing of others.
+    `signature`: what its class has in common, as of its last attempt; None: nobody is like it. `alone`: its last
+    outcome says nothing of others.
     `own_turn`: it is tried whatever its class came to, because something happened to itself.
     """
 

@@ -39,7 +39,7 @@ class PendingQueue:
     ) -> None:
         """Make an empty one. `hints` has every reason that an `Unschedulable` will name.
 
-        `schedule_wakeup` is told when a backoff or a retry delay ends. `signature` tells that of a key, by UID, as it is now.
+        `schedule_wakeup` gets the end of each backoff and retry delay. `signature` returns a key's, by UID.
         """
         self._hints = HintTable(hints)
         self._jitter = jitter

@@ -12,7 +12,7 @@ calls this, within one step; every end is told to the listener.
 """
 
 import secrets
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import Enum
 from math import inf
@@ -107,8 +107,15 @@ Ended = Callable[[Reservation, End], None]
 class Reservations:
     """All reservations: at most one an item."""
 
-    def __init__(self, state: ClusterState, ended: Ended, schedule_wakeup: ScheduleWakeup = ignored) -> None:
-        """`ended` is called after a reservation is out of the ledger, `schedule_wakeup` when one is to end by time."""
+    def __init__(
+        self,
+        state: ClusterState,
+        ended: Ended,
+        schedule_wakeup: ScheduleWakeup = ignored,
+        flush_events: Callable[[], None] = lambda: None,
+    ) -> None:
+        """`ended` is called after a reservation left the ledger, and `flush_events` after each change of the state."""
+        self._flush_events = flush_events
         self._state = state
         self._ended = ended
         self._schedule_wakeup = schedule_wakeup
@@ -158,15 +165,13 @@ class Reservations:
         wall: int,
         profile: str = "",
     ) -> Reservation:
-        """Take room. The item must have none. `profile`: what judged it just now, and will before it is bound."""
+        """Reserve capacity for an item that has no reservation. `profile` accepted it, and will check its bind."""
         assert item.uid not in self._by_item, f"{item.uid} is reserved already"
-        reservation = Reservation(secrets.token_hex(16), item, candidate, owner, attempt_id, held_until, wall, profile)
-        self._by_id[reservation.id] = reservation
-        self._by_item[item.uid] = reservation
-        self._state.hold(item, candidate.uid, candidate.name if candidate.by_name else "")
-        reservation.judged = self._state.generation
-        self._hold_until(reservation, held_until)
-        return reservation
+        held = self._hold(
+            Reservation(secrets.token_hex(16), item, candidate, owner, attempt_id, held_until, wall, profile)
+        )
+        self._flush_events()
+        return held
 
     def hold_some(self, seats: Sequence[MemberAssignment], terms: Terms) -> list[Reservation]:
         """Take room for some members of a tree. It can't be bound before `hold_all` completes it.
@@ -175,20 +180,25 @@ class Reservations:
         """
         taken = [seat for seat in seats if seat.item.uid in self._by_item]
         assert not taken, f"{taken[0].item.uid} is reserved already"
-        held = []
-        for seat in seats:
-            reservation = self.hold(
-                seat.item,
-                seat.candidate,
-                owner=terms.owner,
-                attempt_id=seat.attempt_id,
-                held_until=terms.held_until,
-                wall=terms.wall,
-                profile=terms.profile,
+        common = terms.held_until, terms.wall, terms.profile
+        held = [
+            self._hold(
+                Reservation(secrets.token_hex(16), seat.item, seat.candidate, terms.owner, seat.attempt_id, *common)
             )
+            for seat in seats
+        ]
+        for reservation in held:
             reservation.group = terms.group
-            held.append(reservation)
+        self._flush_events()
         return held
+
+    def _hold(self, reservation: Reservation) -> Reservation:
+        item, candidate = reservation.item, reservation.candidate
+        self._by_id[reservation.id] = self._by_item[item.uid] = reservation
+        self._state.hold(item, candidate.uid, candidate.name if candidate.by_name else "")
+        reservation.judged = self._state.generation
+        self._hold_until(reservation, reservation.held_until)
+        return reservation
 
     def hold_all(
         self, seats: Sequence[MemberAssignment], terms: Terms, earlier: Sequence[Reservation] = ()
@@ -228,7 +238,16 @@ class Reservations:
         reservation.attempt_id = attempt_id
 
     def drop(self, reservation: Reservation, end: End) -> None:
-        """Give the room back. From BINDING on only what settled the write may say so."""
+        """End a reservation. From BINDING on, only the code that knows the outcome of the write may do so."""
+        self.drop_all((reservation,), end)
+
+    def drop_all(self, reservations: Iterable[Reservation], end: End) -> None:
+        """End several reservations, and publish their events together."""
+        for reservation in reservations:
+            self._drop(reservation, end)
+        self._flush_events()
+
+    def _drop(self, reservation: Reservation, end: End) -> None:
         if self._by_id.pop(reservation.id, None) is None:
             return
         del self._by_item[reservation.item.uid]
@@ -240,8 +259,7 @@ class Reservations:
 
     def drop_group(self, root: str, end: End) -> None:
         """Give back the hold of the tree with that root, if it has one that is not committed."""
-        for reservation in self._by_group.pop(root, {}).values():
-            self.drop(reservation, end)
+        self.drop_all(self._by_group.pop(root, {}).values(), end)
 
     def pass_time(self, now: float) -> None:
         """End what was held until now, or until before."""
@@ -312,8 +330,7 @@ class Reservations:
     def candidate_gone(self, uid: str) -> None:
         """The candidate left, for good or for another UID: what is only held there ends."""
         lost = [held for held in self._by_id.values() if held.candidate.uid == uid and held.state is State.HELD]
-        for reservation in lost:
-            self.drop(reservation, End.CANDIDATE_GONE)
+        self.drop_all(lost, End.CANDIDATE_GONE)
 
     def _apply_newest(self, reservation: Reservation) -> None:
         """Settle by what was seen, if that is new enough to tell. In BINDING nothing is: the answer comes first."""

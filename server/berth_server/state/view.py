@@ -112,6 +112,11 @@ class View:
         """Nothing had to be left out or kept: the item is nowhere in this pool, and `used` is everybody's."""
         return self.used is self.columns.used and self.nominated is None
 
+    def free(self) -> Int64s:
+        """Return the capacity that is neither used nor held for nominated items, as int64[R, N]."""
+        free = self.columns.capacity - self.used
+        return free if self.nominated is None else free - self.nominated
+
     def targets(self, selector: Selector) -> Found:
         """Find the items of the namespace, assigned or reserved, that `selector` selects."""
         found = self._targets.matching(selector, self._besides)

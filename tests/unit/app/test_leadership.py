@@ -61,17 +61,17 @@ class Silent:
 @asynccontextmanager
 async def candidate(harness: Harness, lease: FakeLease, store: Silent) -> AsyncIterator[tuple[Candidacy, list[bool]]]:
     """Let a service take part in an election; what comes of it is told in a list."""
-    core, clock = harness.core, harness.clock
+    service, clock = harness.service, harness.clock
     election = Election("me")
     elector = Elector(lease.way(clock.sleep), election, clock, NullLog(), sleep=clock.sleep)
-    core.reader.identity.elects = True
-    candidacy = Candidacy(elector, core.reader.identity, store.newest, clock, NullLog())
+    service.reader.replica.elects = True
+    candidacy = Candidacy(elector, service.reader.replica, store.newest, clock, NullLog())
     led: list[bool] = []
 
     async def lead() -> None:
-        led.append(core.reader.identity.leader)
+        led.append(service.reader.replica.leader)
 
-    running = asyncio.create_task(candidacy.run(core, "me:1", lead))
+    running = asyncio.create_task(candidacy.run(service, "me:1", lead))
     try:
         yield candidacy, led
     finally:
@@ -84,7 +84,7 @@ async def started() -> tuple[Harness, Silent]:
     """Return a replica that waits, synced, whose watches went silent before a Run was assigned."""
     harness = Harness(pod(), run("a"), leader=False)
     store = Silent(harness)
-    harness.core.ingest._store = store  # type: ignore[assignment]
+    harness.service.ingest._store = store  # type: ignore[assignment]
     await harness.service.start()
     await harness.set_status("Run", "a", phase="Scheduled", assignedPod="p1", assignedPodUID=harness.pod("p1").uid)
     store.lists.clear()
@@ -125,7 +125,7 @@ async def test_a_lease_that_is_lost_ends_it() -> None:
         await harness.clock.run_for(3)
         await rest()
         assert candidacy._elector.election.standing is LeaderState.LOST
-        assert not harness.core.reader.identity.leader
+        assert not harness.service.reader.replica.leader
 
 
 async def test_a_lease_is_kept_while_a_write_may_still_land() -> None:
@@ -140,7 +140,7 @@ async def test_a_lease_is_kept_while_a_write_may_still_land() -> None:
         reservation = await harness.reserve("b")
         binding = asyncio.create_task(harness.bind(reservation.id))
         await rest()
-        await candidacy.release(harness.core)
+        await candidacy.release(harness.service)
         assert lease.record is not None
         assert lease.record.holder == "me"
         binding.cancel()
@@ -159,7 +159,7 @@ async def _until_led(harness: Harness, led: list[bool]) -> None:
 async def test_a_driver_that_leads_no_more_ends_without_a_fault(*, other: bool) -> None:
     """Losing the lease is no bug of the driver."""
     harness = await Harness(pod(), run("a"), leader=False).start()
-    harness.core.reader.identity.elects, harness.core.reader.identity.other = True, other
+    harness.service.reader.replica.elects, harness.service.reader.replica.other = True, other
     await drive(harness.driver)
 
 

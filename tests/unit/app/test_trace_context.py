@@ -81,7 +81,7 @@ async def world(folder: Path, tracer: OtelTracer) -> AsyncIterator[World]:
     harness.store.patch_status = patch_status  # type: ignore[method-assign]
     address, service = UnixAddress(folder / "berth.sock"), harness.service
     deadlines = Deadlines(clock=harness.clock)
-    server = build_server([address], service, service.inspector, new_metrics(), deadlines=deadlines, tracer=tracer)
+    server = build_server([address], service, harness.inspector, new_metrics(), deadlines=deadlines, tracer=tracer)
     await server.start()
     try:
         async with grpc.aio.insecure_channel(str(address)) as channel:

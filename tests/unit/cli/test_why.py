@@ -325,7 +325,7 @@ async def test_of_a_run_in_backoff() -> None:
     await harness.drive()
     harness.put(FREE)
     harness.pump()
-    told = explain_response(await harness.service.inspector.explain(ExplainRequest(harness.run("train"))))
+    told = explain_response(await harness.inspector.explain(ExplainRequest(harness.run("train"))))
     assert _masked("\n".join(paragraph(told))) == [
         "Pending 1m, attempt 1, backs off for 1s more (evaluated now, generation N)",
         "BackingOff: Run ns/train fits on p2, and backs off for 1 s more after 1 attempt.",

@@ -22,7 +22,7 @@ async def test_gauges_tell_what_the_state_is() -> None:
     ).start()
     await harness.drive()
     assert harness.metric("berth_pending", queue="unschedulable") == 0
-    refresh(harness.core, harness.service.work)
+    refresh(harness.service)
     want = {
         "berth_overcommitted_candidates": 1,
         "berth_overcommits_total": 1,
@@ -42,7 +42,7 @@ async def test_too_much_for_a_moment_is_counted() -> None:
     harness.pump()
     await harness.set_status("Run", "a", phase="Succeeded")
     harness.pump()
-    refresh(harness.core, harness.service.work)
+    refresh(harness.service)
     assert harness.metric("berth_overcommitted_candidates") == 0
     assert harness.metric("berth_overcommits_total") == 1
 
@@ -56,12 +56,12 @@ async def test_what_a_list_shows_in_the_wrong_order_is_not_counted() -> None:
     harness.skip("Run")
     whole = await listed(harness.store, "Run")
     ended, assigned = sorted(whole.resources, key=lambda each: each.metadata.name, reverse=True)
-    harness.core.ingest.replace(replace(whole, resources=[assigned], last=False))
+    harness.service.ingest.replace(replace(whole, resources=[assigned], last=False))
     await harness.set_ready("p1", "False")
     harness.pump("Pod")
-    assert list(harness.core.state.overcommits) == ["ns/p1"]
-    harness.core.ingest.replace(replace(whole, resources=[ended], first=False))
-    refresh(harness.core, harness.service.work)
+    assert list(harness.service.state.overcommits) == ["ns/p1"]
+    harness.service.ingest.replace(replace(whole, resources=[ended], first=False))
+    refresh(harness.service)
     assert harness.metric("berth_overcommits_total") == 0
 
 
@@ -70,8 +70,8 @@ async def test_the_oldest_reservation_has_an_age() -> None:
     harness = await Harness(pod(), run("a")).start()
     reservation = await harness.reserve("a", hold=60)
     await harness.advance(7)
-    refresh(harness.core, harness.service.work)
+    refresh(harness.service)
     assert harness.metric("berth_assumed_oldest_age_seconds") == 7
     assert await harness.service.release(ReleaseRequest(reservation.id, OWNER))
-    refresh(harness.core, harness.service.work)
+    refresh(harness.service)
     assert harness.metric("berth_assumed_oldest_age_seconds") == 0

@@ -16,9 +16,7 @@ async def row(harness: Harness) -> GroupSummary:
     harness.pump()
     await harness.advance(1)
     harness.pump()
-    (found,) = (
-        await harness.service.inspector.list_groups(namespace="ns", names=["g"], page_size=9, page_token="")
-    ).rows
+    (found,) = (await harness.inspector.list_groups(namespace="ns", names=["g"], page_size=9, page_token="")).rows
     return found
 
 
@@ -53,7 +51,7 @@ async def test_partially_bound_has_its_age_on_any_replica() -> None:
     """The age comes from the group's status, so it needs nothing that only the leader remembers."""
     harness = await stage(pod_group(), member_run("a", on=room(1)), member_run("b"), room(1))
     await row(harness)
-    harness.core.reader.identity.leader = False
+    harness.service.reader.replica.leader = False
     await harness.advance(88)
     found = await row(harness)
     assert found.state is GroupState.PARTIALLY_BOUND
@@ -80,7 +78,7 @@ async def test_pages() -> None:
     harness = await stage(pod_group("a-1"), pod_group("a"), composite("a"), pod_group("a", namespace="other"))
     titles, token = [], ""
     for _ in range(3):
-        page = await harness.service.inspector.list_groups(namespace="ns", page_size=1, page_token=token)
+        page = await harness.inspector.list_groups(namespace="ns", page_size=1, page_token=token)
         titles += [each.group.title for each in page.rows]
         token = page.next_page_token
     assert (titles, token) == (["CompositePodGroup ns/a", "PodGroup ns/a", "PodGroup ns/a-1"], "")

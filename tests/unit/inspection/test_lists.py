@@ -16,17 +16,15 @@ Listing = Callable[[Harness, str], Coroutine[Any, Any, Page[Any]]]
 
 
 def _runs(harness: Harness, token: str) -> Coroutine[Any, Any, Page[Any]]:
-    return harness.service.inspector.list_items(kind="Run", namespace="", phases=(), page_size=1000, page_token=token)
+    return harness.inspector.list_items(kind="Run", namespace="", phases=(), page_size=1000, page_token=token)
 
 
 def _pending(harness: Harness, token: str) -> Coroutine[Any, Any, Page[Any]]:
-    return harness.service.inspector.list_pending(namespace="", page_size=1000, page_token=token)
+    return harness.inspector.list_pending(namespace="", page_size=1000, page_token=token)
 
 
 def _candidates(harness: Harness, token: str) -> Coroutine[Any, Any, Page[Any]]:
-    return harness.service.inspector.list_candidates(
-        kind="Run", namespace="", pool="", page_size=1000, page_token=token
-    )
+    return harness.inspector.list_candidates(kind="Run", namespace="", pool="", page_size=1000, page_token=token)
 
 
 async def _all(harness: Harness, listing: Listing) -> list[str]:
@@ -53,7 +51,7 @@ async def test_only_what_is_named() -> None:
     """In whatever namespace, over pages; a token belongs to the names that it was given for."""
     runs = [run(name, namespace=namespace) for namespace in ("a", "b") for name in ("x", "y", "z")]
     harness = await Harness(*runs, pod("x"), pod("y")).start()
-    inspector = harness.service.inspector
+    inspector = harness.inspector
     named: dict[str, Any] = {"kind": "Run", "namespace": "", "phases": (), "page_size": 3}
     first = await inspector.list_items(**named, names=["z", "x"], page_token="")
     rest = await inspector.list_items(**named, names=["x", "z"], page_token=first.next_page_token)
@@ -82,8 +80,8 @@ async def test_the_waiting_are_listed_by_state_across_steps() -> None:
     harness = await Harness(*(run(f"r{number:04}") for number in range(1200))).start()
     await harness.driver.step(wait=0)
     await harness.driver.settle()
-    page = await harness.service.inspector.list_pending(namespace="", page_size=1000, page_token="")
-    rest = await harness.service.inspector.list_pending(namespace="", page_size=1000, page_token=page.next_page_token)
+    page = await harness.inspector.list_pending(namespace="", page_size=1000, page_token="")
+    rest = await harness.inspector.list_pending(namespace="", page_size=1000, page_token=page.next_page_token)
     rows = [*page.rows, *rest.rows]
     by_state: dict[str, list[int]] = {}
     for row in rows:

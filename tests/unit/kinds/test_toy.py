@@ -97,14 +97,14 @@ async def test_it_is_asked_like_any_other() -> None:
     manifest = json.dumps({"metadata": {"name": "new", "namespace": "ns"}}).encode()
     dry = await service.plan(PlanRequest(HypotheticalItem(ACTOR, manifest), "me", dry_run=True))
     assert isinstance(dry.result, Fits)
-    items = await service.inspector.list_items(kind=ACTOR, namespace="", phases=(), page_size=9, page_token="")
+    items = await harness.inspector.list_items(kind=ACTOR, namespace="", phases=(), page_size=9, page_token="")
     assert [row.name for row in items.rows] == ["a", "b"]
-    candidates = await service.inspector.list_candidates(kind=ACTOR, namespace="", pool="", page_size=9, page_token="")
+    candidates = await harness.inspector.list_candidates(kind=ACTOR, namespace="", pool="", page_size=9, page_token="")
     assert [(row.candidate.name, row.resources) for row in candidates.rows] == [
         ("w1", {"seats": (1, 1)}),
         ("w2", {"seats": (3, 0)}),
     ]
-    assert (await service.inspector.server_info()).counts["actors"] == 2
+    assert (await harness.inspector.server_info()).counts["actors"] == 2
 
 
 async def test_room_is_reserved_and_bound() -> None:

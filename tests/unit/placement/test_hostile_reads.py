@@ -37,14 +37,14 @@ async def test_a_manifest_with_the_uid_of_a_reserved_item(namespace: str, *, wan
     await harness.reserve("secret")
     item = HypotheticalItem("Run", msgspec.json.encode(run("mine", namespace=namespace, uid="u1")), namespace)
     planned = await harness.service.plan(PlanRequest(item, owner="me", dry_run=True))
-    explained = await harness.service.inspector.explain(ExplainRequest(item))
+    explained = await harness.inspector.explain(ExplainRequest(item))
     assert ["secret" in repr(each) for each in (planned, explained)] == [want_shown] * 2
 
 
 @pytest.mark.parametrize("after", ["x", "-1", "²", pytest.param("9" * 5000, id="long")])
 async def test_a_forged_page_token(after: str) -> None:
     """It is the caller's mistake, not a bug of the server."""
-    inspector = (await stage()).service.inspector
+    inspector = (await stage()).inspector
     with pytest.raises(PlacementError, match="page_token must be"):
         await inspector.list_pending(namespace="", page_size=1, page_token=paging.encode("pending/", after))
 
@@ -55,7 +55,7 @@ async def test_long_reads_let_the_loop_run(rpc: str, monkeypatch: pytest.MonkeyP
     harness = await stage(pod(), *(run(f"r{number}") for number in range(300)))
     monkeypatch.setattr(steps, "STEP_SECONDS", -1.0)
     service, batch = harness.service, [PlanRequest(harness.run("r0"), owner="me", dry_run=True)] * 5
-    call: Any = service.plan_batch(batch) if rpc == "PlanBatch" else service.inspector.server_info()
+    call: Any = service.plan_batch(batch) if rpc == "PlanBatch" else harness.inspector.server_info()
     running, turns = asyncio.create_task(call), 0
     while not running.done():
         await asyncio.sleep(0)

@@ -32,11 +32,9 @@ Ask = Callable[[Harness], Awaitable[object]]
         pytest.param(lambda h: h.service.pop(max_items=1, wait=0), id="pop"),
         pytest.param(lambda h: h.service.done("attempt"), id="done"),
         pytest.param(lambda h: h.service.score(ScoreRequest(h.run("a"))), id="score-of-the-leader"),
+        pytest.param(lambda h: h.inspector.list_pending(namespace="", page_size=1, page_token=""), id="list-pending"),
         pytest.param(
-            lambda h: h.service.inspector.list_pending(namespace="", page_size=1, page_token=""), id="list-pending"
-        ),
-        pytest.param(
-            lambda h: h.service.inspector.list_reservations(namespace="", page_size=1, page_token=""),
+            lambda h: h.inspector.list_reservations(namespace="", page_size=1, page_token=""),
             id="list-reservations",
         ),
     ],
@@ -72,7 +70,7 @@ async def test_a_replica_that_waits_names_the_leader(
 ) -> None:
     """Where to go instead; or that there is nobody just now, which passes by itself."""
     harness = await Harness(pod(), run("a"), leader=False).start()
-    identity = harness.core.reader.identity
+    identity = harness.service.reader.replica
     identity.elects, identity.other, identity.address = True, other, address
     with pytest.raises(PlacementError) as raised:
         await harness.service.plan(PlanRequest(harness.run("a"), "me"))

@@ -93,7 +93,7 @@ async def wire(
     server = build_server(
         [address],
         service,
-        service.inspector,
+        harness.inspector,
         harness.metrics,
         call_limit=call_limit,
         deadlines=deadlines,
@@ -128,19 +128,19 @@ async def uid_required(w: Wire) -> object:
 
 async def not_leader(w: Wire) -> object:
     """Reserve on a replica that only reads."""
-    w.harness.core.reader.identity.leader = False
+    w.harness.service.reader.replica.leader = False
     return await w.reserve()
 
 
 async def no_leader(w: Wire) -> object:
     """Reserve during an election."""
-    w.harness.core.reader.identity.elects = True
+    w.harness.service.reader.replica.elects = True
     return await not_leader(w)
 
 
 async def internal(w: Wire) -> object:
     """Reserve on a state that a bug has corrupted."""
-    del w.harness.core.state.items["ns/a"]
+    del w.harness.service.state.items["ns/a"]
     return await w.reserve()
 
 
@@ -300,7 +300,7 @@ async def view_too_old(w: Wire) -> object:
 async def view_behind(w: Wire) -> object:
     """Ask for a version that the view does not reach in time."""
     task = asyncio.ensure_future(w.stub.Plan(pb.PlanRequest(item=w.item(version="999")), timeout=A_LONG_WAY))
-    moved = w.harness.core.ingest._moved
+    moved = w.harness.service.ingest._moved
     while not moved._waiters:  # noqa: ASYNC110 - the event wakes nobody for being waited for
         await asyncio.sleep(0)
     w.harness.clock.advance(2 * A_LONG_WAY)  # gRPC rounds long times

@@ -28,7 +28,7 @@ CALLER = "controller-1"
 @asynccontextmanager
 async def connected(harness: Harness, channel: type[berth.Client] = berth.Client) -> AsyncIterator[berth.Client]:
     """Serve a world on a port, and connect to it."""
-    server = build_server([ANY_PORT], harness.service, harness.service.inspector, new_metrics(), audit=harness.log)
+    server = build_server([ANY_PORT], harness.service, harness.inspector, new_metrics(), audit=harness.log)
     await server.start()
     try:
         async with channel(str(server.addresses[0]), deadline=60) as client:

@@ -34,7 +34,7 @@ async def served(*objects: Json, **options: Any) -> AsyncIterator[tuple[Harness,
     """Serve a world on a port."""
     harness = await Harness(*objects, **options).start()
     service = harness.service
-    server = build_server([ANY_PORT], service, service.inspector, Metrics(CollectorRegistry()))
+    server = build_server([ANY_PORT], service, harness.inspector, Metrics(CollectorRegistry()))
     await server.start()
     try:
         yield harness, server
@@ -66,8 +66,8 @@ async def drive(harness: Harness, *drivers: Driver) -> None:
 
 def nothing_open(harness: Harness) -> bool:
     """Whether no attempt, no reservation and no key is left."""
-    core = harness.core
-    return not (len(core.attempts) or len(core.reservations) or len(core.queue))
+    service = harness.service
+    return not (len(service.attempts) or len(service.reservations) or len(service.queue))
 
 
 CHANNELS = pytest.mark.parametrize("channel", [berth.Client, berth.StreamClient], ids=["unary", "stream"])
@@ -81,7 +81,7 @@ async def test_places_what_waits(channel: type[berth.Client]) -> None:
         await drive(harness, driver)
         assert len(harness.placements()) == 4
         check_one(harness)
-        assert not len(harness.core.attempts)
+        assert not len(harness.service.attempts)
 
 
 @CHANNELS
@@ -113,7 +113,7 @@ async def test_the_end_of_a_stream_ends_its_leases(after: str) -> None:
                 if after == "bind":
                     await client.bind(answer.reserved.id, attempt_id=popped.attempt_id, owner_token=DEAD)
         async with asyncio.timeout(10):
-            while len(harness.core.attempts):  # noqa: ASYNC110 -- the server hears of the end when gRPC tells it
+            while len(harness.service.attempts):  # noqa: ASYNC110 -- the server hears of the end when gRPC tells it
                 await asyncio.sleep(0)
         await harness.advance(1.0)  # the backoff of an attempt that nobody ended
         harness.pump()
@@ -227,7 +227,7 @@ async def test_a_slow_plan_is_not_overtaken() -> None:
     async with world as (harness, server), berth.StreamClient(str(server.addresses[0])) as client:
         a, b = await client.pop(max_items=2)
         await harness.set_status("Run", "a", message="not in the view yet")
-        newer = max(each.version for each in harness.core.state.candidates.values()) + 1
+        newer = max(each.version for each in harness.service.state.candidates.values()) + 1
         a.item.run.min_resource_version = str(newer)
         first = asyncio.create_task(client.plan(a.item, attempt_id=a.attempt_id))
         await client.pop()

@@ -25,7 +25,7 @@ async def client(tmp_path: Path) -> AsyncIterator[berth.Client]:
     """A client of a server on the quickstart cluster whose driver is off."""
     parts = build_parts(Settings(cluster=str(QUICKSTART), driver="off"), Config(), NullLog())
     address = UnixAddress(tmp_path / "b.sock")
-    server = build_server([address], parts.service, parts.service.inspector, parts.metrics)
+    server = build_server([address], parts.service, parts.inspector, parts.metrics)
     await server.start()
     await parts.service.start()
     await server.set_synced(synced=True)

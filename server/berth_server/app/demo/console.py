@@ -17,16 +17,17 @@ from typing import Final
 
 from berth_server.api import results
 from berth_server.api.group_results import GroupSummary
+from berth_server.api.ports import Inspection
 from berth_server.api.requests import ExistingItem, PlanRequest
 from berth_server.app.demo.amounts import use_of
 from berth_server.app.demo.console_groups import roots, started, waiting_row
 from berth_server.app.demo.layout import WIDTH, paragraph, some, table
-from berth_server.app.wiring import Parts
 from berth_server.config.addresses import ListenAddress, TcpAddress
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Invalid
 from berth_server.kinds.pod.candidate import facts_of
 from berth_server.kinds.pod.objects import POD
 from berth_server.kinds.run.objects import RUN
+from berth_server.placement.service import PlacementService
 
 TICK_SECONDS: Final = 1.0
 QUIET_SECONDS: Final = 0.05
@@ -51,9 +52,21 @@ def say(line: str) -> None:
 class Console:
     """Prints through `out`. Start it once."""
 
-    def __init__(self, parts: Parts, addresses: Sequence[ListenAddress], out: Callable[[str], None] = say) -> None:
-        self._parts = parts
-        self._service = parts.service
+    def __init__(
+        self,
+        service: PlacementService,
+        inspector: Inspection,
+        origin: str,
+        addresses: Sequence[ListenAddress],
+        out: Callable[[str], None] = say,
+        *,
+        live: bool = False,
+    ) -> None:
+        """`origin`: one line that names the cluster. `live`: keep printing what changes."""
+        self._service = service
+        self._inspector = inspector
+        self._origin = origin
+        self._live = live
         self._addresses = addresses
         self._out = out
 
@@ -64,12 +77,12 @@ class Console:
         """
         if driven:
             await self._quiet()
-        items, groups = await self._items(), await roots(self._service)
+        items, groups = await self._items(), await roots(self._service.kinds, self._inspector)
         await self._picture(items, groups, driven=driven)
-        while self._parts.play is not None:
+        while self._live:
             await asyncio.sleep(TICK_SECONDS)
             before, items = items, await self._items()
-            groups_before, groups = groups, await roots(self._service)
+            groups_before, groups = groups, await roots(self._service.kinds, self._inspector)
             clock = time.strftime("%H:%M:%S")
             for line in (*news(before, items, clock), *(f"{clock}  {each}" for each in started(groups_before, groups))):
                 self._out(line)
@@ -83,14 +96,14 @@ class Console:
 
     def _busy(self) -> bool:
         counts = self._service.work.counts()
-        return bool(counts["active"] or counts["in_flight"] or len(self._service.core.reservations))
+        return bool(counts["active"] or counts["in_flight"] or len(self._service.reservations))
 
     async def _items(self) -> Items:
         found: list[results.ItemSummary] = []
-        for kind in self._service.core.kinds:
+        for kind in self._service.kinds:
             token, more = "", True
             while more:
-                page = await self._service.inspector.list_items(
+                page = await self._inspector.list_items(
                     kind=kind.NAME, namespace="", phases=(), page_size=PAGE, page_token=token
                 )
                 found.extend(page.rows)
@@ -101,8 +114,8 @@ class Console:
     # --- the picture ----------------------------------------------------------------------------------------------
 
     async def _picture(self, items: Items, groups: Sequence[GroupSummary], *, driven: bool) -> None:
-        self._out(f"\n{paragraph(f'Berth serves {self._parts.origin}')}\n")
-        for kind in self._service.core.kinds:
+        self._out(f"\n{paragraph(f'Berth serves {self._origin}')}\n")
+        for kind in self._service.kinds:
             await self._picture_of(kind.NAME, [item for item in items if item.kind == kind.NAME], driven=driven)
         trees = [each for each in groups if each.pending]
         rows = [await waiting_row(self._service, each) for each in trees[:ROWS]]
@@ -126,9 +139,7 @@ class Console:
 
     async def _placements(self, kind: str, items: Items) -> tuple[list[tuple[str, str, Sequence[str] | str]], int]:
         """Return a row for each of the first candidates, and how many there are."""
-        page = await self._service.inspector.list_candidates(
-            kind=kind, namespace="", pool="", page_size=ROWS, page_token=""
-        )
+        page = await self._inspector.list_candidates(kind=kind, namespace="", pool="", page_size=ROWS, page_token="")
         there: dict[tuple[str, str], list[str]] = {}
         for item in items:
             if item.assigned is not None:
@@ -141,14 +152,14 @@ class Console:
             rows.append(
                 (f"{namespace}/{name}" if namespace else name, use_of(row), [*self._remarks(row), *names] or "-")
             )
-        candidates = self._service.core.state.candidates.values()
+        candidates = self._service.state.candidates.values()
         return rows, sum(each.pool.kind == kind for each in candidates)
 
     def _remarks(self, row: results.CandidateSummary) -> Iterator[str]:
         """Yield what keeps a candidate from taking more."""
         if row.reason:
             yield f"({row.reason})"
-        candidate = self._service.core.state.candidates.get(row.candidate.uid)
+        candidate = self._service.state.candidates.get(row.candidate.uid)
         if candidate is not None and row.pool.kind == POD and facts_of(candidate).unschedulable:
             yield "(cordoned)"
         if row.overcommitted:
@@ -175,8 +186,8 @@ class Console:
 
     def _held_back(self, item: results.ItemSummary) -> str:
         """Say what keeps an item from being placed where it would go; empty: nothing does."""
-        core = self._service.core
-        why = core.ineligibility(core.state.items[item.uid])
+        service = self._service
+        why = service.reader.ineligibility(service.state.items[item.uid])
         return f"{why.why.value}: " if isinstance(why, Ineligible) else ""
 
     def _invitation(self, item: results.ItemSummary, *, waits: bool) -> str:

@@ -6,19 +6,21 @@ from typing import Final
 
 from berth_server.api.errors import PlacementError
 from berth_server.api.group_results import GroupOutcome, GroupState, GroupSummary
+from berth_server.api.ports import Inspection
 from berth_server.api.requests import GroupRef, PlanGroupRequest
+from berth_server.framework.kinds import Kinds
 from berth_server.objects.group import POD_GROUP
 from berth_server.placement.service import PlacementService
 
 _PAGE: Final = 1000
 
 
-async def roots(service: PlacementService) -> list[GroupSummary]:
+async def roots(kinds: Kinds, inspector: Inspection) -> list[GroupSummary]:
     """List the root of every tree; none if the server follows no groups."""
     found: list[GroupSummary] = []
-    token, more = "", POD_GROUP in service.core.kinds.followed
+    token, more = "", POD_GROUP in kinds.followed
     while more:
-        page = await service.inspector.list_groups(namespace="", page_size=_PAGE, page_token=token)
+        page = await inspector.list_groups(namespace="", page_size=_PAGE, page_token=token)
         found += [row for row in page.rows if not row.group.parent]
         token, more = page.next_page_token, bool(page.next_page_token)
     return found

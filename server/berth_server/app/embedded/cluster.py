@@ -21,12 +21,11 @@ class EmbeddedCluster:
     """Belongs to the server's event loop. Raises ValueError where an API server would refuse."""
 
     def __init__(self, target: str, service: PlacementService, *, driver: bool) -> None:
-        core = service.core
-        assert isinstance(core.store, EmbeddedStore)
+        assert isinstance(service.api.store, EmbeddedStore)
         self.target = target
         self._service = service
-        self._store = core.store
-        self._scheme = Scheme(core.kinds.followed, core.kinds.decoder)
+        self._store = service.api.store
+        self._scheme = Scheme(service.kinds.followed, service.kinds.decoder)
         self._driver = driver
 
     async def get(self, manifest: Manifest) -> dict[str, Any]:
@@ -66,7 +65,7 @@ class EmbeddedCluster:
                 return
 
     async def _reacted(self, kind: str, version: int) -> None:
-        await self._service.core.ingest.catch_up(kind, version, patience=1.0)
+        await self._service.ingest.catch_up(kind, version, patience=1.0)
         if self._driver:
             await self.until_idle("backoff")
             await self._service.drain()

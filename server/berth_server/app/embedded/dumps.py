@@ -23,6 +23,7 @@ from berth_server.config.file import Config, ProfileConfig, parse_config
 from berth_server.config.settings import Settings
 from berth_server.framework.contracts import PluginError
 from berth_server.framework.kinds import Kinds
+from berth_server.inspection.inspector import Inspector
 from berth_server.inspection.replay.dump import FORMAT_KEY, Dump, DumpError, Header, read
 from berth_server.inspection.replay.replay import Replayed, replay
 from berth_server.inspection.replay.restore import Restored
@@ -63,7 +64,7 @@ def restored_parts(source: str, log: Any) -> Parts:
         dump = _load(source)
         header = dump.header
         parts = _parts(header, header.config, StoppedClock(header.wall, header.monotonic), log)
-        Restored(parts.service.core, dump)
+        Restored(parts.service, dump)
     if header.redacted:
         _logger.warning("note: this dump is redacted, so -l and the selectors of manifests do not see its labels")
     return parts
@@ -81,8 +82,8 @@ async def replay_file(
         header = dump.header
         clock = StoppedClock(header.wall, header.monotonic)
         used = replace(header.config, profiles=profiles or header.config.profiles)
-        core = _parts(header, used, clock, structlog.get_logger()).service.core
-        return [_row(each) for each in await replay(core, clock, dump, progress)]
+        service = _parts(header, used, clock, structlog.get_logger()).service
+        return [_row(each) for each in await replay(service, clock, dump, progress)]
 
 
 def _profiles(path: str) -> tuple[ProfileConfig, ...]:
@@ -122,13 +123,12 @@ def _parts(header: Header, config: Config, clock: StoppedClock, log: Any) -> Par
         metrics=metrics,
         log=log,
         jitter=lambda: 0.0,
-        identity=Replica(header.instance),
-        dump_records=RECORDS,
+        replica=Replica(header.instance),
         standing_at=header.as_of or header.wall,
-        as_of=instant(header.as_of or header.wall),
-        config=config,
     )
-    return Parts(PlacementService(surroundings), metrics, registry, f"a dump of {header.instance}", background={})
+    service = PlacementService(surroundings)
+    inspector = Inspector(service, config, instant(header.as_of or header.wall), RECORDS)
+    return Parts(service, inspector, metrics, registry, f"a dump of {header.instance}", background={})
 
 
 def _row(replayed: Replayed) -> dict[str, Any]:

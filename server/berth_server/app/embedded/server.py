@@ -86,9 +86,9 @@ async def listening(parts: Parts, *, grace: float = 0.0) -> AsyncIterator[RpcSer
         server = build_server(
             [UnixAddress(Path(folder) / "s")],
             parts.service,
-            parts.service.inspector,
+            parts.inspector,
             parts.metrics,
-            deadlines=Deadlines(clock=parts.service.core.clock),
+            deadlines=Deadlines(clock=parts.service.clock),
             audit=Log(),
         )
         await server.start()

@@ -64,7 +64,7 @@ class Subject:
 
 
 class MixedEvaluator:
-    """A `DomainEvaluator` that places every member in every domain. Members of one shape share the reason of their refusal."""
+    """Places every member in every domain. Members of one shape share the reason of their refusal."""
 
     def __init__(self, subject: Subject) -> None:
         self._subject = subject

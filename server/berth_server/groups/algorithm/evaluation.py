@@ -18,10 +18,9 @@ from berth_server.groups.algorithm.filling import Explain, fill, unexplained
 from berth_server.groups.algorithm.scores import Load, best_of, load_of, scores
 from berth_server.groups.algorithm.shapes import IncomparableError, shapes_of
 from berth_server.groups.algorithm.shortfall import failed, leaf_outcome, short
-from berth_server.groups.model.outcome import Outcome, Placed, Region, Tried, Verdict
+from berth_server.groups.model.outcome import NOBODY, Outcome, Placed, Region, Tried, Verdict
 from berth_server.groups.model.tree import Composite, Leaf, Tree, seats
 
-NOBODY: Final = "no pods were schedulable"
 NOWHERE: Final = "no feasible placements found"
 
 

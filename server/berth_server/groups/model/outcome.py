@@ -2,11 +2,13 @@
 
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import Any
+from typing import Any, Final
 
 from berth_server.groups.model.tree import Tree
 from berth_server.objects.item import Item
 
+NOBODY: Final = "no pods were schedulable"
+"""kube-scheduler's message for a tree of which no member was placed."""
 Region = tuple[tuple[str, str], ...]
 """Where a group may go: the candidates that are in all of these (label key, domain). Empty: all that there are."""
 

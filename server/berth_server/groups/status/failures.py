@@ -9,8 +9,7 @@ from dataclasses import dataclass
 from itertools import zip_longest
 from typing import Final
 
-from berth_server.groups.algorithm.evaluation import NOBODY
-from berth_server.groups.model.outcome import Outcome, Verdict
+from berth_server.groups.model.outcome import NOBODY, Outcome, Verdict
 from berth_server.groups.model.tree import Composite, Tree
 
 UNSCHEDULABLE: Final = "Unschedulable"

@@ -16,7 +16,7 @@ from berth_server.framework.cycle import Cycle
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item
 from berth_server.objects.timestamps import instant
-from berth_server.placement.context.core import Core
+from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.state.view import Rows
 
@@ -24,7 +24,7 @@ HORIZON_SECONDS: Final = 366 * 86400.0
 """A limit beyond this stands for "unlimited"."""
 
 
-async def expected_start(core: Core, cycle: Cycle, now: int, *, queued: bool) -> ExpectedStart | None:
+async def expected_start(reader: Reader, cycle: Cycle, now: int, *, queued: bool) -> ExpectedStart | None:
     """Return the range for an item that fits nowhere, or None if declared limits do not bound its wait.
 
     `now`: wall microseconds. An item that is not `queued` arrives last. The cycle is read before the first await.
@@ -34,14 +34,14 @@ async def expected_start(core: Core, cycle: Cycle, now: int, *, queued: bool) ->
     rows = _short_of_room_only(cycle) if item.group is None and cycle.cycle_state.row_local else None
     if rows is None or not len(rows):
         return None
-    forecast, pause = _Forecast(cycle, rows, now, queued=queued), ShortSteps(core.clock)
-    async for other in pause.each(list(core.state.items.values())):
+    forecast, pause = _Forecast(cycle, rows, now, queued=queued), ShortSteps(reader.clock)
+    async for other in pause.each(list(reader.state.items.values())):
         if other.pool != item.pool or other.uid == item.uid:
             continue
-        where = core.state.occupancy.where(other.uid)
+        where = reader.state.occupancy.where(other.uid)
         for uid in where:
             forecast.add_occupant(other, uid)
-        if not where and core.kind(other).settled(other) is None:
+        if not where and reader.kind(other).settled(other) is None:
             forecast.add_waiting(other)
     openings: list[tuple[float, int]] = []
     async for opening in pause.each(forecast.openings()):
@@ -61,7 +61,7 @@ class _Forecast:
     def __init__(self, cycle: Cycle, rows: Rows, now: int, *, queued: bool) -> None:
         view, columns, item = cycle.view, cycle.view.columns, cycle.item
         cells = np.ix_(np.array([columns.resources[resource] for resource, _ in item.requests], np.intp), rows)
-        free = columns.capacity - view.used - (0 if view.nominated is None else view.nominated)
+        free = view.free()
         self.rival_seconds = 0.0
         self._item = item
         self._class_keys = [(plugin, plugin.class_key(item)) for plugin in cycle.profile.filters]

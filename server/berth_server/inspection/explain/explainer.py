@@ -12,7 +12,6 @@ from berth_server.api.requests import ExistingItem
 from berth_server.api.results import Fits, Unschedulable
 from berth_server.framework.eligibility import Member
 from berth_server.groups.model.assembly import root_of
-from berth_server.inspection.explain.details import with_details
 from berth_server.inspection.explain.expected_start import expected_start
 from berth_server.inspection.explain.matrix import matrix
 from berth_server.inspection.explain.reason import reason_of
@@ -20,33 +19,47 @@ from berth_server.inspection.explain.remedies import remedies
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.timestamps import format_time, instant, micros
-from berth_server.placement.context.core import Core
+from berth_server.placement.context.breaker import CircuitBreaker
+from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.dry_run import dry_run
 from berth_server.placement.queueing.pending_rows import shown_row
+from berth_server.queue.pending import PendingQueue
+from berth_server.state.reservations import Reservations
 
 
 class Explainer:
     """Answers on the state as of now. Finding the place in a long queue lets others have their turn."""
 
-    def __init__(self, core: Core, as_of: datetime | None) -> None:
+    def __init__(
+        self,
+        reader: Reader,
+        reservations: Reservations,
+        queue: PendingQueue,
+        breaker: CircuitBreaker,
+        as_of: datetime | None,
+    ) -> None:
         """`as_of`: where the clock of a cluster from files stands still."""
-        self._core = core
+        self._reader = reader
+        self._reservations = reservations
+        self._queue = queue
+        self._breaker = breaker
         self._as_of = None if as_of is None else micros(format_time(as_of))
 
     async def explain(self, request: ExplainRequest) -> ExplainResult:
         """See ports.Inspection."""
-        core, read, place = self._core, request.read, None
-        item = await core.reader.locate(request.item, read)
+        read, place = request.read, None
+        item = await self._reader.locate(request.item, read)
         is_known = isinstance(request.item, ExistingItem)
         if isinstance(request.item, ExistingItem):
             place = await self._place(item)
             # That took its time: from here on everything is of one moment.
-            item = core.reader.find(request.item)
-        cycle, kind = core.reader.new_cycle(item, read.profile), core.kind(item)
-        plan, now = dry_run(core, cycle), self._as_of or core.clock.wall()
-        if isinstance(plan.result, Unschedulable):
-            plan = replace(plan, diagnosis=with_details(core.state, kind.MESSAGES, cycle, plan.diagnosis, now))
-        standing, brake = (core.ineligibility(item), core.breaker.reason(item.kind)) if is_known else (None, None)
+            item = self._reader.find(request.item)
+        cycle, kind = self._reader.new_cycle(item, read.profile), self._reader.kind(item)
+        now = self._as_of or self._reader.clock.wall()
+        plan = dry_run(self._reader, self._reservations, cycle, now=now)
+        standing, brake = (
+            (self._reader.ineligibility(item), self._breaker.reason(item.kind)) if is_known else (None, None)
+        )
         blocked = bool(kind.blockers(item, cycle.view))
         reason, message = reason_of(kind, item, plan, standing, place, brake, blocked=blocked)
         is_judged = isinstance(plan.result, Fits | Unschedulable)
@@ -58,21 +71,20 @@ class Explainer:
             phase=(item.phase or "Pending") if is_known else "",
             created_at=instant(item.arrival) if is_known and item.arrival else None,
             queue=place,
-            would_fit_if=remedies(core.state, kind, cycle) if isinstance(plan.result, Unschedulable) else (),
+            would_fit_if=remedies(self._reader.state, kind, cycle) if isinstance(plan.result, Unschedulable) else (),
             matrix=matrix(cycle, request.matrix_rows) if is_judged and request.matrix_rows else None,
         )
         if plan.result != Unschedulable() or standing is not None or blocked:
             return answer
-        return replace(answer, expected_start=await expected_start(core, cycle, now, queued=is_known))
+        return replace(answer, expected_start=await expected_start(self._reader, cycle, now, queued=is_known))
 
     async def _place(self, item: Item) -> QueuePlace | None:
         """Return its place in the queue, or that of its tree of groups, as far as this replica has one."""
-        core = self._core
         uid = self._key(item)
-        if not core.reader.identity.leader or uid not in core.queue:
+        if not self._reader.replica.leader or uid not in self._queue:
             return None
         mine, of, pool_of = None, 0, 0
-        for found in core.queue.listed():
+        for found in self._queue.listed():
             if found is None:
                 await asyncio.sleep(0)
                 continue
@@ -84,14 +96,13 @@ class Explainer:
             of = position
             if entry.key.pool == item.pool:
                 pool_of = pool_position
-        if mine is None or item.uid not in core.state.items or uid != self._key(item):
+        if mine is None or item.uid not in self._reader.state.items or uid != self._key(item):
             return None
-        return QueuePlace(shown_row(core, core.queue.row(*mine)), of, pool_of)
+        return QueuePlace(shown_row(self._reader, self._queue.row(*mine)), of, pool_of)
 
     def _key(self, item: Item) -> str:
         """Return the UID under which an item waits: that of its tree's root if it waits as a member."""
-        core = self._core
-        group = core.state.groups.named(POD_GROUP, item.namespace, item.group or "")
-        waits = isinstance(core.ineligibility(item), Member) and item.uid not in core.state.holds
-        root = root_of(core.state, group) if group is not None and waits else None
+        group = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
+        waits = isinstance(self._reader.ineligibility(item), Member) and item.uid not in self._reader.state.holds
+        root = root_of(self._reader.state, group) if group is not None and waits else None
         return root.uid if isinstance(root, Group) else item.uid

@@ -8,7 +8,7 @@ from numpy.typing import NDArray
 from berth_server.api.explanation import Matrix, MatrixRow
 from berth_server.api.results import ScoredCandidate
 from berth_server.framework.cycle import Cycle
-from berth_server.placement.context.reader import best_rows, candidate_at, rejection_at
+from berth_server.placement.cycle.rows import best_rows, candidate_at, rejection_at
 
 
 def matrix(cycle: Cycle, limit: int) -> Matrix:

@@ -47,8 +47,8 @@ def reason_of(
 ) -> tuple[str, str]:
     """Return the word and the sentence.
 
-    `standing`: of an item of the cluster, as `Kind.ineligibility`. `brake`: why nobody takes from the queue; empty: they do;
-    None: the item is not in the cluster. `blocked`: it has a caveat that keeps Berth from placing it.
+    `standing`: see `Kind.ineligibility`. `brake`: why the queue is paused; empty: it is not; None: the item is not in
+    the cluster. `blocked`: the item has a caveat that keeps Berth from placing it.
     """
     result = plan.result
     why = standing if isinstance(standing, Ineligible | Invalid) else result

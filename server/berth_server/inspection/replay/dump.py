@@ -23,7 +23,7 @@ from berth_server.objects.faults import shown
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
-from berth_server.placement.context.core import Core
+from berth_server.placement.service import PlacementService
 from berth_server.queue.key import PendingRow
 from berth_server.state.journal import Table, Undo
 from berth_server.state.reservations import Reservation
@@ -86,20 +86,19 @@ class Dump:
         )
 
 
-async def take(core: Core, as_of: int | None, *, redact: bool) -> Dump:
+async def take(service: PlacementService, config: Config, as_of: int | None, *, redact: bool) -> Dump:
     """Capture the state as it is now."""
-    core.reader.run_due_timers()
-    state = core.state
+    state = service.state
     header = Header(
         version=version_of("berth-scheduler"),
-        instance=core.reader.identity.instance,
+        instance=service.reader.replica.instance,
         generation=state.generation,
         horizon=state.journal.horizon,
-        wall=core.clock.wall(),
-        monotonic=core.clock.monotonic(),
+        wall=service.clock.wall(),
+        monotonic=service.clock.monotonic(),
         as_of=as_of,
         redacted=redact,
-        config=replace(core.config, settings={}, certificates={}),
+        config=replace(config, settings={}, certificates={}),
     )
     queue: list[PendingRow] = []
     dump = Dump(
@@ -109,16 +108,16 @@ async def take(core: Core, as_of: int | None, *, redact: bool) -> Dump:
         groups=list(state.groups),
         items=list(state.items.values()),
         # Without the attempt's id, which would let a reader end the attempt.
-        reservations=[replace(each, attempt_id="") for each in core.reservations],
+        reservations=[replace(each, attempt_id="") for each in service.reservations],
         queue=queue,
         journal=list(state.journal),
-        decisions=list(core.decisions),
+        decisions=list(service.decisions),
     )
-    for found in core.queue.listed():
+    for found in service.queue.listed():
         if found is None:
             await asyncio.sleep(0)
         else:
-            queue.append(core.queue.row(*found))
+            queue.append(service.queue.row(*found))
     return dump
 
 

@@ -15,7 +15,6 @@ import numpy as np
 
 from berth_server.api.decisions import Basis, Decision, Placement, Result
 from berth_server.api.results import Diagnosis
-from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.inspection.replay.dump import Dump
@@ -23,13 +22,12 @@ from berth_server.inspection.replay.restore import Restored
 from berth_server.objects.clock import StoppedClock
 from berth_server.objects.group import Group
 from berth_server.placement.context import decision_results
-from berth_server.placement.context.core import Core
-from berth_server.placement.context.reader import chosen, rejection_at
 from berth_server.placement.cycle.diagnosis import summarize
+from berth_server.placement.cycle.rows import chosen, rejection_at
 from berth_server.placement.groups.rejections import Rejections
 from berth_server.placement.groups.trees import Trees
+from berth_server.placement.service import PlacementService
 from berth_server.state.journal import Table
-from berth_server.state.trial import Trial
 
 
 class Comparison(Enum):
@@ -52,23 +50,27 @@ class Replayed:
     result: Result | None = None
 
 
-async def replay(core: Core, clock: StoppedClock, dump: Dump, progress: Callable[[int, int], None]) -> list[Replayed]:
-    """Replay every decision; return them oldest first. `core` must be empty and run on `clock`.
+async def replay(
+    service: PlacementService, clock: StoppedClock, dump: Dump, progress: Callable[[int, int], None]
+) -> list[Replayed]:
+    """Replay every decision; return them oldest first. `service` must be empty and run on `clock`.
 
-    Raises PlacementError INVALID_FIELD if `core` lacks a profile that was used.
+    Raises PlacementError INVALID_FIELD if `service` lacks a profile that was used.
     """
-    restored, steps = Restored(core, dump), sorted(_steps(dump), key=itemgetter(0), reverse=True)
+    restored, steps = Restored(service, dump), sorted(_steps(dump), key=itemgetter(0), reverse=True)
     found: dict[str, Result] = {}
     for done, (generation, decision, placement) in enumerate(steps):
         progress(done, len(steps))
         restored.rewind(generation)
         clock.set(decision.wall, decision.monotonic)
         if placement is not None:
-            found[decision.id] = _rejected(core, placement, decision.profile) or found.get(decision.id, decision.result)
-        elif (root := core.state.groups.get(decision.uid)) is not None:
-            found[decision.id] = await _decide_group(core, root, decision.profile)
+            found[decision.id] = _rejected(service, placement, decision.profile) or found.get(
+                decision.id, decision.result
+            )
+        elif (root := service.state.groups.get(decision.uid)) is not None:
+            found[decision.id] = await _decide_group(service, root, decision.profile)
         else:
-            found[decision.id] = _decide_item(core, decision)
+            found[decision.id] = _decide_item(service, decision)
     return [_compared(each, found.get(each.id)) for each in dump.decisions]
 
 
@@ -100,25 +102,28 @@ def _compared(decision: Decision, result: Result | None) -> Replayed:
     return Replayed(decision, Comparison.IDENTICAL if decision.basis is Basis.SNAPSHOT else Comparison.FEASIBLE, result)
 
 
-def _decide_item(core: Core, decision: Decision) -> Result:
-    item = core.state.items[decision.uid]
-    kind, cycle = core.kind(item), core.reader.engine(decision.profile, item.kind).cycle(item, core.state.view(item))
+def _decide_item(service: PlacementService, decision: Decision) -> Result:
+    item = service.state.items[decision.uid]
+    kind, cycle = (
+        service.reader.kind(item),
+        service.reader.engine(decision.profile, item.kind).cycle(item, service.state.view(item)),
+    )
     codes = cycle.filter()
-    diagnosis = summarize(cycle, np.bincount(codes, minlength=1).tolist(), kind.MESSAGES)
+    diagnosis = summarize(cycle, np.bincount(codes, minlength=1).tolist(), kind)
     return decision_results.of_cycle(cycle, chosen(kind, cycle, cycle.choose(codes)), diagnosis)
 
 
-async def _decide_group(core: Core, root: Group, profile: str) -> Result:
-    whole = Trees(core).assembled(root)
+async def _decide_group(service: PlacementService, root: Group, profile: str) -> Result:
+    whole = Trees(service.reader).assembled(root)
     if not isinstance(whole, ReadyTree):
         return _refused(whole.message)
-    context = PlacementContext(core.state, core.reader.engines_of(profile), core.kinds, Trial(core.state))
-    return decision_results.of_group(core.state, await evaluate(context, whole.tree, Rejections(core, None)))
+    context = Trees(service.reader).context(profile)
+    return decision_results.of_group(service.state, await evaluate(context, whole.tree, Rejections(service.kinds)))
 
 
-def _rejected(core: Core, placement: Placement, profile: str) -> Result | None:
-    item = core.state.items[placement.uid]
-    cycle = core.reader.engine(profile, item.kind).cycle(item, core.state.view(item))
+def _rejected(service: PlacementService, placement: Placement, profile: str) -> Result | None:
+    item = service.state.items[placement.uid]
+    cycle = service.reader.engine(profile, item.kind).cycle(item, service.state.view(item))
     row = cycle.view.columns.row_of_uid[placement.candidate_uid]
     if code := cycle.judge(row):
         return _refused(f"{item.name} does not fit on {placement.candidate}: {rejection_at(cycle, row, code).reason}")

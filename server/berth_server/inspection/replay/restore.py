@@ -3,36 +3,36 @@
 from typing import Any
 
 from berth_server.inspection.replay.dump import Dump
-from berth_server.placement.context.core import Core
+from berth_server.placement.service import PlacementService
 from berth_server.state.freshness import Pulse
 from berth_server.state.journal import Table
 
 
 class Restored:
-    """The state of a dump inside `core`. The plugins read it as they read the original."""
+    """The state of a dump inside `service`. The plugins read it as they read the original."""
 
-    def __init__(self, core: Core, dump: Dump) -> None:
-        self._core = core
+    def __init__(self, service: PlacementService, dump: Dump) -> None:
+        self._service = service
         self._undo = list(dump.journal)
         self._orphaned: dict[str, tuple[str, str]] = {}
         """Holds of absent items: a deletion removes the item first, so its undo restores the hold first."""
         for related in dump.related:
-            core.state.put_related(related)
+            service.state.put_related(related)
         for candidate in dump.candidates:
             self._put(Table.CANDIDATES, candidate[0].uid, candidate)
         for group in dump.groups:
-            core.state.put_group(group)
+            service.state.put_group(group)
         for item in dump.items:
-            core.state.put_item(item)
+            service.state.put_item(item)
         for reservation in dump.reservations:
-            core.reservations.restore(reservation)
+            service.reservations.restore(reservation)
         for row in dump.queue:
             # The queue was listed after the state was captured, and may know newer items.
-            if row.key.uid in core.state.items or core.state.groups.get(row.key.uid) is not None:
-                core.queue.restore(row)
-        core.decisions.restore(dump.decisions)
-        core.state.take_events()
-        core.state.generation = dump.header.generation
+            if row.key.uid in service.state.items or service.state.groups.get(row.key.uid) is not None:
+                service.queue.restore(row)
+        service.decisions.restore(dump.decisions)
+        service.state.take_events()
+        service.state.generation = dump.header.generation
 
     def rewind(self, generation: int) -> None:
         """Undo every change since `generation`, which must not be before the horizon. The queue is left as it is."""
@@ -42,10 +42,10 @@ class Restored:
                 self._remove(table, key)
             else:
                 self._put(table, key, value)
-        self._core.state.take_events()
+        self._service.state.take_events()
 
     def _put(self, table: Table, key: Any, value: Any) -> None:
-        state = self._core.state
+        state = self._service.state
         match table:
             case Table.RELATED:
                 state.put_related(value)
@@ -66,7 +66,7 @@ class Restored:
                 self._orphaned[key] = value
 
     def _remove(self, table: Table, key: Any) -> None:
-        state = self._core.state
+        state = self._service.state
         match table:
             case Table.RELATED:
                 state.remove_related(key)

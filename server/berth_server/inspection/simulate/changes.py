@@ -7,12 +7,12 @@ from itertools import count, islice
 
 from berth_server.api.errors import PlacementError, Reason, invalid_field
 from berth_server.api.simulation import Add, CandidateKey, Change, Cordon, Resize
+from berth_server.framework.kinds import Kinds
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.faults import shown
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
-from berth_server.placement.context.core import Core
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.state.fork import Fork
 
@@ -20,9 +20,9 @@ from berth_server.state.fork import Fork
 class Editor:
     """Each change sees the earlier ones. Raises PlacementError UNKNOWN_CANDIDATE or INVALID_FIELD."""
 
-    def __init__(self, core: Core, fork: Fork, pause: ShortSteps, pools: AbstractSet[PoolKey]) -> None:
+    def __init__(self, kinds: Kinds, fork: Fork, pause: ShortSteps, pools: AbstractSet[PoolKey]) -> None:
         """`pools`: those that the steps use."""
-        self._kinds = core.kinds
+        self._kinds = kinds
         self._fork = fork
         self._pause = pause
         self._pools = pools

@@ -19,11 +19,11 @@ from berth_server.groups.model.tree import leaves
 from berth_server.inspection.explain.reason import WaitReason
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item, Stage
-from berth_server.placement.context.core import Core
-from berth_server.placement.context.reader import chosen
+from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.cycle.descriptions import not_eligible
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS, diagnose
+from berth_server.placement.cycle.rows import chosen
 from berth_server.placement.groups.describer import MAX_DOMAINS
 from berth_server.placement.groups.inline_group import check_size
 from berth_server.placement.groups.planner import GroupPlanner
@@ -46,19 +46,19 @@ class Placer:
     """For one simulation. What a step places stays in the fork for the later ones."""
 
     def __init__(
-        self, core: Core, fork: Fork, snapshot: SnapshotInfo, read: ReadOptions, pause: ShortSteps, until: float
+        self, reader: Reader, fork: Fork, snapshot: SnapshotInfo, read: ReadOptions, pause: ShortSteps, until: float
     ) -> None:
         """`until`: the monotonic time after which no further copy is tried. Raises PlacementError INVALID_FIELD."""
-        self._core = replace(core, state=fork)
+        self._reader = reader.on(fork)
         self._fork = fork
         self._snapshot = snapshot
         self._read = read
         self._pause = pause
         self._until = until
         # The server's own engines would trace these cycles, and evict the driver's cached classes for them.
-        self._engines = {kind: Engine(each.profile) for kind, each in core.reader.engines_of(read.profile).items()}
-        self._trees = Trees(self._core)
-        self._planner = GroupPlanner(self._core, self._trees)
+        self._engines = {kind: Engine(each.profile) for kind, each in reader.engines_of(read.profile).items()}
+        self._trees = Trees(self._reader)
+        self._planner = GroupPlanner(self._reader, self._trees)
         self._placed = 0
         self._described = self._domains = 0
 
@@ -71,7 +71,7 @@ class Placer:
         """Return why the simulation stops here; empty if it goes on."""
         if self._placed >= MAX_PLACED:
             return f"a simulation places at most {MAX_PLACED} items"
-        return "the simulation ran out of time" if self._core.clock.monotonic() >= self._until else ""
+        return "the simulation ran out of time" if self._reader.clock.monotonic() >= self._until else ""
 
     async def _pause_within_limits(self) -> bool:
         if limit := self._limit():
@@ -83,7 +83,7 @@ class Placer:
     async def _item(self, step: Step, item: Item) -> StepResult:
         fork, result = self._fork, StepResult(step, item.title, [item.pool])
         item = _recreated(item) if step.copies or item.uid not in fork.items else fork.items[item.uid]
-        match self._core.kind(item).settled(item):
+        match self._reader.kind(item).settled(item):
             case Ineligible() as why:
                 return replace(result, reason=why.why.value, message=not_eligible(item, why).message)
             case Invalid() as why:
@@ -95,7 +95,7 @@ class Placer:
         return replace(result, placed=1, reason=WaitReason.ASSIGNED.value, message=message)
 
     async def _items(self, result: StepResult, item: Item) -> StepResult:
-        fork, kind, engine = self._fork, self._core.kind(item), self._engines[item.kind]
+        fork, kind, engine = self._fork, self._reader.kind(item), self._engines[item.kind]
         presence, caveats = presence_of(item), tuple(kind.caveats(item, fork.view(item)))
         result = replace(result, diagnosis=replace(EMPTY_DIAGNOSIS, caveats=caveats))
         placed, placements = 0, Counter[str]()
@@ -107,7 +107,7 @@ class Placer:
             cycle = engine.cycle(item, fork.view(item))
             row, columns = chosen(kind, cycle, engine.decide(cycle).row), cycle.view.columns
             if row < 0:
-                diagnosis = diagnose(cycle, cycle.filter(), kind.MESSAGES, caveats)
+                diagnosis = diagnose(cycle, cycle.filter(), kind)
                 reason = diagnosis.reasons[0].reason if diagnosis.reasons else kind.MESSAGES.none
                 result = replace(result, reason=reason, message=diagnosis.message, diagnosis=diagnosis)
                 break
@@ -139,7 +139,7 @@ class Placer:
         fork, step = self._fork, result.step
         placed, placements, outcome, limit = 0, Counter[str](), None, ""
         while (step.fill or placed < step.requested) and not (limit := self._limit()):
-            context = PlacementContext(fork, self._engines, self._core.kinds, Trial(fork), self._pause_within_limits)
+            context = PlacementContext(fork, self._engines, self._reader.kinds, Trial(fork), self._pause_within_limits)
             try:
                 if outcome is None and isinstance(step.what, InlineGroup):
                     await check_size(context, whole.tree, step.field)

@@ -26,7 +26,7 @@ from berth_server.inspection.simulate.placer import Placer, Subject
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
-from berth_server.placement.context.core import Core
+from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.groups.trees import Trees
 from berth_server.state.fork import Fork
@@ -41,34 +41,35 @@ SHARE_OF_DEADLINE: Final = 0.8
 class Simulator:
     """Belongs to one event loop, which it holds for short steps only."""
 
-    def __init__(self, core: Core) -> None:
-        self._core = core
-        self._trees = Trees(core)
+    def __init__(self, reader: Reader) -> None:
+        self._reader = reader
+        self._trees = Trees(reader)
         self._slots = asyncio.Semaphore(AT_ONCE)
 
     async def simulate(self, request: SimulateRequest) -> SimulateResult:
         """See ports.Inspection."""
-        core, read = self._core, request.read
-        core.reader.check_view(read)
+        read = request.read
+        self._reader.check_view(read)
         steps = [await self._resolved(step, read) for step in request.steps]
         targets = [await self._target(change, read) for change in request.changes]
         subjects = [subject for _, subject in steps]
         async with self._slots:
             with closing(Fork()) as fork:
-                core.reader.check_view(read)
-                core.reader.run_due_timers()
-                snapshot, pause = core.reader.snapshot_of_all(), ShortSteps(core.clock)
-                placer = Placer(core, fork, snapshot, read, pause, self._until(read))
-                async for _ in pause.each(fork.copy_from(core.state, set(_namespaces([*subjects, *targets])))):
+                self._reader.check_view(read)
+                snapshot, pause = self._reader.snapshot_of_all(), ShortSteps(self._reader.clock)
+                placer = Placer(self._reader, fork, snapshot, read, pause, self._until(read))
+                async for _ in pause.each(fork.copy_from(self._reader.state, set(_namespaces([*subjects, *targets])))):
                     pass
-                editor = Editor(core, fork, pause, {pool async for pool in pause.each(self._pools(subjects))})
+                editor = Editor(
+                    self._reader.kinds, fork, pause, {pool async for pool in pause.each(self._pools(subjects))}
+                )
                 for change, target in zip(request.changes, targets, strict=True):
                     await editor.apply(change, target)
                 return SimulateResult(snapshot, [await placer.run(*each) for each in steps])
 
     async def _resolved(self, step: Step, read: ReadOptions) -> tuple[Step, Subject]:
         """Look up what a step is about. A member of a group becomes a step on its tree."""
-        reader, what = self._core.reader, step.what
+        reader, what = self._reader, step.what
         if isinstance(what, InlineGroup):
             return step, what
         if isinstance(what, HypotheticalItem):
@@ -83,7 +84,7 @@ class Simulator:
         return step, await self._trees.find(what, read)
 
     def _of_manifest(self, step: Step, what: HypotheticalItem) -> tuple[Step, Subject]:
-        reader, field = self._core.reader, f"{step.field}.item.manifest"
+        reader, field = self._reader, f"{step.field}.item.manifest"
         reader.check_kind(what.kind, field)
         item = reader.hypothetical(what, field)
         if item.assigned:
@@ -95,7 +96,7 @@ class Simulator:
         return replace(step, count=None), InlineGroup(what.namespace, (InlineObject(field, what, step.count),))
 
     async def _target(self, change: Change, read: ReadOptions) -> CandidateKey | Item | Group:
-        reader, what = self._core.reader, change.what
+        reader, what = self._reader, change.what
         if isinstance(what, GroupRef):
             group = await self._trees.find(what, read)
             assert isinstance(group, Group)
@@ -105,18 +106,17 @@ class Simulator:
 
     def _pools(self, subjects: Sequence[Subject]) -> Iterator[PoolKey]:
         """Yield the pools that the steps use."""
-        core = self._core
         for subject in subjects:
             if isinstance(subject, Item):
                 yield subject.pool
             elif isinstance(subject, InlineGroup):
-                members = (each for each in subject.objects if each.what.kind in core.kinds)
-                yield from (core.reader.hypothetical(each.what, each.field).pool for each in members)
+                members = (each for each in subject.objects if each.what.kind in self._reader.kinds)
+                yield from (self._reader.hypothetical(each.what, each.field).pool for each in members)
             elif (root := self._trees.root(subject)) is not None:
-                yield from {core.state.items[uid].pool for uid in members_below(core.state, root)}
+                yield from {self._reader.state.items[uid].pool for uid in members_below(self._reader.state, root)}
 
     def _until(self, read: ReadOptions) -> float:
-        now = self._core.clock.monotonic()
+        now = self._reader.clock.monotonic()
         left = MAX_SECONDS if read.deadline is None else (read.deadline - now) * SHARE_OF_DEADLINE
         return now + min(left, MAX_SECONDS)
 

@@ -1,24 +1,24 @@
 """The write that assigns an item, and the read that tells whether it landed. Neither changes a reservation."""
 
 from berth_server.api.ports import ConflictError, NotFoundError, OutcomeUnknownError
+from berth_server.framework.kind import Kind
 from berth_server.objects.decode import version_of
 from berth_server.objects.item import Item
-from berth_server.placement.context.core import Core
-from berth_server.placement.context.outgoing import outgoing
+from berth_server.placement.context.api_client import ApiClient, outgoing
 from berth_server.state.reservations import Reservation
 
 
-async def assign(core: Core, reservation: Reservation, item: Item) -> int:
+async def assign(api: ApiClient, kind: Kind, reservation: Reservation, item: Item) -> int:
     """Write the assignment, and return a version from which on the item shows it.
 
     Raises OutcomeUnknownError, or another KubeError if the item was certainly not assigned to the candidate.
     """
     try:
-        return await core.writer.write(outgoing(item), core.kind(item).assignment(reservation.candidate))
+        return await api.write(item, kind.assignment(reservation.candidate))
     except ConflictError as conflict:
         # A proxy that retries turns a success into a conflict with the write's own first copy.
         try:
-            version = await assigned_at(core, reservation)
+            version = await assigned_at(api, kind, reservation)
         except Exception as error:
             raise OutcomeUnknownError(f"{conflict}; reading it failed: {error}", version=conflict.version) from error
         if not version:
@@ -26,15 +26,15 @@ async def assign(core: Core, reservation: Reservation, item: Item) -> int:
         return version
 
 
-async def assigned_at(core: Core, reservation: Reservation) -> int:
+async def assigned_at(api: ApiClient, kind: Kind, reservation: Reservation) -> int:
     """Return the version at which the item is read as assigned to the reserved candidate; 0: it is not.
 
     This proves something only after a conflict, when the write can no longer land. Raises a KubeError.
     """
     item = reservation.item
     try:
-        found = await core.store.read(outgoing(item).ref)
+        found = await api.store.read(outgoing(item).ref)
     except NotFoundError:
         return 0
-    there = core.kind(item).is_assigned(found, reservation.candidate)
+    there = kind.is_assigned(found, reservation.candidate)
     return version_of(found) if there and found.metadata.uid == item.uid else 0

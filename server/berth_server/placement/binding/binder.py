@@ -6,7 +6,7 @@ leaves the write to be settled, and the next call joins it. HELD becomes BINDING
 
 import asyncio
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from berth_server.api import results
@@ -26,66 +26,62 @@ from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item
 from berth_server.placement.binding.assign import assign
-from berth_server.placement.context.attempts import Attempt, CycleStatus
-from berth_server.placement.context.core import Core
-from berth_server.placement.context.outgoing import outgoing
-from berth_server.placement.context.reader import rejection_at
+from berth_server.placement.context.api_client import ApiClient, outgoing
+from berth_server.placement.context.attempts import Attempts
+from berth_server.placement.context.breaker import CircuitBreaker
+from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.cycle.descriptions import check_owner, check_single, conflict, not_eligible
 from berth_server.placement.cycle.reserve import Reserver, stale_target
-from berth_server.state.reservations import End, Reservation, State
+from berth_server.placement.cycle.rows import rejection_at
+from berth_server.state.reservations import End, Reservation, Reservations, State
 
 MAX_BINDS_IN_FLIGHT: Final = 64
 DEFAULT_HOLD_SECONDS: Final = 30.0
 
 
-@dataclass(frozen=True, slots=True)
-class _Written:
-    """The outcome of one write: the version that it made, or why nothing was written."""
-
-    version: int
-    failure: PlacementError | None = None
-
-
+@dataclass(eq=False)
 class Binder:
     """Turns reservations into assignments, at most 64 writes at once."""
 
-    def __init__(self, core: Core, reserver: Reserver, unsettled: Callable[[Reservation], None]) -> None:
-        """`unsettled` is told of every reservation whose write has an unknown outcome."""
-        self._core = core
-        self._reserver = reserver
-        self._unsettled = unsettled
-        self._room = asyncio.Semaphore(MAX_BINDS_IN_FLIGHT)
-        self._writes: dict[str, asyncio.Task[_Written]] = {}
+    _reader: Reader
+    _reservations: Reservations
+    _attempts: Attempts
+    _api: ApiClient
+    _breaker: CircuitBreaker
+    _telemetry: Telemetry
+    _reserver: Reserver
+    _unsettled: Callable[[Reservation], None]
+    """Called with each reservation whose write has an unknown outcome."""
+    _slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(MAX_BINDS_IN_FLIGHT))
+    _writes: dict[str, asyncio.Task[CycleResult[int]]] = field(default_factory=dict)
 
     async def bind(self, request: BindRequest, *, with_group: bool = False) -> results.BindResult:
         """See ports.Service. `with_group`: BindGroup asks, so the item may be a member."""
-        self._core.attempts.of(request.attempt_id)
+        self._attempts.of(request.attempt_id)
         found = await self._target(request)
         if isinstance(found, results.BindResult):
             return found
         check_owner(found, request.owner)
         if not with_group:
             check_single(found)
-        attempt = self._core.attempts.of(request.attempt_id, found.item.uid)
+        attempt = self._attempts.of(request.attempt_id, found.item.uid)
         if attempt is not None:
-            self._core.reservations.adopt(found, attempt.id)
-        candidate = found.candidate.ref
-        match found.state:
-            case State.HELD:
-                self._begin(found)
-            case State.UNCONFIRMED:
-                self._note(found, CycleStatus.RESERVED_BY_OTHER)
-                raise _unconfirmed(found.item)
-            case State.BOUND:
-                self._note(found, CycleStatus.BOUND)
-                return results.BindResult(results.BindOutcome.ALREADY_BOUND, candidate, found.version)
-            case State.BINDING:
-                pass
-        # Shielded: the caller may go, the write is settled all the same.
-        written = await asyncio.shield(self._writes[found.id])
-        if written.failure is not None:
-            raise written.failure
-        return results.BindResult(results.BindOutcome.BOUND, candidate, written.version)
+            self._reservations.adopt(found, attempt.id)
+        if found.state is State.HELD:
+            self._begin(found)
+        if found.state is State.BINDING:
+            # Shielded, because the write must be settled even if the caller goes away.
+            outcome, result = results.BindOutcome.BOUND, await asyncio.shield(self._writes[found.id])
+        else:
+            result = (
+                CycleResult(CycleStatus.BOUND, found.version)
+                if found.state is State.BOUND
+                else _unconfirmed(found.item)
+            )
+            outcome, result = results.BindOutcome.ALREADY_BOUND, self._attempts.record(found.attempt_id, result)
+        return results.BindResult(outcome, found.candidate.ref, result.unwrap())
 
     async def drain(self) -> None:
         """Wait until no write is in flight."""
@@ -95,10 +91,8 @@ class Binder:
     # --- what is bound --------------------------------------------------------------------------------------------
 
     async def _target(self, request: BindRequest) -> Reservation | results.BindResult:
-        core = self._core
         if isinstance(request.what, str):
-            core.reader.run_due_timers()
-            reservation = core.reservations.get(request.what)
+            reservation = self._reservations.get(request.what)
             if reservation is None:
                 raise PlacementError(
                     Reason.UNKNOWN_RESERVATION,
@@ -107,117 +101,107 @@ class Binder:
                 )
             return reservation
         named, candidate = request.what
-        item = await core.reader.locate(named, ReadOptions(deadline=request.deadline))
+        item = await self._reader.locate(named, ReadOptions(deadline=request.deadline))
         return self._by_item(item, named, candidate, request)
 
     def _by_item(
         self, item: Item, named: ExistingItem, candidate: CandidateRef, request: BindRequest
     ) -> Reservation | results.BindResult:
-        core = self._core
-        if item.holds_capacity and candidate.uid == core.state.occupancy.assigned_to(item):
+        if item.holds_capacity and candidate.uid == self._reader.state.occupancy.assigned_to(item):
             return results.BindResult(results.BindOutcome.ALREADY_BOUND, candidate, item.version)
-        held = core.reservations.of_item(item.uid)
+        held = self._reservations.of_item(item.uid)
         if held is not None and held.owner == request.owner and held.candidate.uid == candidate.uid:
             return held
         take = ReserveRequest(named, candidate, request.owner, hold=DEFAULT_HOLD_SECONDS, attempt_id=request.attempt_id)
-        return self._reserver.take(core.reader.new_cycle(item), take)
+        return self._reserver.take(self._reader.new_cycle(item), take)
 
     def _begin(self, reservation: Reservation) -> None:
-        """Look again and send. Raises PlacementError or by a bug; then the room is given back."""
+        """Check the reservation again and send its write. If the check fails, drop the reservation and raise."""
         try:
-            self._look_again(reservation)
-        except PlacementError:
+            lost = self._recheck(reservation)
+        except Exception as bug:
+            message = "the check before the bind failed with an internal error"
+            self._abort(reservation, End.REJECTED, CycleResult(CycleStatus.ERROR, bug, message=message))
             raise
-        except Exception:
-            self._note(reservation, CycleStatus.ERROR, "the second look failed by a bug")
-            self._drop(reservation, End.REJECTED)
-            raise
-        self._send(reservation)
-
-    def _look_again(self, reservation: Reservation) -> None:
-        """Judge the reservation as if it were new. Raises PlacementError; then it is dropped."""
-        core, uid, candidate = self._core, reservation.item.uid, reservation.candidate
-        core.reader.run_due_timers()
-        item = core.state.items.get(uid)
-        if item is None or item.attempt != reservation.item.attempt:
-            raise self._lost(reservation, End.ITEM_CHANGED, _stale_item(reservation.item))
-        why = core.member_ineligibility(item) if reservation.group else core.ineligibility(item)
-        if why is not None:
-            raise self._lost(reservation, End.ITEM_CHANGED, not_eligible(item, why))
-        if reservation.judged == core.state.generation:
-            # Nothing of what the filters look at has changed since they took it.
-            return
-        cycle = core.reader.new_cycle(item, reservation.profile)
-        row = cycle.view.columns.row_of_uid.get(candidate.uid)
-        if row is None:
-            now = core.state.candidate_named(item.pool, candidate.name)
-            uid = now.uid if now is not None and now.uid != candidate.uid else ""
-            lost = stale_target(item, candidate.ref, uid, core.kind(item))
-            raise self._lost(reservation, End.CANDIDATE_GONE, lost)
-        code = cycle.judge(row, reservation.waived)
-        if code:
-            rejection = rejection_at(cycle, row, code)
-            core.metrics.reservation_conflicts["bind"].inc()
-            raise self._lost(reservation, End.REJECTED, conflict(item, candidate.name, rejection))
-
-    def _lost(self, reservation: Reservation, end: End, error: PlacementError) -> PlacementError:
-        self._note(reservation, CycleStatus.CONFLICT)
-        self._drop(reservation, end)
-        return error
-
-    # --- the write ------------------------------------------------------------------------------------------------
-
-    def _send(self, reservation: Reservation) -> None:
-        core = self._core
-        item = core.state.items[reservation.item.uid]
-        core.reservations.send(reservation, item.version)
+        if lost is not None:
+            end, error = lost
+            self._abort(reservation, end, CycleResult(CycleStatus.CONFLICT, error))
+            raise error
+        item = self._reader.state.items[reservation.item.uid]
+        self._reservations.send(reservation, item.version)
         task = asyncio.create_task(self._write(reservation, item), name=f"bind {item.uid}")
         self._writes[reservation.id] = task
         task.add_done_callback(lambda _: self._writes.pop(reservation.id, None))
 
-    async def _write(self, reservation: Reservation, item: Item) -> _Written:
-        core = self._core
-        began = core.clock.monotonic()
-        async with self._room:
-            # The failures are told inside of the span, so that their log lines belong to it.
-            with core.tracer.span(
-                "bind",
-                default_parent=self._trace_of(reservation),
-                run_uid=item.uid,
-                decision_id=reservation.decision_id,
-            ):
-                core.budget.record_write(core.clock.monotonic())
+    def _recheck(self, reservation: Reservation) -> tuple[End, PlacementError] | None:
+        """Evaluate the reservation as if it were new, and return why it is lost; None: it is still valid."""
+        reader, candidate = self._reader, reservation.candidate
+        item = reader.state.items.get(reservation.item.uid)
+        if item is None or item.attempt != reservation.item.attempt:
+            return End.ITEM_CHANGED, _stale_item(reservation.item)
+        why = reader.member_ineligibility(item) if reservation.group else reader.ineligibility(item)
+        if why is not None:
+            return End.ITEM_CHANGED, not_eligible(item, why)
+        if reservation.judged == reader.state.generation:
+            # Nothing has changed since the filters accepted it.
+            return None
+        cycle = reader.new_cycle(item, reservation.profile)
+        row = cycle.view.columns.row_of_uid.get(candidate.uid)
+        if row is None:
+            now = reader.state.candidate_named(item.pool, candidate.name)
+            uid = now.uid if now is not None and now.uid != candidate.uid else ""
+            return End.CANDIDATE_GONE, stale_target(item, candidate.ref, uid, reader.kind(item))
+        if code := cycle.judge(row, reservation.waived):
+            self._telemetry.metrics.reservation_conflicts["bind"].inc()
+            return End.REJECTED, conflict(item, candidate.name, rejection_at(cycle, row, code))
+        return None
+
+    def _abort(self, reservation: Reservation, end: End, result: CycleResult[int]) -> CycleResult[int]:
+        """Record a failure, then drop the reservation: its end must find the result on the attempt."""
+        self._attempts.record(reservation.attempt_id, result)
+        self._reservations.drop(reservation, end)
+        return result
+
+    # --- the write ------------------------------------------------------------------------------------------------
+
+    async def _write(self, reservation: Reservation, item: Item) -> CycleResult[int]:
+        """Send the assignment. The answer of the result is the version that it made."""
+        clock, tracer = self._reader.clock, self._telemetry.tracer
+        began = clock.monotonic()
+        async with self._slots:
+            attempt = self._attempts.find(reservation.attempt_id)
+            ids = {"run_uid": item.uid, "decision_id": reservation.decision_id}
+            # Failures are handled inside the span, so that their log lines belong to it.
+            with tracer.span("bind", default_parent=attempt and attempt.trace, **ids):
                 try:
-                    version = await assign(core, reservation, item)
+                    version = await assign(self._api, self._reader.kind(item), reservation, item)
                 except OutcomeUnknownError as error:
+                    tracer.failed(error)
+                    message = "outcome of a bind is unknown"
+                    self._telemetry.log.warning(message, **ids, namespace=item.namespace, reason=str(error))
                     return self._unknown(reservation, error)
                 except KubeError as error:
-                    return self._refused(reservation, error)
-                except Exception as error:
-                    # A bug, and before anything was sent: whatever comes later the writer calls an unknown outcome.
-                    core.log.exception(
-                        "bind failed by a bug",
-                        run_uid=item.uid,
-                        decision_id=reservation.decision_id,
-                        namespace=item.namespace,
-                    )
-                    return self._failed(reservation, error)
-        core.metrics.cycle_duration["bind"].observe(core.clock.monotonic() - began)
+                    tracer.failed(error)
+                    return self._abort(reservation, End.REFUSED, self._refused(reservation, error))
+                except Exception as bug:
+                    # Nothing was sent: the writer reports every later failure as an unknown outcome.
+                    tracer.failed(bug)
+                    self._telemetry.log.exception("bind failed by a bug", **ids, namespace=item.namespace)
+                    return self._abort(reservation, End.REFUSED, _internal(item, bug))
+        self._telemetry.metrics.cycle_duration["bind"].observe(clock.monotonic() - began)
         self.count_scheduled(reservation)
-        self._note(reservation, CycleStatus.BOUND)
-        core.reservations.succeeded(reservation, version)
-        core.ingest.flush_events()
-        return _Written(version)
+        result = self._attempts.record(reservation.attempt_id, CycleResult(CycleStatus.BOUND, version))
+        self._reservations.succeeded(reservation, version)
+        return result
 
     def count_scheduled(self, reservation: Reservation) -> None:
         """Count that the item was assigned: once, when the success is known."""
-        core = self._core
-        core.breaker.bound(reservation.item)
-        core.metrics.sync["scheduled"].inc()
-        waited = (core.clock.wall() - reservation.item.arrival) / SECOND
-        core.metrics.run_queue_duration.observe(max(waited, 0.0))
+        self._breaker.bound(reservation.item)
+        self._telemetry.metrics.sync["scheduled"].inc()
+        waited = (self._reader.clock.wall() - reservation.item.arrival) / SECOND
+        self._telemetry.metrics.run_queue_duration.observe(max(waited, 0.0))
         item, candidate = reservation.item, reservation.candidate
-        core.recorder.record(
+        self._telemetry.recorder.record(
             outgoing(item).ref,
             "Scheduled",
             f"assigned to {candidate.name}",
@@ -225,80 +209,38 @@ class Binder:
             decision_id=reservation.decision_id,
         )
 
-    def _unknown(self, reservation: Reservation, error: OutcomeUnknownError) -> _Written:
-        core, item = self._core, reservation.item
-        core.tracer.failed(error)
-        self._note(reservation, CycleStatus.RESERVED_BY_OTHER)
-        # The writer may know a newer version than the view: what is at it, or below, tells nothing of this write.
-        core.reservations.unknown(reservation, max(reservation.version, error.version))
+    def _unknown(self, reservation: Reservation, error: OutcomeUnknownError) -> CycleResult[int]:
+        result = self._attempts.record(reservation.attempt_id, _unconfirmed(reservation.item))
+        # The writer may know a newer version than the view. Versions up to that one say nothing about this write.
+        self._reservations.unknown(reservation, max(reservation.version, error.version))
         self._unsettled(reservation)
-        core.ingest.flush_events()
-        core.log.warning(
-            "outcome of a bind is unknown",
-            run_uid=item.uid,
-            decision_id=reservation.decision_id,
-            namespace=item.namespace,
-            reason=str(error),
-        )
-        return _Written(0, _unconfirmed(item))
+        return result
 
-    def _refused(self, reservation: Reservation, error: KubeError) -> _Written:
-        core = self._core
-        core.tracer.failed(error)
+    def _refused(self, reservation: Reservation, error: KubeError) -> CycleResult[int]:
+        """Count a write that certainly did not land, and return its result."""
+        item, answer = reservation.item, _refusal(reservation.item, error)
+        rights = self._reader.kind(item).MESSAGES.rights
+        if self._attempts.find(reservation.attempt_id) and self._breaker.refused(item, error, rights):
+            reason = self._breaker.reason(item.kind)
+            self._telemetry.log.warning("the driver stops taking keys", reason=reason, error=str(error))
         if isinstance(error, ConflictError):
-            core.metrics.reservation_conflicts["bind"].inc()
-        attempt = self._note(reservation, _verdict_on(error), str(error))
-        if attempt is not None:
-            self._tell(attempt, reservation, error)
-        self._drop(reservation, End.REFUSED)
-        return _Written(0, _refusal(reservation.item, error))
-
-    def _tell(self, attempt: Attempt, reservation: Reservation, error: KubeError) -> None:
-        """Let an attempt, and the brakes, know more of a refusal."""
-        core = self._core
-        if isinstance(error, ConflictError):
-            attempt.refused = reservation.version
-        if isinstance(error, ThrottledError):
-            attempt.until = core.clock.monotonic() + error.retry_after
+            self._telemetry.metrics.reservation_conflicts["bind"].inc()
+            return CycleResult(CycleStatus.CONFLICT, answer, stale_version=reservation.version)
         if isinstance(error, RefusedError):
-            attempt.reasons = (f"{error.code} {error.reason}",)
-        if core.breaker.refused(reservation.item, error, core.kind(reservation.item).MESSAGES.rights):
-            reason = core.breaker.reason(reservation.item.kind)
-            core.log.warning("the driver stops taking keys", reason=reason, error=str(error))
-
-    def _failed(self, reservation: Reservation, error: Exception) -> _Written:
-        item = reservation.item
-        self._core.tracer.failed(error)
-        self._note(reservation, CycleStatus.ERROR, repr(error))
-        self._drop(reservation, End.REFUSED)
-        message = f"{item.title} was not assigned, by a fault of this server: its log has the rest."
-        return _Written(0, PlacementError(Reason.INTERNAL, message))
-
-    def _trace_of(self, reservation: Reservation) -> object:
-        attempt = self._core.attempts.find(reservation.attempt_id)
-        return None if attempt is None else attempt.trace
-
-    def _note(self, reservation: Reservation, verdict: CycleStatus, message: str = "") -> Attempt | None:
-        """Tell the attempt whose reservation this is, if it is still in flight, and return it."""
-        attempt = self._core.attempts.find(reservation.attempt_id)
-        if attempt is not None:
-            attempt.verdict, attempt.message = verdict, message
-        return attempt
-
-    def _drop(self, reservation: Reservation, end: End) -> None:
-        self._core.reservations.drop(reservation, end)
-        self._core.ingest.flush_events()
+            return CycleResult(CycleStatus.REFUSED, answer, (f"{error.code} {error.reason}",), str(error))
+        not_before = self._reader.clock.monotonic() + error.retry_after if isinstance(error, ThrottledError) else 0.0
+        return CycleResult(CycleStatus.ERROR, answer, (), str(error), not_before)
 
 
-def _verdict_on(error: KubeError) -> CycleStatus:
-    if isinstance(error, ConflictError):
-        return CycleStatus.CONFLICT
-    return CycleStatus.REFUSED if isinstance(error, RefusedError) else CycleStatus.ERROR
+def _internal(item: Item, bug: Exception) -> CycleResult[int]:
+    error = PlacementError(Reason.INTERNAL, f"{item.title} was not assigned because of an internal error: see the log.")
+    return CycleResult(CycleStatus.ERROR, error, message=repr(bug))
 
 
-def _unconfirmed(item: Item) -> PlacementError:
+def _unconfirmed(item: Item) -> CycleResult[int]:
     message = f"the outcome of binding {item.title} is unknown: call Bind again to follow it."
-    return PlacementError(Reason.BIND_IN_PROGRESS, message, metadata={"state": State.UNCONFIRMED.value})
+    error = PlacementError(Reason.BIND_IN_PROGRESS, message, metadata={"state": State.UNCONFIRMED.value})
+    return CycleResult(CycleStatus.RESERVED_BY_OTHER, error)
 
 
 def _stale_item(item: Item) -> PlacementError:

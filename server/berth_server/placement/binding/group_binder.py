@@ -6,7 +6,7 @@ and its next call joins the task.
 
 import asyncio
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from berth_server.api.errors import PlacementError, Reason
@@ -19,10 +19,11 @@ from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.placement.binding.binder import Binder
-from berth_server.placement.context.core import Core
+from berth_server.placement.context.attempts import Attempts
+from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.holds import GroupHolds, reserved_by_other
 from berth_server.placement.groups.trees import Trees
-from berth_server.state.reservations import Reservation
+from berth_server.state.reservations import Reservation, Reservations
 
 AT_ONCE: Final = 32
 """Writes of one group under way: half of all that may be, so that others get theirs."""
@@ -38,26 +39,26 @@ class _Binding:
     task: asyncio.Task[BindGroupResult | PlacementError]
 
 
+@dataclass(eq=False)
 class GroupBinder:
     """Belongs to one event loop."""
 
-    def __init__(self, core: Core, trees: Trees, holds: GroupHolds, binder: Binder) -> None:
-        self._core = core
-        self._trees = trees
-        self._holds = holds
-        self._binder = binder
-        self._bindings: list[_Binding] = []
-        """Oldest first. A tree has two if it got a new hold while the last writes of the one before are out."""
+    _reader: Reader
+    _reservations: Reservations
+    _attempts: Attempts
+    _trees: Trees
+    _holds: GroupHolds
+    _binder: Binder
+    _bindings: list[_Binding] = field(default_factory=list)
+    """Oldest first. A tree has two if it got a new hold while the last writes of the one before are in flight."""
 
     async def bind(self, request: BindGroupRequest) -> BindGroupResult:
         """See ports.Service."""
-        core = self._core
         root = self._trees.root(await self._trees.find(request.what, request.read))
-        core.reader.run_due_timers()
-        core.attempts.of(request.attempt_id, None if root is None else root.uid)
+        self._attempts.of(request.attempt_id, None if root is None else root.uid)
         if root is None:
             raise _nothing_held(request)
-        held = core.reservations.of_group(root.uid)
+        held = self._reservations.of_group(root.uid)
         binding = next((each for each in reversed(self._bindings) if each.first.group == root.uid), None)
         if held and (binding is None or binding.first is not held[0]):
             binding = self._begin(root, self._holds.own(root, request.owner))
@@ -76,7 +77,7 @@ class GroupBinder:
             await asyncio.wait([each.task for each in self._bindings])
 
     def _begin(self, root: Group, held: Sequence[Reservation]) -> _Binding:
-        if held[0].judged == self._core.state.generation:
+        if held[0].judged == self._reader.state.generation:
             # Nothing has changed since the decision. By the task's first step something may have, and a check costs.
             self._commit(root)
             binding = _Binding(held[0], asyncio.create_task(self._all(held), name=f"bind {root.title}"))
@@ -87,7 +88,7 @@ class GroupBinder:
         return binding
 
     def _commit(self, root: Group) -> None:
-        self._core.reservations.commit(root.uid, self._core.clock.monotonic() + TURN_SECONDS)
+        self._reservations.commit(root.uid, self._reader.clock.monotonic() + TURN_SECONDS)
 
     async def _checked(self, root: Group, held: Sequence[Reservation]) -> BindGroupResult | PlacementError:
         try:
@@ -106,7 +107,7 @@ class GroupBinder:
     async def _some(self, left: Iterator[Reservation], results: dict[str, MemberBound]) -> None:
         for each in left:
             results[each.id] = await self._one(each, each.attempt_id)
-            self._core.attempts.extend(each.attempt_id, self._core.clock.monotonic())
+            self._attempts.extend(each.attempt_id, self._reader.clock.monotonic())
 
     async def _one(self, held: Reservation, attempt_id: str = "") -> MemberBound:
         try:
@@ -117,12 +118,12 @@ class GroupBinder:
 
     async def _already_bound(self, root: Group, request: BindGroupRequest) -> BindGroupResult:
         """Answer a call that is repeated after its hold was bound, provided that the tree got its minimum."""
-        state = self._core.state
+        state = self._reader.state
         self._holds.own(root, request.owner)
         if fault_of(state, root) or not headcount(state, root).enough_soon:
             raise _nothing_held(request)
         members = []
-        for item, written in [(item, self._core.reservations.of_item(item.uid)) for item in self._holds.members(root)]:
+        for item, written in [(item, self._reservations.of_item(item.uid)) for item in self._holds.members(root)]:
             if item.holds_capacity:
                 on = CandidateRef(item.assigned_name, state.occupancy.assigned_to(item) or "")
                 members.append(_member(item, BindResult(BindOutcome.ALREADY_BOUND, on, item.version)))

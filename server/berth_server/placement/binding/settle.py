@@ -12,10 +12,11 @@ from typing import Final
 
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError, ThrottledError
 from berth_server.placement.binding.assign import assigned_at
-from berth_server.placement.context.core import Core
-from berth_server.placement.context.outgoing import outgoing
+from berth_server.placement.context.api_client import ApiClient, outgoing
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.telemetry import Telemetry
 from berth_server.queue.backoff import Jitter, backoff
-from berth_server.state.reservations import End, Reservation, State
+from berth_server.state.reservations import End, Reservation, Reservations, State
 
 _BUG_PAUSE_FAILURES: Final = 5
 """What a bug counts as: the longest pause, since nothing says that it will pass."""
@@ -27,9 +28,20 @@ class Settler:
     """One task, `run`, that settles everything handed to `take`. `landed` is told of each bind that turns out well."""
 
     def __init__(
-        self, core: Core, jitter: Jitter, landed: Callable[[Reservation], None], *, sleep: Sleep = asyncio.sleep
+        self,
+        reader: Reader,
+        reservations: Reservations,
+        api: ApiClient,
+        telemetry: Telemetry,
+        jitter: Jitter,
+        landed: Callable[[Reservation], None],
+        *,
+        sleep: Sleep = asyncio.sleep,
     ) -> None:
-        self._core = core
+        self._reader = reader
+        self._reservations = reservations
+        self._api = api
+        self._telemetry = telemetry
         self._jitter = jitter
         self._landed = landed
         self._sleep = sleep
@@ -59,19 +71,20 @@ class Settler:
                     self._say(reservation, str(error))
             except Exception as error:
                 failures = _BUG_PAUSE_FAILURES
-                self._core.log.exception("settling failed by a bug", run_uid=reservation.item.uid, reason=repr(error))
+                self._telemetry.log.exception(
+                    "settling failed by a bug", run_uid=reservation.item.uid, reason=repr(error)
+                )
             else:
                 return
             await self._sleep(max(backoff(failures, self._jitter), pause))
 
     async def _try(self, reservation: Reservation) -> None:
         """Settle, or raise the KubeError that leaves it open."""
-        core = self._core
-        fence = core.kind(reservation.item).invalidate(reservation.version)
+        write = self._reader.kind(reservation.item).invalidate(reservation.version)
         try:
-            await core.writer.invalidate(outgoing(reservation.item), reservation.version, fence)
+            await self._api.writer.invalidate(outgoing(reservation.item), reservation.version, write)
         except (ConflictError, NotFoundError):
-            version = await assigned_at(core, reservation)
+            version = await assigned_at(self._api, self._reader.kind(reservation.item), reservation)
         else:
             version = 0
         if not self._open(reservation):
@@ -79,14 +92,13 @@ class Settler:
             return
         if version:
             self._landed(reservation)
-            core.reservations.succeeded(reservation, version)
+            self._reservations.succeeded(reservation, version)
         else:
-            core.reservations.drop(reservation, End.INVALIDATED)
-        core.ingest.flush_events()
+            self._reservations.drop(reservation, End.INVALIDATED)
 
     def _open(self, reservation: Reservation) -> bool:
-        return self._core.reservations.get(reservation.id) is not None and reservation.state is State.UNCONFIRMED
+        return self._reservations.get(reservation.id) is not None and reservation.state is State.UNCONFIRMED
 
     def _say(self, reservation: Reservation, why: str) -> None:
         item = reservation.item
-        self._core.log.warning("bind not settled yet", run_uid=item.uid, namespace=item.namespace, reason=why)
+        self._telemetry.log.warning("bind not settled yet", run_uid=item.uid, namespace=item.namespace, reason=why)

@@ -1,85 +1,78 @@
-"""What Plan and Bind of each attempt came to. The caller of Done brings no result: the server knows.
+"""Attempts: the keys that drivers have popped, each with the result of its latest cycle.
 
-An attempt is one taking of a key from the queue. Whoever plans under it must be inside its lease; a late call answers
+Done carries no result, because the server has recorded it. A call that comes after the attempt's lease fails with
 ATTEMPT_OVER and changes nothing.
 """
 
 import secrets
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from enum import Enum
 from math import inf
+from typing import Any, TypeVar
 
 from berth_server.api.errors import PlacementError, Reason
-from berth_server.objects.clock import ScheduleWakeup, ignored
+from berth_server.objects.clock import Clock, ScheduleWakeup
 from berth_server.objects.heap import LazyHeap
+from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
+from berth_server.placement.context.notifier import Notifier
+from berth_server.queue.pending import PendingQueue
 
-
-class CycleStatus(Enum):
-    """What is known last of an attempt."""
-
-    NOTHING = "nothing"
-    """Nobody planned under it."""
-    BOUND = "bound"
-    SETTLED = "settled"
-    """Already assigned, gone, terminal, terminating: nothing is left to decide."""
-    UNSCHEDULABLE = "unschedulable"
-    """The filters found no candidate."""
-    NOT_JUDGED = "not_judged"
-    """Something bears on it that nobody here judges."""
-    HELD = "held"
-    """Unsupported or a member of a group: only a change of the item (or its group) can cure it."""
-    RESERVED = "reserved"
-    """Room is held, and nobody has bound it yet."""
-    RESERVED_BY_OTHER = "reserved_by_other"
-    CONFLICT = "conflict"
-    INVALID = "invalid"
-    CANCELLED = "cancelled"
-    RETRY_DELAY = "retry_delay"
-    REFUSED = "refused"
-    """The API server refused the assignment, and not because it is old."""
-    SELECTION_ERROR = "selection_error"
-    """A plugin failed or broke its contract."""
-    ERROR = "error"
+T = TypeVar("T")
+_NO_RESULT = CycleResult(CycleStatus.NOTHING, None)
+_RESERVED = CycleResult(CycleStatus.RESERVED, None)
 
 
 @dataclass(slots=True)
 class Attempt:
-    """One key in flight. `number` names it in the queue; times are monotonic seconds; `trace`: the span of its cycle.
-
-    `until`: not before that. `refused`: the version that a conflict proved to be old, 0 if none did.
-
-    Of a tree of groups (`is_group`) `uid` is its root, `size` how many members it was to place, and `parts` has, by
-    the UID of the member, the attempt of each that got room: what its write came to is told there.
-    """
+    """One key in flight. Times are monotonic seconds."""
 
     id: str
     number: int
+    """Its name in the queue."""
     uid: str
+    """Of the item, or of the root of the tree of groups."""
     started: float
     lease_until: float
-    verdict: CycleStatus = CycleStatus.NOTHING
-    reasons: tuple[str, ...] = ()
-    message: str = ""
-    until: float = 0.0
-    refused: int = 0
+    result: CycleResult[Any] = field(default_factory=lambda: _NO_RESULT)
+    """Set by `Attempts.record` alone."""
     trace: object = None
-    decision_id: str = ""
+    """The span of its cycle."""
     is_group: bool = False
-    size: int = 1
     lease: float = 0.0
     parts: "dict[str, Attempt]" = field(default_factory=dict)
+    """Of a tree: an attempt for each reserved member, by UID, which gets the result of that member's bind."""
 
 
 class Attempts:
-    """Attempt id -> attempt, of what is in flight. Written by `placement.work` and by those who decide under one."""
+    """The attempts in flight, by id."""
 
-    def __init__(self, schedule_wakeup: ScheduleWakeup = ignored) -> None:
-        """`schedule_wakeup` is told when a lease ends."""
+    def __init__(self, queue: PendingQueue, notifier: Notifier, clock: Clock, schedule_wakeup: ScheduleWakeup) -> None:
+        self._queue = queue
+        self._notifier = notifier
+        self._clock = clock
+        self._schedule_wakeup = schedule_wakeup
         self._attempts: dict[str, Attempt] = {}
         self._parts: dict[str, Attempt] = {}
         self._leases: LazyHeap[str, float] = LazyHeap()
-        self._schedule_wakeup = schedule_wakeup
+
+    def planning(self, attempt_id: str, uid: str | None, trace: object = None) -> Attempt | None:
+        """A cycle starts: only later events can wake the key. Returns and raises as `of` does."""
+        attempt = self.of(attempt_id, uid)
+        if attempt is not None:
+            attempt.trace = trace
+            self._queue.planned(attempt.number, self._clock.monotonic())
+        return attempt
+
+    def record(self, attempt_id: str, result: CycleResult[T]) -> CycleResult[T]:
+        """Keep a result for the attempt, if that is still in flight, and return the result."""
+        attempt = self.find(attempt_id)
+        if attempt is not None and result.status is not CycleStatus.NOTHING:
+            attempt.result = result
+            if result.status is CycleStatus.RESERVED:
+                # Other keys of its class may fit too.
+                self._queue.reserved(attempt.number, self._clock.monotonic())
+                self._notifier.notify()
+        return result
 
     def start(self, number: int, uid: str, *, now: float, lease: float, is_group: bool = False) -> Attempt:
         """Begin an attempt on that item, or on the tree of groups with that root."""
@@ -90,8 +83,10 @@ class Attempts:
         return attempt
 
     def part(self, whole: Attempt, uid: str) -> Attempt:
-        """Begin a member's part of an attempt on a tree of groups. It ends with the whole."""
-        attempt = Attempt(f"{whole.id}/{uid}", whole.number, uid, whole.started, whole.lease_until, trace=whole.trace)
+        """Begin the attempt of a member that is being reserved. It ends with the whole."""
+        attempt = Attempt(
+            f"{whole.id}/{uid}", whole.number, uid, whole.started, whole.lease_until, _RESERVED, whole.trace
+        )
         whole.parts[uid] = self._parts[attempt.id] = attempt
         return attempt
 

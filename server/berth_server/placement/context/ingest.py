@@ -79,6 +79,7 @@ class Ingest:
         self._moved = asyncio.Event()
         self._watches: dict[str, asyncio.Timeout] = {}
         self._listing: set[str] = set()
+        self._publishing = False
 
     # --- following the store --------------------------------------------------------------------------------------
 
@@ -269,8 +270,9 @@ class Ingest:
         self._advance_to(event.kind, event.version)
 
     def flush_events(self) -> None:
-        """Pass on the facts that came about without an observation: time moved on, a reservation ended."""
-        self._publish(None, None)
+        """Publish the events that no observation caused. Timers and `Reservations` call this after their changes."""
+        if not self._publishing:
+            self._publish(None, None)
 
     def _take(self, kind: str, found: Resource | Undecodable) -> None:
         view, metadata = self.views[kind], found.metadata
@@ -351,11 +353,16 @@ class Ingest:
             self._hide(kind, role, resource, key, uid)
 
     def _publish(self, before: Item | None, after: Item | None, group: str = "") -> None:
-        facts = self.state.take_events()
-        if before is not None or after is not None or facts or group:
-            change = Update(before, after, tuple(facts), group)
-            for subscriber in self._subscribers:
-                subscriber(change)
+        """Notify the subscribers of an update, and then of the events that they cause, until none is left."""
+        update = Update(before, after, tuple(self.state.take_events()), group)
+        self._publishing = True
+        try:
+            while update.before or update.after or update.facts or update.group:
+                for subscriber in self._subscribers:
+                    subscriber(update)
+                update = Update(None, None, tuple(self.state.take_events()))
+        finally:
+            self._publishing = False
 
     def _warn(self, kind: str, fault: str, outcome: str) -> None:
         self._log.warning(f"object can't be decoded; {outcome}", kind=kind, reason=fault)

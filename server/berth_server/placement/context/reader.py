@@ -1,40 +1,34 @@
-"""Reads: filter, score, and the look that every decision starts with. Changes nothing but the passing of time.
+"""Read access to the cluster: finds items, checks that the view is usable, and starts cycles.
 
-The decisions of the driver and the questions of every outside caller go through `Reader.new_cycle`, so they can never
-disagree. Between `look` and the use of what it gave there must be no await.
+The driver and every outside caller start their cycles with `Reader.new_cycle`, so their results cannot differ.
 """
 
 from collections.abc import Hashable, Mapping
+from copy import copy
 from dataclasses import dataclass, replace
 from typing import Final
 
-import numpy as np
-
-from berth_server.api import paging, results
+from berth_server.api import results
 from berth_server.api.errors import PlacementError, Reason, invalid_field
 from berth_server.api.requests import (
     Consistency,
     ExistingItem,
-    FilterRequest,
     HypotheticalItem,
     ItemRef,
     ReadOptions,
-    ScoreRequest,
 )
-from berth_server.framework.contracts import Codes
-from berth_server.framework.cycle import Cycle, Ranked
+from berth_server.framework.cycle import Cycle
+from berth_server.framework.eligibility import Ineligibility, Member
 from berth_server.framework.engine import Engine, Engines
 from berth_server.framework.kind import Kind
 from berth_server.framework.kinds import Kinds
-from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.clock import Clock
 from berth_server.objects.decode import DecodeError
 from berth_server.objects.item import Item
 from berth_server.objects.resources import Resource
 from berth_server.objects.timestamps import instant
 from berth_server.placement.context.ingest import Ingest
-from berth_server.placement.context.timekeeper import Timekeeper
-from berth_server.placement.cycle.diagnosis import diagnose, of_fault
+from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
 
 DEFAULT_WAIT_SECONDS: Final = 30.0
@@ -57,18 +51,15 @@ class Replica:
 
 
 class Reader:
-    """Answers questions on the state as of now."""
+    """Changes nothing, and runs no timers."""
 
-    def __init__(
-        self, ingest: Ingest, time: Timekeeper, kinds: Kinds, engines: Engines, clock: Clock, identity: Replica
-    ) -> None:
-        self.identity = identity
-        self._time = time
+    def __init__(self, ingest: Ingest, kinds: Kinds, engines: Engines, clock: Clock, replica: Replica) -> None:
+        self.state = ingest.state
+        self.kinds = kinds
         self.engines = engines
-        self._kinds = kinds
+        self.clock = clock
+        self.replica = replica
         self._ingest = ingest
-        self._state = ingest.state
-        self._clock = clock
 
     # --- finding what is asked about ------------------------------------------------------------------------------
 
@@ -89,7 +80,7 @@ class Reader:
         """Wait until the view of a kind is at a version; 0: at any. Raises PlacementError VIEW_BEHIND."""
         if not version:
             return
-        now = self._clock.monotonic()
+        now = self.clock.monotonic()
         left = DEFAULT_WAIT_SECONDS if read.deadline is None else read.deadline - now
         # Not to the last moment: the answer that says why must reach the caller before it gives up.
         if not await self._ingest.wait_for(kind, version, now + left - min(ANSWER_SECONDS, left / 4)):
@@ -101,9 +92,9 @@ class Reader:
 
     def find(self, ref: ExistingItem) -> Item:
         """Return the item as the view has it now. Raises PlacementError: UNKNOWN_ITEM, STALE_ITEM."""
-        uid = self._state.item_uids.get((ref.kind, ref.namespace, ref.name))
+        uid = self.state.item_uids.get((ref.kind, ref.namespace, ref.name))
         if uid is not None and ref.uid in (uid, ""):
-            return self._state.items[uid]
+            return self.state.items[uid]
         metadata = {"kind": ref.kind, "namespace": ref.namespace, "name": ref.name}
         if uid is None:
             raise PlacementError(
@@ -121,9 +112,9 @@ class Reader:
 
     def hypothetical(self, ref: HypotheticalItem, field: str) -> Item:
         """Return the item of a manifest. Raises PlacementError INVALID_FIELD at `field`."""
-        item = self._kinds[ref.kind].translate(self.decode(ref, field), monotonic=self._clock.monotonic(), before=None)
+        item = self.kinds[ref.kind].translate(self.decode(ref, field), monotonic=self.clock.monotonic(), before=None)
         assert isinstance(item, Item)
-        if self._state.items.get(item.uid, item).namespace != item.namespace:
+        if self.state.items.get(item.uid, item).namespace != item.namespace:
             # Rights were checked in the manifest's namespace, so it must not stand for an item of another one.
             item = replace(item, uid="")
         # It was never seen: whatever version the manifest carries is none of this view.
@@ -132,21 +123,21 @@ class Reader:
     def decode(self, ref: HypotheticalItem, field: str) -> Resource:
         """Decode a manifest of a followed kind. Raises PlacementError INVALID_FIELD at `field`."""
         try:
-            return self._kinds.decoder.decode(ref.kind, ref.manifest)
+            return self.kinds.decoder.decode(ref.kind, ref.manifest)
         except DecodeError as error:
             raise invalid_field(field, str(error)) from None
 
     def check_kind(self, kind: str, field: str) -> None:
         """Raise PlacementError INVALID_FIELD for a kind of items that this server does not follow."""
-        if kind not in self._kinds:
-            known = ", ".join(each.NAME for each in self._kinds)
+        if kind not in self.kinds:
+            known = ", ".join(each.NAME for each in self.kinds)
             description = f"this server does not follow {kind}s, only {known}: see `kinds` in its configuration"
             raise invalid_field(field, description)
 
     def require_leader(self) -> None:
         """Raise PlacementError NOT_LEADER, or NO_LEADER if nobody is known to lead, unless this replica decides."""
-        if not self.identity.leader:
-            raise _not_leader(self.identity)
+        if not self.replica.leader:
+            raise _not_leader(self.replica)
 
     def engine(self, profile: str, kind: str) -> Engine:
         """Return the engine of that profile, "" for the default, for items of a kind.
@@ -164,67 +155,37 @@ class Reader:
 
     def signature(self, item: Item) -> tuple[Hashable, ...]:
         """Return all that the filters of the default profile look at in an item now. Raises PluginError."""
-        return self.engine("", item.kind).signature(item, self._state.view(item))
+        return self.engine("", item.kind).signature(item, self.state.view(item))
 
     def new_cycle(self, item: Item, profile: str = "", trial: Trial | None = None) -> Cycle:
-        """Return a cycle of `item` on the state as of now, or as a trial sees it. It holds until the next await."""
-        self.run_due_timers()
-        view = self._state.view(item) if trial is None else trial.view(item)
+        """Run PreFilter for `item` on the current state, or on a trial. The cycle is valid until the next await."""
+        view = self.state.view(item) if trial is None else trial.view(item)
         return self.engine(profile, item.kind).cycle(item, view)
 
-    def run_due_timers(self) -> None:
-        """Let everything happen that is due by now: every look at the state begins with this."""
-        self._time.catch_up()
-        self._ingest.pass_time(self._clock.monotonic())
+    def on(self, state: ClusterState) -> "Reader":
+        """Return a reader of another state, such as the fork of a simulation."""
+        other = copy(self)
+        other.state = state
+        return other
 
-    # --- questions ------------------------------------------------------------------------------------------------
+    # --- eligibility ----------------------------------------------------------------------------------------------
 
-    async def filter(self, request: FilterRequest) -> results.FilterResult:
-        """See ports.Service."""
-        item = await self.locate(request.item, request.read)
-        cycle = self.new_cycle(item, request.read.profile)
-        fault = self._unevaluable(item)
-        if fault is not None:
-            return results.FilterResult(self.snapshot(cycle), item.pool, fault, ())
-        kind = self._kinds.of(item)
-        codes, columns = cycle.filter(), cycle.view.columns
-        rows, token = paging.page(columns.names, request.page_size, request.page_token, str(columns.epoch))
-        return results.FilterResult(
-            self.snapshot(cycle),
-            item.pool,
-            diagnose(cycle, codes, kind.MESSAGES, kind.caveats(item, cycle.view)),
-            [_filter_row(cycle, codes, row, all_plugins=request.all_plugins) for row in rows],
-            token,
-        )
+    def kind(self, item: Item) -> Kind:
+        """Return the kind of an item."""
+        return self.kinds.of(item)
 
-    async def score(self, request: ScoreRequest) -> results.ScoreResult:
-        """See ports.Service."""
-        item = await self.locate(request.item, request.read)
-        cycle = self.new_cycle(item, request.read.profile)
-        fault = self._unevaluable(item)
-        if fault is not None:
-            return results.ScoreResult(
-                self.snapshot(cycle), item.pool, fault, None, (), tuple(dict.fromkeys(request.candidates))
-            )
-        kind = self._kinds.of(item)
-        codes, columns = cycle.filter(), cycle.view.columns
-        ranked = cycle.score(np.flatnonzero(codes == 0))
-        best = chosen(kind, cycle, ranked.best())
-        unknown: list[str] = []
-        if request.candidates:
-            names = dict.fromkeys(request.candidates)
-            unknown = [name for name in names if name not in columns.row_of_name]
-            rows = _named_rows(cycle, codes, ranked, [name for name in names if name in columns.row_of_name])
-        else:
-            rows = best_rows(cycle, ranked, request.limit)
-        return results.ScoreResult(
-            self.snapshot(cycle),
-            item.pool,
-            diagnose(cycle, codes, kind.MESSAGES, kind.caveats(item, cycle.view)),
-            None if best < 0 else candidate_at(cycle, best),
-            rows,
-            unknown,
-        )
+    def ineligibility(self, item: Item) -> Ineligibility | None:
+        """Return why the item cannot be scheduled now; None: it can. Reservations are not considered."""
+        return self.kinds.of(item).ineligibility(item, wall=self.clock.wall(), monotonic=self.clock.monotonic())
+
+    def member_ineligibility(self, item: Item) -> Ineligibility | None:
+        """Return why a member cannot be scheduled with its group now; None: it can."""
+        why = self.ineligibility(item)
+        if isinstance(why, Member):
+            return self.kinds.of(item).delayed(item, wall=self.clock.wall(), monotonic=self.clock.monotonic())
+        return why
+
+    # --- the view -------------------------------------------------------------------------------------------------
 
     def snapshot(self, cycle: Cycle) -> results.SnapshotInfo:
         """Say what a cycle was computed on."""
@@ -236,20 +197,18 @@ class Reader:
 
     def _snapshot(self, pool_epoch: str) -> results.SnapshotInfo:
         return results.SnapshotInfo(
-            instance=self.identity.instance,
-            generation=self._state.generation,
+            instance=self.replica.instance,
+            generation=self.state.generation,
             pool_epoch=pool_epoch,
-            evaluated_at=instant(self._clock.wall()),
+            evaluated_at=instant(self.clock.wall()),
             view_age=self.view_age(),
-            leader=self.identity.leader,
-            reservations_included=self.identity.leader,
+            leader=self.replica.leader,
+            reservations_included=self.replica.leader,
         )
 
     def view_age(self) -> float:
         """Return how many seconds ago the oldest of the views was last known to be complete."""
         return max(map(self._ingest.age, self._ingest.views))
-
-    # --- inner ----------------------------------------------------------------------------------------------------
 
     def check_view(self, read: ReadOptions) -> None:
         """Raise PlacementError unless the view is whole, new enough, and that of a replica which may answer."""
@@ -264,75 +223,16 @@ class Reader:
                 metadata={"age_seconds": f"{age:.3f}"},
             )
 
-    def _unevaluable(self, item: Item) -> results.Diagnosis | None:
-        """Return the diagnosis of an item that can't be judged on any candidate; None: it can."""
-        found = self._kinds.of(item).unevaluable(item)
-        return None if found is None else of_fault(*found)
 
-
-def chosen(kind: Kind, cycle: Cycle, best: int) -> int:
-    """Return the row that is taken, `best` being that of the best scores: another one if room was made there."""
-    name = kind.nominated(cycle.item)
-    row = cycle.view.columns.row_of_name.get(name, -1) if name else -1
-    return row if row >= 0 and not cycle.judge(row) else best
-
-
-def _not_leader(identity: Replica) -> PlacementError:
-    if identity.elects and not identity.other:
+def _not_leader(replica: Replica) -> PlacementError:
+    if replica.elects and not replica.other:
         return PlacementError(
             Reason.NO_LEADER, "no replica is known to lead just now: try again shortly; Filter and Score are answered."
         )
-    leader = f"the leader at {identity.address}" if identity.address else "the leader"
+    leader = f"the leader at {replica.address}" if replica.address else "the leader"
     return PlacementError(
         Reason.NOT_LEADER,
         f"this replica reads and decides nothing: call {leader}, or ask Filter or Score with"
         " read.consistency CONSISTENCY_ANY.",
-        metadata={"leader_address": identity.address} if identity.address else {},
+        metadata={"leader_address": replica.address} if replica.address else {},
     )
-
-
-def candidate_at(cycle: Cycle, row: int) -> CandidateRef:
-    """Return the candidate of a row."""
-    return CandidateRef(cycle.view.columns.names[row], cycle.view.columns.uids[row])
-
-
-def rejection_at(cycle: Cycle, row: int, code: int) -> results.Rejection:
-    """Return, for people, why `row` has that code."""
-    plugin, reason = cycle.profile.reasons[code - 1]
-    return results.Rejection(plugin, reason, cycle.detail(row, code))
-
-
-def best_rows(cycle: Cycle, ranked: Ranked, limit: int) -> list[results.ScoredCandidate]:
-    """Return the best `limit` rows with all their scores."""
-    return [_scored(cycle, ranked, int(position)) for position in ranked.order()[:limit]]
-
-
-def _filter_row(cycle: Cycle, codes: Codes, row: int, *, all_plugins: bool) -> results.FilterRow:
-    code = int(codes[row])
-    found = cycle.filter_all(row) if all_plugins and code else [code] if code else []
-    return results.FilterRow(candidate_at(cycle, row), [rejection_at(cycle, row, code) for code in found])
-
-
-def _named_rows(cycle: Cycle, codes: Codes, ranked: Ranked, names: list[str]) -> list[results.ScoredCandidate]:
-    """Return the named rows: feasible ones best first, then the others in name order with their rejections."""
-    wanted = {cycle.view.columns.row_of_name[name] for name in names}
-    feasible = [
-        _scored(cycle, ranked, int(position)) for position in ranked.order() if int(ranked.rows[position]) in wanted
-    ]
-    rejected = [
-        results.ScoredCandidate(candidate_at(cycle, row), rejection=rejection_at(cycle, row, int(codes[row])))
-        for row in sorted(wanted)
-        if codes[row]
-    ]
-    return feasible + rejected
-
-
-def _scored(cycle: Cycle, ranked: Ranked, position: int) -> results.ScoredCandidate:
-    row = int(ranked.rows[position])
-    scores = [
-        results.PluginScore(plugin.NAME, raw, int(normalized[position]), weight)
-        for (plugin, weight), raw, normalized in zip(
-            cycle.profile.scores, cycle.raw(row), ranked.normalized, strict=True
-        )
-    ]
-    return results.ScoredCandidate(candidate_at(cycle, row), int(ranked.total[position]), scores)

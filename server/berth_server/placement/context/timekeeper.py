@@ -1,8 +1,7 @@
-"""One place that knows when something falls due, and the one task that waits for it.
+"""Runs every timer of the scheduler: holds, leases, heartbeats, backoffs, retry delays, messages and probes.
 
-Whoever sets a deadline (a hold, a lease, a heartbeat, a backoff, a retry delay, a message, a probe) says so through
-`schedule_wakeup`; whoever looks at the state asks `catch_up` first, so that what is due has happened for every look, whether or
-not anybody waited for it. No deadline is acted on anywhere else.
+Code that sets a deadline calls `schedule_wakeup`, and one task runs the timers when they are due. The service also runs
+them before each call that can reserve or bind, so that a late task cannot cause a decision on an expired heartbeat.
 """
 
 import asyncio
@@ -54,7 +53,7 @@ class Timekeeper:
             self._due = inf
             for source in self._sources:
                 source.pass_time(now)
-            # One source's change may have set another's deadline; `schedule_wakeup` has noted that, this notes the rest.
+            # A source may have set a deadline of another one, through `schedule_wakeup`.
             self._due = min([self._due, *(source.next_due() for source in self._sources)])
 
     async def keep(self) -> None:

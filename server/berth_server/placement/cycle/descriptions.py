@@ -5,21 +5,20 @@ from typing import Final
 from berth_server.api import results
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligibility, Ineligible, Invalid, Member
-from berth_server.objects.clock import SECOND
+from berth_server.objects.clock import SECOND, Clock
 from berth_server.objects.item import Item
 from berth_server.objects.timestamps import instant
-from berth_server.placement.context.core import Core
 from berth_server.state.reservations import Reservation, State
 
 _STATES: Final = {state: results.ReservationState(state.value) for state in State}
 
 
-def reservation_info(core: Core, reservation: Reservation) -> results.ReservationInfo:
+def reservation_info(clock: Clock, reservation: Reservation) -> results.ReservationInfo:
     """Return the reservation as callers see it."""
     held_until = None
     if reservation.state is State.HELD:
-        left = reservation.held_until - core.clock.monotonic()
-        held_until = instant(core.clock.wall() + round(left * SECOND))
+        left = reservation.held_until - clock.monotonic()
+        held_until = instant(clock.wall() + round(left * SECOND))
     item, candidate = reservation.item, reservation.candidate
     return results.ReservationInfo(
         id=reservation.id,

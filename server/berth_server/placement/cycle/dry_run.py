@@ -10,25 +10,28 @@ import numpy as np
 
 from berth_server.api import results
 from berth_server.framework.cycle import Cycle
-from berth_server.placement.context.core import Core
-from berth_server.placement.context.reader import best_rows, candidate_at, chosen
+from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS, diagnose
+from berth_server.placement.cycle.rows import best_rows, candidate_at, chosen
+from berth_server.state.reservations import Reservations
 from berth_server.state.trial import Trial
 
 BEST_ROWS: Final = 3
 
 
-def dry_run(core: Core, cycle: Cycle, trial: Trial | None = None) -> results.PlanResult:
-    """Judge the cycle's item; if it fits, place it in `trial`. The cycle must be of this moment."""
-    item, kind = cycle.item, core.kind(cycle.item)
-    why = kind.settled(item) or kind.delayed(item, wall=core.clock.wall(), monotonic=core.clock.monotonic())
+def dry_run(
+    reader: Reader, reservations: Reservations, cycle: Cycle, trial: Trial | None = None, *, now: int | None = None
+) -> results.PlanResult:
+    """Evaluate the cycle's item, and place it in `trial` if it fits. `now`: see `diagnose`."""
+    item, kind = cycle.item, reader.kind(cycle.item)
+    why = kind.settled(item) or kind.delayed(item, wall=reader.clock.wall(), monotonic=reader.clock.monotonic())
     if why is not None:
-        return answered(core, cycle, EMPTY_DIAGNOSIS, why)
+        return answered(reader, cycle, EMPTY_DIAGNOSIS, why)
     codes = cycle.filter()
     ranked = cycle.score(np.flatnonzero(codes == 0))
-    held, row = core.reservations.of_item(item.uid), chosen(kind, cycle, ranked.best())
-    reservation = None if held is None else reservation_info(core, held)
+    held, row = reservations.of_item(item.uid), chosen(kind, cycle, ranked.best())
+    reservation = None if held is None else reservation_info(reader.clock, held)
     group = item.group or ""
     if trial is not None and row >= 0 and held is None:
         # What is reserved has its room already, and keeps it.
@@ -38,16 +41,16 @@ def dry_run(core: Core, cycle: Cycle, trial: Trial | None = None) -> results.Pla
         if row < 0
         else results.Fits(candidate_at(cycle, row), reservation, group)
     )
-    diagnosis = diagnose(cycle, codes, kind.MESSAGES, kind.caveats(item, cycle.view))
-    return answered(core, cycle, diagnosis, result, best_rows(cycle, ranked, BEST_ROWS))
+    diagnosis = diagnose(cycle, codes, kind, now if row < 0 else None)
+    return answered(reader, cycle, diagnosis, result, best_rows(cycle, ranked, BEST_ROWS))
 
 
 def answered(
-    core: Core,
+    reader: Reader,
     cycle: Cycle,
     diagnosis: results.Diagnosis,
     result: results.PlanOutcome,
     best: Sequence[results.ScoredCandidate] = (),
 ) -> results.PlanResult:
     """Return what a cycle came to, with what it looked at."""
-    return results.PlanResult(core.reader.snapshot(cycle), cycle.item.pool, diagnosis, result, best)
+    return results.PlanResult(reader.snapshot(cycle), cycle.item.pool, diagnosis, result, best)

@@ -11,8 +11,8 @@ from typing import Final
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.item import Item
-from berth_server.placement.context.core import Core
-from berth_server.state.reservations import Reservation, State
+from berth_server.placement.context.reader import Reader
+from berth_server.state.reservations import Reservation, Reservations, State
 from berth_server.state.view import View
 
 MOST_HELD: Final = 64
@@ -23,7 +23,7 @@ TRUSTED: Final = frozenset({"driver", "unix", "local"})
 _SOON: Final = 0.1
 
 
-def check_quota(core: Core, items: Sequence[Item], owner: str) -> None:
+def check_quota(reader: Reader, reservations: Reservations, items: Sequence[Item], owner: str) -> None:
     """Raise PlacementError TOO_MANY_HELD if one more hold, of an item or of a group's members, is too much.
 
     Whoever holds nothing in a pool may have one hold there, however large it is.
@@ -31,16 +31,16 @@ def check_quota(core: Core, items: Sequence[Item], owner: str) -> None:
     identity = identity_of(owner)
     if identity in TRUSTED:
         return
-    held = [each for each in core.reservations if _counts(each) and identity_of(each.owner) == identity]
+    held = [each for each in reservations if _counts(each) and identity_of(each.owner) == identity]
     if not held:
         return
-    soonest = max(min(each.held_until for each in held) - core.clock.monotonic(), _SOON)
+    soonest = max(min(each.held_until for each in held) - reader.clock.monotonic(), _SOON)
     count = len({each.group or each.id for each in held})
     if count >= MOST_HELD:
         raise _too_many(f"{identity} holds {count} reservations, and {MOST_HELD} is the limit", identity, soonest)
     pools, before = {each.item.pool for each in held}, _requested(each.item for each in held)
     for (pool, resource), asked in _requested(item for item in items if item.pool in pools).items():
-        capacity = _capacity(core.state.view(next(item for item in items if item.pool == pool)), resource)
+        capacity = _capacity(reader.state.view(next(item for item in items if item.pool == pool)), resource)
         together = asked + before[pool, resource]
         if asked and together * SHARE > capacity:
             raise _too_many(

@@ -1,14 +1,22 @@
 """Reserve and Release: room on a candidate that the caller names. Synchronous between the look and the record."""
 
+from dataclasses import dataclass
+
 from berth_server.api import results
+from berth_server.api.decisions import Basis
 from berth_server.api.errors import PlacementError, Reason
-from berth_server.api.requests import ReadOptions, ReleaseRequest, ReserveRequest
+from berth_server.api.requests import PlanRequest, ReadOptions, ReleaseRequest, ReserveRequest
 from berth_server.framework.cycle import Cycle
+from berth_server.framework.eligibility import Ineligible, IneligibleReason
 from berth_server.framework.kind import Kind
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.item import Item
-from berth_server.placement.context.core import Core
-from berth_server.placement.context.reader import rejection_at
+from berth_server.placement.context import decision_results
+from berth_server.placement.context.attempts import Attempts
+from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
+from berth_server.placement.context.decision_ring import DecisionRing
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.cycle.descriptions import (
     check_owner,
     check_single,
@@ -16,30 +24,33 @@ from berth_server.placement.cycle.descriptions import (
     not_eligible,
     reservation_info,
 )
-from berth_server.placement.cycle.plan import Planner, not_judged
-from berth_server.state.reservations import End, Reservation, State
+from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
+from berth_server.placement.cycle.quota import check_quota
+from berth_server.placement.cycle.rows import rejection_at
+from berth_server.state.reservations import End, Reservation, Reservations, State
 
 
+@dataclass(eq=False)
 class Reserver:
     """Takes and gives back room by name. Natural keys make calls idempotent: the same again renews the same hold."""
 
-    def __init__(self, core: Core, planner: Planner) -> None:
-        self._core = core
-        self._planner = planner
+    _reader: Reader
+    _reservations: Reservations
+    _attempts: Attempts
+    _decisions: DecisionRing
+    _telemetry: Telemetry
 
     async def reserve(self, request: ReserveRequest) -> results.ReserveResult:
         """See ports.Service."""
         read = ReadOptions(profile=request.profile, deadline=request.deadline)
-        item = await self._core.reader.locate(request.item, read)
-        cycle = self._core.reader.new_cycle(item, request.profile)
+        item = await self._reader.locate(request.item, read)
+        cycle = self._reader.new_cycle(item, request.profile)
         reservation = self.take(cycle, request)
-        return results.ReserveResult(self._core.reader.snapshot(cycle), reservation_info(self._core, reservation))
+        return results.ReserveResult(self._reader.snapshot(cycle), reservation_info(self._reader.clock, reservation))
 
     async def release(self, request: ReleaseRequest) -> bool:
         """See ports.Service."""
-        core = self._core
-        core.reader.run_due_timers()
-        reservation = core.reservations.get(request.reservation_id)
+        reservation = self._reservations.get(request.reservation_id)
         if reservation is None:
             return False
         if not request.of_others:
@@ -47,25 +58,52 @@ class Reserver:
         check_single(reservation)
         if reservation.state is not State.HELD:
             raise _in_progress(reservation)
-        core.reservations.drop(reservation, End.RELEASED)
-        core.ingest.flush_events()
+        self._reservations.drop(reservation, End.RELEASED)
         return True
 
     def take(self, cycle: Cycle, request: ReserveRequest) -> Reservation:
         """Reserve or renew, on a look that was just taken. Raises PlacementError; then nothing new is held."""
-        core, item = self._core, cycle.item
-        core.attempts.of(request.attempt_id, item.uid)
-        why = core.ineligibility(item) or not_judged(core.kind(item), cycle)
+        item = cycle.item
+        self._attempts.of(request.attempt_id, item.uid)
+        why = self._reader.ineligibility(item) or blocked(self._reader.kind(item), cycle)
         if why is not None:
             raise not_eligible(item, why)
-        held = core.reservations.of_item(item.uid)
+        held = self._reservations.of_item(item.uid)
         if held is not None:
             return self._renew(cycle, held, request)
-        row = row_of(cycle, request.candidate, core.kind(item))
-        return self._planner.reserve(cycle, row, request.owner, request.hold, request.attempt_id)
+        row = row_of(cycle, request.candidate, self._reader.kind(item))
+        return self._attempts.record(request.attempt_id, self.hold(cycle, row, request)).unwrap()
+
+    def hold(
+        self, cycle: Cycle, row: int, request: PlanRequest | ReserveRequest, diagnosis: results.Diagnosis | None = None
+    ) -> CycleResult[Reservation]:
+        """Run every filter on `row` once more, then reserve it. Raises PlacementError TOO_MANY_HELD.
+
+        `diagnosis`: of the cycle that chose the row; None if the caller named it.
+        """
+        item, clock = cycle.item, self._reader.clock
+        if code := cycle.judge(row):
+            self._telemetry.metrics.reservation_conflicts["reserve"].inc()
+            error = conflict(item, cycle.view.columns.names[row], rejection_at(cycle, row, code))
+            return CycleResult(CycleStatus.CONFLICT, error)
+        check_quota(self._reader, self._reservations, (item,), request.owner)
+        recorded = decision_results.of_cycle(cycle, row, diagnosis or EMPTY_DIAGNOSIS)
+        basis = Basis.CALLER if diagnosis is None else Basis.SNAPSHOT
+        decision_id = self._decisions.record(item, recorded, request.owner, cycle.profile.name, basis)
+        reservation = self._reservations.hold(
+            item,
+            self._reader.state.candidates[cycle.view.columns.uids[row]],
+            owner=request.owner,
+            attempt_id=request.attempt_id,
+            held_until=clock.monotonic() + request.hold,
+            wall=clock.wall(),
+            profile=cycle.profile.name,
+        )
+        reservation.decision_id = decision_id
+        return CycleResult(CycleStatus.RESERVED, reservation)
 
     def _renew(self, cycle: Cycle, held: Reservation, request: ReserveRequest) -> Reservation:
-        core, item = self._core, cycle.item
+        item = cycle.item
         check_owner(held, request.owner)
         if request.candidate.name != held.candidate.name:
             raise PlacementError(
@@ -76,15 +114,20 @@ class Reserver:
             )
         if held.state is not State.HELD:
             raise _in_progress(held)
-        row = row_of(cycle, request.candidate, core.kind(item))
+        row = row_of(cycle, request.candidate, self._reader.kind(item))
         code = cycle.judge(row)
         if code:
-            core.reservations.drop(held, End.REJECTED)
-            core.metrics.reservation_conflicts["reserve"].inc()
-            core.ingest.flush_events()
+            self._reservations.drop(held, End.REJECTED)
+            self._telemetry.metrics.reservation_conflicts["reserve"].inc()
             raise conflict(item, held.candidate.name, rejection_at(cycle, row, code))
-        core.reservations.renew(held, core.clock.monotonic() + request.hold)
+        self._reservations.renew(held, self._reader.clock.monotonic() + request.hold)
         return held
+
+
+def blocked(kind: Kind, cycle: Cycle) -> Ineligible | None:
+    """Return the item's constraints that Berth cannot evaluate, as a reason not to place it; None: it has none."""
+    blockers = kind.blockers(cycle.item, cycle.view)
+    return Ineligible(IneligibleReason.NOT_JUDGED, detail=f"not judged: {', '.join(blockers)}") if blockers else None
 
 
 def row_of(cycle: Cycle, candidate: CandidateRef, kind: Kind) -> int:

@@ -6,22 +6,23 @@ chunk no longer fits, the earlier ones are given back. Nothing here binds, and n
 
 import asyncio
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from berth_server.api.decisions import Basis
 from berth_server.api.requests import ReserveGroupRequest
 from berth_server.framework.contracts import PluginError
-from berth_server.groups.algorithm.context import PlacementContext, chunks
+from berth_server.groups.algorithm.context import chunks
 from berth_server.groups.algorithm.recheck import is_same, placed_leaves, still_fit, tree_holds
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Outcome, Placed, Region
 from berth_server.placement.context import decision_results
-from berth_server.placement.context.attempts import CycleStatus
-from berth_server.placement.context.core import Core
+from berth_server.placement.context.attempts import Attempts
+from berth_server.placement.context.decision_ring import DecisionRing
+from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.cycle.quota import check_quota
-from berth_server.state.reservations import End, MemberAssignment, Reservation, Terms
-from berth_server.state.trial import Trial
+from berth_server.placement.groups.trees import Trees
+from berth_server.state.reservations import End, MemberAssignment, Reservation, Reservations, Terms
 
 _Member = tuple[Region, Placed]
 
@@ -37,115 +38,105 @@ class GroupDecision:
     began: tuple[int, float]
 
 
+@dataclass(eq=False)
 class GroupCommitter:
     """Commits one tree at a time, so two trees never hold a part of their room each."""
 
-    def __init__(self, core: Core) -> None:
-        self._core = core
-        self._lock = asyncio.Lock()
+    _reader: Reader
+    _reservations: Reservations
+    _attempts: Attempts
+    _decisions: DecisionRing
+    _trees: Trees
+    _lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def record(self, decision: GroupDecision) -> str:
         """Add a decision to the history, and return its id."""
-        core, request, whole = self._core, decision.request, decision.whole
-        basis = Basis.INTERLEAVED if core.state.journal.changed_since(decision.generation) else Basis.SNAPSHOT
-        root, result = whole.objects[whole.tree.uid], decision_results.of_group(core.state, decision.outcome)
-        profile = request.read.profile or next(iter(core.reader.engines))
-        decision_id = core.decisions.record(root, result, request.owner, profile, basis, decision.began)
-        if (attempt := core.attempts.find(request.attempt_id)) is not None:
-            attempt.decision_id = decision_id
-        return decision_id
+        request, whole = decision.request, decision.whole
+        basis = Basis.INTERLEAVED if self._reader.state.journal.changed_since(decision.generation) else Basis.SNAPSHOT
+        root, result = whole.objects[whole.tree.uid], decision_results.of_group(self._reader.state, decision.outcome)
+        profile = request.read.profile or next(iter(self._reader.engines))
+        return self._decisions.record(root, result, request.owner, profile, basis, decision.began)
 
     async def commit(self, decision: GroupDecision) -> list[Reservation] | None:
         """Reserve what a decision places; None: something that it rests on has changed, and nothing is reserved.
 
         Raises PlacementError ATTEMPT_OVER, and as `check_quota` does.
         """
-        core, request = self._core, decision.request
+        request = decision.request
         held: list[Reservation] = []
         async with self._lock:
             if not request.attempt_id:
-                check_quota(core, [each.item for each in decision.outcome.placed], request.owner)
+                check_quota(
+                    self._reader, self._reservations, [each.item for each in decision.outcome.placed], request.owner
+                )
             # A replay needs the state before the reservations. What can't be replayed is recorded once it has held.
-            decision_id = "" if core.state.journal.changed_since(decision.generation) else self.record(decision)
+            decision_id = "" if self._reader.state.journal.changed_since(decision.generation) else self.record(decision)
             try:
                 if await self._take(decision, held):
-                    self._note(held, request.attempt_id, decision_id or self.record(decision))
+                    decision_id = decision_id or self.record(decision)
+                    for reservation in held:
+                        reservation.decision_id = decision_id
                     return held
-                pause = ShortSteps(self._core.clock)
+                pause = ShortSteps(self._reader.clock)
                 for some in chunks(held):
-                    self._release(some)
+                    self._reservations.drop_all(some, End.REJECTED)
                     await pause()
             except BaseException:
-                self._release(held)
+                self._reservations.drop_all(held, End.REJECTED)
                 raise
         return None
 
     async def _take(self, decision: GroupDecision, held: list[Reservation]) -> bool:
         whole, outcome, request = decision.whole, decision.outcome, decision.request
-        core, state = self._core, self._core.state
-        pause, profile = ShortSteps(core.clock), request.read.profile
-        terms = Terms(whole.tree.uid, request.owner, core.clock.monotonic() + request.hold, core.clock.wall(), profile)
+        state = self._reader.state
+        pause, profile = ShortSteps(self._reader.clock), request.read.profile
+        terms = Terms(
+            whole.tree.uid,
+            request.owner,
+            self._reader.clock.monotonic() + request.hold,
+            self._reader.clock.wall(),
+            profile,
+        )
         *first, last = chunks([(leaf.region, each) for leaf in placed_leaves(outcome) for each in leaf.placed])
 
         def moved() -> bool:
             """Whether anything has changed since the decision began, other than by these reservations."""
-            core.reader.run_due_timers()
             return state.generation != decision.generation + len(held)
 
         for some in first:
             if moved() and not self._fit(some, profile):
                 return False
-            held += core.reservations.hold_some(self._seats(some, request.attempt_id), terms)
-            core.ingest.flush_events()
+            held += self._reservations.hold_some(self._seats(some, request.attempt_id), terms)
             await pause()
         if moved() and not (
-            all(core.reservations.get(each.id) for each in held)
+            all(self._reservations.get(each.id) for each in held)
             and tree_holds(state, whole.objects, outcome)
             and self._fit(last, profile)
         ):
             return False
-        held[:] = core.reservations.hold_all(self._seats(last, request.attempt_id), terms, held)
-        core.ingest.flush_events()
+        held[:] = self._reservations.hold_all(self._seats(last, request.attempt_id), terms, held)
         return True
 
     def _fit(self, members: Sequence[_Member], profile: str) -> bool:
-        core = self._core
         for _, each in members:
-            now = core.state.items.get(each.item.uid)
-            if now is None or now.uid in core.state.holds or not is_same(now, each.item):
+            now = self._reader.state.items.get(each.item.uid)
+            if now is None or now.uid in self._reader.state.holds or not is_same(now, each.item):
                 return False
-            if core.member_ineligibility(now) is not None:
+            if self._reader.member_ineligibility(now) is not None:
                 return False
         try:
-            return still_fit(
-                PlacementContext(core.state, core.reader.engines_of(profile), core.kinds, Trial(core.state)), members
-            )
+            return still_fit(self._trees.context(profile), members)
         except PluginError:
             return False  # the next evaluation reports it
 
     def _seats(self, members: Sequence[_Member], attempt_id: str) -> list[MemberAssignment]:
-        core = self._core
-        attempt = core.attempts.of(attempt_id)
+        attempt = self._attempts.of(attempt_id)
         seats = []
         for _, each in members:
-            part_id = ""
-            if attempt is not None:
-                part = core.attempts.part(attempt, each.item.uid)
-                part.verdict, part_id = CycleStatus.RESERVED, part.id
+            part_id = "" if attempt is None else self._attempts.part(attempt, each.item.uid).id
             seats.append(
-                MemberAssignment(core.state.items[each.item.uid], core.state.candidates[each.candidate], part_id)
+                MemberAssignment(
+                    self._reader.state.items[each.item.uid], self._reader.state.candidates[each.candidate], part_id
+                )
             )
         return seats
-
-    def _note(self, held: Sequence[Reservation], attempt_id: str, decision_id: str) -> None:
-        for reservation in held:
-            reservation.decision_id = decision_id
-        attempt = self._core.attempts.of(attempt_id)
-        if attempt is not None:
-            attempt.verdict = CycleStatus.RESERVED
-            self._core.queue.reserved(attempt.number, self._core.clock.monotonic())
-
-    def _release(self, held: Sequence[Reservation]) -> None:
-        for reservation in held:
-            self._core.reservations.drop(reservation, End.REJECTED)
-        self._core.ingest.flush_events()

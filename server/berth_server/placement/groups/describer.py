@@ -15,13 +15,12 @@ from berth_server.api.group_results import (
     NearestMiss,
 )
 from berth_server.api.results import Diagnosis
-from berth_server.groups.algorithm.evaluation import NOBODY
 from berth_server.groups.model.assembly import ReadyTree, seat_of
-from berth_server.groups.model.outcome import Outcome, Tried, Verdict
+from berth_server.groups.model.outcome import NOBODY, Outcome, Tried, Verdict
 from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves
 from berth_server.objects.candidate import CandidateRef, PoolKey
 from berth_server.objects.item import Item
-from berth_server.placement.context.core import Core
+from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import not_eligible
 from berth_server.placement.groups.inline_group import shown_uid
 from berth_server.placement.groups.nearest_miss import NearestMisses
@@ -52,11 +51,11 @@ def verdict_of(outcome: Outcome) -> tuple[GroupOutcome, str]:
 class GroupDescriber:
     """For one answer, in the step in which the evaluation ended."""
 
-    def __init__(self, core: Core, whole: ReadyTree, state: ClusterState) -> None:
+    def __init__(self, reader: Reader, whole: ReadyTree, state: ClusterState) -> None:
         """`state`: what the tree was assembled from."""
         self._state = state
-        self._misses = NearestMisses(core.kinds)
-        self._core = core
+        self._misses = NearestMisses(reader.kinds)
+        self._reader = reader
         self._whole = whole
         self._listed = 0
 
@@ -122,8 +121,8 @@ class GroupDescriber:
         for number, item in enumerate(leaf.pending):
             if item.uid in placed:
                 if item.pool not in views:
-                    views[item.pool] = self._core.state.view(item)
-                caveats = self._core.kind(item).caveats(item, views[item.pool])
+                    views[item.pool] = self._reader.state.view(item)
+                caveats = self._reader.kind(item).caveats(item, views[item.pool])
                 member = _member(item, candidate=self._candidate(placed[item.uid]))
                 yield replace(member, caveats=caveats) if caveats else member
             elif item.uid in refused:
@@ -133,16 +132,16 @@ class GroupDescriber:
                 yield _member(item, message=_WOULD_FIT if number < tried else _NOT_TRIED)
 
     def _why_aside(self, item: Item) -> str:
-        why = self._core.member_ineligibility(item)
+        why = self._reader.member_ineligibility(item)
         return "its retry delay has just ended" if why is None else not_eligible(item, why).message
 
     def _scheduled(self, uid: str) -> MemberResult | None:
-        item = self._core.state.items.get(uid)
-        seat = None if item is None else seat_of(self._core.state, item)
+        item = self._reader.state.items.get(uid)
+        seat = None if item is None else seat_of(self._reader.state, item)
         return None if item is None or seat is None else _member(item, candidate=self._candidate(seat), scheduled=True)
 
     def _candidate(self, uid: str) -> CandidateRef:
-        candidate = self._core.state.candidates.get(uid)
+        candidate = self._reader.state.candidates.get(uid)
         return CandidateRef("", uid) if candidate is None else candidate.ref
 
 

@@ -5,6 +5,7 @@ A hold stands or falls as one. This module must not take room, and must not writ
 
 from collections.abc import Sequence
 from collections.abc import Set as AbstractSet
+from dataclasses import dataclass
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import ReleaseGroupRequest
@@ -14,28 +15,30 @@ from berth_server.groups.model.headcount import headcount
 from berth_server.groups.model.tree import Leaf, Tree
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
-from berth_server.placement.context.core import Core
-from berth_server.placement.context.reader import rejection_at
+from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import ShortSteps
+from berth_server.placement.context.telemetry import Telemetry
+from berth_server.placement.cycle.rows import rejection_at
 from berth_server.placement.groups.trees import Trees
-from berth_server.state.reservations import End, Reservation, State
-from berth_server.state.trial import Trial
+from berth_server.state.reservations import End, Reservation, Reservations, State
 
 
 class _OutdatedError(Exception):
     """Something that a hold rests on has changed; the text says what."""
 
 
+@dataclass(eq=False)
 class GroupHolds:
     """Keeps no state of its own: the holds are in `Reservations`."""
 
-    def __init__(self, core: Core, trees: Trees) -> None:
-        self._core = core
-        self._trees = trees
+    _reader: Reader
+    _reservations: Reservations
+    _telemetry: Telemetry
+    _trees: Trees
 
     def members(self, root: Group) -> list[Item]:
         """Return all members of a tree."""
-        state = self._core.state
+        state = self._reader.state
         return [state.items[uid] for group in self._trees.below(root) for uid in state.groups.members(group)]
 
     def own(self, root: Group, owner: str | None) -> list[Reservation]:
@@ -43,9 +46,8 @@ class GroupHolds:
 
         Raises PlacementError RESERVED_BY_OTHER, or BIND_IN_PROGRESS while members wait for their turn to be bound.
         """
-        reservations = self._core.reservations
-        whole = reservations.of_group(root.uid)
-        some = whole or filter(None, map(reservations.of_item, members_below(self._core.state, root)))
+        whole = self._reservations.of_group(root.uid)
+        some = whole or filter(None, map(self._reservations.of_item, members_below(self._reader.state, root)))
         first = next((each for each in some if each.state is State.HELD), None)
         if first is not None and owner not in (None, first.owner):
             raise reserved_by_other(root)
@@ -57,9 +59,8 @@ class GroupHolds:
     async def release(self, request: ReleaseGroupRequest) -> int:
         """See ports.Service."""
         root = self._trees.root(await self._trees.find(request.what, request.read))
-        self._core.reader.run_due_timers()
         held = [] if root is None else self.own(root, None if request.of_others else request.owner)
-        self._drop(held, End.RELEASED)
+        self._reservations.drop_all(held, End.RELEASED)
         return len(held)
 
     async def confirm(self, root: Group, held: Sequence[Reservation], stage: str) -> None:
@@ -67,29 +68,26 @@ class GroupHolds:
 
         Raises PlacementError RESERVATION_CONFLICT, counted under `stage`; then the whole hold is given back.
         """
-        core = self._core
-        if held[0].judged == core.state.generation:
+        if held[0].judged == self._reader.state.generation:
             return
-        pause = ShortSteps(core.clock)
+        pause = ShortSteps(self._reader.clock)
         try:
             for each in held:
                 await pause()
                 self._check_member(each)
             self._check_tree(await self._trees.assembled_in_steps(root, pause), held)
         except _OutdatedError as error:
-            core.metrics.reservation_conflicts[stage].inc()
+            self._telemetry.metrics.reservation_conflicts[stage].inc()
             if self._is_whole(held[0]):
-                self._drop(held, End.REJECTED)
+                self._reservations.drop_all(held, End.REJECTED)
             message = f"the hold of {root.title} is over: {error}. Reserve the group again."
             raise PlacementError(Reason.RESERVATION_CONFLICT, message, metadata=about(root), retry_after=0.0) from None
 
     def _check_member(self, held: Reservation) -> None:
-        core = self._core
-        core.reader.run_due_timers()
-        item = core.state.items.get(held.item.uid)
-        if item is None or core.member_ineligibility(item) is not None:
+        item = self._reader.state.items.get(held.item.uid)
+        if item is None or self._reader.member_ineligibility(item) is not None:
             raise _OutdatedError(f"{held.item.title} can't be placed any more")
-        cycle = core.reader.new_cycle(item, held.profile)
+        cycle = self._reader.new_cycle(item, held.profile)
         row = cycle.view.columns.row_of_uid.get(held.candidate.uid)
         if row is None:
             raise _OutdatedError(f"{held.candidate.name} is gone")
@@ -98,12 +96,11 @@ class GroupHolds:
             raise _OutdatedError(f"{item.title} no longer fits on {held.candidate.name} ({reason})")
 
     def _check_tree(self, whole: ReadyTree | IncompleteTree | InvalidTree, held: Sequence[Reservation]) -> None:
-        core = self._core
         if not self._is_whole(held[0]):
             raise _OutdatedError("it ended while it was checked")
         if not isinstance(whole, ReadyTree):
             raise _OutdatedError(whole.message)
-        context = PlacementContext(core.state, core.reader.engines_of(held[0].profile), core.kinds, Trial(core.state))
+        context = self._trees.context(held[0].profile)
         names = {each.item.group or "" for each in held}
         if self._check_groups(context, whole, whole.tree, names) < len(names):
             raise _OutdatedError("one of its PodGroups is gone")
@@ -117,7 +114,7 @@ class GroupHolds:
         if not found:
             return 0
         group = whole.objects[tree.uid]
-        if not headcount(self._core.state, group, with_succeeded=False).enough_soon:
+        if not headcount(self._reader.state, group, with_succeeded=False).enough_soon:
             raise _OutdatedError(f"{group.title} would stay below its minimum of {group.minimum}")
         try:
             context.placements(tree, ())
@@ -126,12 +123,7 @@ class GroupHolds:
         return found
 
     def _is_whole(self, member: Reservation) -> bool:
-        return member in self._core.reservations.of_group(member.group)
-
-    def _drop(self, held: Sequence[Reservation], end: End) -> None:
-        for each in held:
-            self._core.reservations.drop(each, end)
-        self._core.ingest.flush_events()
+        return member in self._reservations.of_group(member.group)
 
 
 def about(group: Group) -> dict[str, str]:

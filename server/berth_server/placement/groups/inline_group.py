@@ -18,7 +18,7 @@ from berth_server.groups.model.objects import GroupResource, group_of
 from berth_server.groups.model.tree import Leaf, Tree
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP, Group
 from berth_server.objects.item import Item
-from berth_server.placement.context.core import Core
+from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.groups.existing_jobs import names_of_copies, pods_of_jobs
 from berth_server.state.cluster import ClusterState
@@ -49,35 +49,34 @@ def shown_uid(uid: str) -> str:
     return "" if uid.startswith(_MADE_UP) else uid
 
 
-async def draft_of(core: Core, inline: InlineGroup) -> Draft:
+async def draft_of(reader: Reader, inline: InlineGroup) -> Draft:
     """Lay the manifests over the cluster as it is on return. Raises PlacementError INVALID_FIELD."""
     groups: dict[_Name, Group] = {}
     members: dict[_Name, Item] = {}
     fields: dict[_Name, str] = {}  # each group that is given or named -> the first manifest that does so
-    pause, now = ShortSteps(core.clock), core.clock.wall()
-    jobs = await pods_of_jobs(core.state, inline, pause)
+    pause, now = ShortSteps(reader.clock), reader.clock.wall()
+    jobs = await pods_of_jobs(reader.state, inline, pause)
     generated: dict[str, str] = {}  # a Job that exists and brings its PodGroup -> the real name of that
     for each in inline.objects:
         await pause()
         pods = jobs.get(each.job, [])
         if each.what.kind in (POD_GROUP, COMPOSITE_POD_GROUP):
-            group = _group(core, each)
+            group = _group(reader, each)
             if pods:
                 generated[each.job] = pods[0].group or ""
                 group = replace(group, name=generated[each.job])
             _add(groups, group, group.name, now, each.field)
             fields.setdefault((group.kind, group.name), each.field)
             continue
-        item = _member(core, each)
+        item = _member(reader, each)
         item = replace(item, group=generated.get(each.job, item.group))
         fields.setdefault((POD_GROUP, item.group or ""), each.field)
         for name in [item.name] if each.copies is None else names_of_copies(item, each.copies, pods):
             await pause()
             _add(members, item, name, now, each.field)
-    core.reader.run_due_timers()
-    state = copy(core.state)
-    state.groups = _groups(core.state.groups, inline.namespace, groups, list(fields))
-    state.items = _items(core.state, state.groups, members)
+    state = copy(reader.state)
+    state.groups = _groups(reader.state.groups, inline.namespace, groups, list(fields))
+    state.items = _items(reader.state, state.groups, members)
     for item in state.items.values():
         state.groups.follow(None, item)
     return Draft(state, _root(state, inline.namespace, fields))
@@ -101,18 +100,18 @@ async def check_size(context: PlacementContext, root: Tree, field: str) -> None:
         left += [] if isinstance(tree, Leaf) else [(child, places) for child in tree.children]
 
 
-def _group(core: Core, given: InlineObject) -> Group:
+def _group(reader: Reader, given: InlineObject) -> Group:
     kind = given.what.kind
-    if kind not in core.kinds.followed:
+    if kind not in reader.kinds.followed:
         raise invalid_field(given.field, f"this server does not follow {kind}s: see `groups` in its configuration")
-    resource = core.reader.decode(given.what, given.field)
+    resource = reader.decode(given.what, given.field)
     assert isinstance(resource, GroupResource)
     return group_of(resource)
 
 
-def _member(core: Core, given: InlineObject) -> Item:
-    core.reader.check_kind(given.what.kind, given.field)
-    item = core.reader.hypothetical(given.what, given.field)
+def _member(reader: Reader, given: InlineObject) -> Item:
+    reader.check_kind(given.what.kind, given.field)
+    item = reader.hypothetical(given.what, given.field)
     if not item.group:
         link = "spec.schedulingGroup.podGroupName of a Pod, or the annotation berth.dev/pod-group-name of a Run"
         raise invalid_field(given.field, f"{item.title} names no PodGroup: set {link}")

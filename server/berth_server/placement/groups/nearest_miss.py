@@ -17,7 +17,8 @@ from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.outcome import Outcome, Refused, Tried, Verdict
 from berth_server.groups.model.tree import Leaf, Tree
 from berth_server.objects.quantity import MAX_UNITS
-from berth_server.placement.cycle.diagnosis import diagnose_rows
+from berth_server.placement.cycle.diagnosis import diagnose_rows, summarize
+from berth_server.placement.cycle.nearest_miss import group_miss_text
 from berth_server.state.view import Rows
 
 
@@ -31,16 +32,16 @@ class Refusal:
 
 def refusal_of(kind: Kind, cycle: Cycle, rows: Rows, codes: Codes, *, first: bool) -> Refusal:
     """Record why none of `rows` takes a member. Amounts cost most, so only the `first` one in a domain gets them."""
-    diagnosis = diagnose_rows(cycle, rows, codes, kind.MESSAGES, nearest=first)
+    diagnosis = (
+        diagnose_rows(cycle, rows, codes, kind) if first else summarize(cycle, np.bincount(codes).tolist(), kind)
+    )
     short = [each for each in diagnosis.reasons if each.lacks]
     if not short:
         return Refusal(diagnosis, {})
     # Room on a candidate that is cordoned or tainted is of no use to the group.
     full = rows[np.isin(codes, [cycle.profile.reasons.index((each.plugin, each.reason)) + 1 for each in short])]
     view, left = cycle.view, {}
-    room = view.columns.capacity[:, full] - view.used[:, full]
-    if view.nominated is not None:
-        room -= view.nominated[:, full]
+    room = view.free()[:, full]
     for resource in {lack.resource for each in short for lack in each.lacks}:
         index = view.columns.resources.get(resource)
         free = [] if index is None else room[index].tolist()
@@ -98,14 +99,10 @@ class NearestMisses:
             Lack(name, self._asked(leaf, name, needed), min(left + self._asked(leaf, name, before), MAX_UNITS))
             for name, left in sorted(refusal.left.items())
         ]
-        words = [_written(kind, each, dict(first.item.requests).get(each.resource, 0)) for each in amounts]
-        words += [f"{each.count} {each.reason}" for each in refusal.diagnosis.reasons if not each.lacks]
-        members = needed - found
+        totals = [(each, dict(first.item.requests).get(each.resource, 0)) for each in amounts]
+        others, members = [each for each in refusal.diagnosis.reasons if not each.lacks], needed - found
         # The evaluation stops once the group is hopeless. Members of another shape that it did not try may fit.
-        up_to = "" if members == 1 or before >= self._last_shape(leaf) else "up to "
-        message = (
-            f"lacks {up_to}{members} member{'' if members == 1 else 's'}: {', '.join(words) or kind.MESSAGES.none}"
-        )
+        message = group_miss_text(kind, members, totals, others, exact=before >= self._last_shape(leaf))
         return NearestMiss(leaf.name, members, message, lacks=[each for each in amounts if each.free < each.needs])
 
     def _asked(self, leaf: Leaf, resource: str, count: int) -> int:
@@ -126,10 +123,3 @@ class NearestMisses:
 
 def _nearest(misses: Sequence[NearestMiss | None]) -> NearestMiss | None:
     return min(filter(None, misses), key=lambda each: each.members, default=None)
-
-
-def _written(kind: Kind, amount: Lack, request: int) -> str:
-    free, needs, one = (kind.format_quantity(amount.resource, units) for units in (amount.free, amount.needs, request))
-    if amount.free < amount.needs:
-        return f"{amount.resource} {free} of {needs} free"
-    return f"{amount.resource} {free} free but not in pieces of {one}"

@@ -3,48 +3,48 @@
 The members may be another scheduler's: then the answer is what this one would do in its place.
 """
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from berth_server.api.group_results import GroupOutcome, PlanGroupResult
 from berth_server.api.requests import InlineGroup, PlanGroupRequest
 from berth_server.framework.contracts import Codes
 from berth_server.framework.cycle import Cycle
-from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, ReadyTree
 from berth_server.groups.model.outcome import Outcome
 from berth_server.groups.model.tree import leaves
-from berth_server.placement.context.core import Core
+from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.groups.describer import GroupDescriber, verdict_of
 from berth_server.placement.groups.inline_group import check_size
 from berth_server.placement.groups.nearest_miss import Refusal, refusal_of
 from berth_server.placement.groups.trees import Trees
 from berth_server.state.cluster import ClusterState
-from berth_server.state.trial import Trial
 from berth_server.state.view import Rows
 
 
+@dataclass(eq=False)
 class GroupPlanner:
     """Answers on the state as of now. A large tree lets others have their turn between two members."""
 
-    def __init__(self, core: Core, trees: Trees) -> None:
-        self._core = core
-        self._trees = trees
+    _reader: Reader
+    _trees: Trees
 
     async def plan(self, request: PlanGroupRequest) -> PlanGroupResult:
         """See ports.Service."""
-        core, read = self._core, request.read
-        engines = core.reader.engines_of(read.profile)
+        read = request.read
+        self._reader.engines_of(read.profile)
         if isinstance(request.what, InlineGroup):
             whole, state = await self._trees.drafted(request.what, read)
         else:
             found = await self._trees.find(request.what, read)
-            core.reader.run_due_timers()
-            whole, state = await self._trees.assembled_in_steps(found, ShortSteps(core.clock)), core.state
+            whole, state = (
+                await self._trees.assembled_in_steps(found, ShortSteps(self._reader.clock)),
+                self._reader.state,
+            )
         if not isinstance(whole, ReadyTree):
             return self.not_evaluated(whole)
-        context = PlacementContext(core.state, engines, core.kinds, Trial(core.state), ShortSteps(core.clock))
+        context = self._trees.context(read.profile, ShortSteps(self._reader.clock))
         if isinstance(request.what, InlineGroup):
             await check_size(context, whole.tree, "inline_group")
         outcome = await evaluate(context, whole.tree, self.explain)
@@ -52,7 +52,7 @@ class GroupPlanner:
 
     def not_evaluated(self, why: IncompleteTree | InvalidTree) -> PlanGroupResult:
         """Answer for a tree that is none yet, or never will be as it is."""
-        snapshot = self._core.reader.snapshot_of_all()
+        snapshot = self._reader.snapshot_of_all()
         if isinstance(why, InvalidTree):
             outcome = GroupOutcome.POD_GROUP_ERROR
             return PlanGroupResult(snapshot, outcome, outcome.value, why.message)
@@ -60,17 +60,15 @@ class GroupPlanner:
 
     def evaluated(self, whole: ReadyTree, outcome: Outcome, state: ClusterState | None = None) -> PlanGroupResult:
         """Describe what was decided with `explain`, in the step in which that ended. `state`: of an inline group."""
-        root = GroupDescriber(self._core, whole, state or self._core.state).describe(outcome)
+        root = GroupDescriber(self._reader, whole, state or self._reader.state).describe(outcome)
         pools = sorted({item.pool for leaf in leaves(whole.tree) for item in leaf.pending})
         return replace(self.briefly(outcome), root=root, pools=pools)
 
     def briefly(self, outcome: Outcome) -> PlanGroupResult:
         """Answer with the verdict on the root alone."""
         came, message = verdict_of(outcome)
-        return PlanGroupResult(
-            self._core.reader.snapshot_of_all(), came, "" if came.is_success else came.value, message
-        )
+        return PlanGroupResult(self._reader.snapshot_of_all(), came, "" if came.is_success else came.value, message)
 
     def explain(self, cycle: Cycle, rows: Rows, codes: Codes, first: bool) -> Refusal:  # noqa: FBT001 -- Explain
         """Say why none of `rows` takes a member. `groups.algorithm.filling.Explain`."""
-        return refusal_of(self._core.kind(cycle.item), cycle, rows, codes, first=first)
+        return refusal_of(self._reader.kind(cycle.item), cycle, rows, codes, first=first)

@@ -2,13 +2,15 @@
 
 from typing import Final
 
+import numpy as np
+
 from berth_server.framework.contracts import Codes
 from berth_server.framework.cycle import Cycle
+from berth_server.framework.kinds import Kinds
 from berth_server.groups.algorithm.filling import Explain
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.objects.changes import ChangeKind
-from berth_server.placement.context.core import Core
-from berth_server.placement.cycle.diagnosis import diagnose_rows
+from berth_server.placement.cycle.diagnosis import summarize
 from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
 from berth_server.state.view import Rows
 
@@ -28,8 +30,8 @@ HINTS: Final[QueueingHints] = {
 class Rejections:
     """Collects the reasons of one evaluation, as an `Explain` around another, if there is one."""
 
-    def __init__(self, core: Core, explain: Explain | None = None) -> None:
-        self._core = core
+    def __init__(self, kinds: Kinds, explain: Explain | None = None) -> None:
+        self._kinds = kinds
         self._explain = explain
         self._reasons: dict[str, None] = {}
         self._seen: set[tuple[str, int]] = set()
@@ -42,8 +44,7 @@ class Rejections:
                 self._seen.add((cycle.item.kind, code))
                 self._reasons[cycle.profile.reasons[code - 1][1]] = None
         if not self._first:
-            words = self._core.kind(cycle.item).MESSAGES
-            self._first = diagnose_rows(cycle, rows, codes, words, nearest=False).message
+            self._first = summarize(cycle, np.bincount(codes).tolist(), self._kinds.of(cycle.item)).message
         return None if self._explain is None else self._explain(cycle, rows, codes, first)
 
     def reasons(self, whole: ReadyTree) -> tuple[str, ...]:
@@ -51,7 +52,7 @@ class Rejections:
         found = list(self._reasons)
         if any(group.key for group in whole.objects.values()):
             found.append(TOPOLOGY)
-        return tuple(found) or tuple(sorted({kind.MESSAGES.none for kind in self._core.kinds}))
+        return tuple(found) or tuple(sorted({kind.MESSAGES.none for kind in self._kinds}))
 
     def told(self, message: str) -> str:
         """Return what is said of the group, with what the first member met that found no place."""

@@ -4,116 +4,121 @@ It decides nothing about an item; whether one waits, and in which place, is the 
 """
 
 from collections.abc import Iterable
+from dataclasses import dataclass
 from typing import Final
 
+from berth_server.api.ports import Writer
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
-from berth_server.placement.context.attempts import Attempt, CycleStatus
-from berth_server.placement.context.core import Core
+from berth_server.observability.metrics import Metrics
+from berth_server.placement.context.attempts import Attempt, Attempts
+from berth_server.placement.context.breaker import CircuitBreaker
+from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
 from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.notifier import Notifier
+from berth_server.placement.context.reader import Reader
 from berth_server.placement.queueing.group_keys import GroupKeys
 from berth_server.placement.queueing.stale_view import StaleViewTracker
 from berth_server.placement.status.reporter import Reporter
 from berth_server.queue.events import ClusterEvent
 from berth_server.queue.key import QueueKey
+from berth_server.queue.pending import PendingQueue
 from berth_server.state.events import StateEvent
-from berth_server.state.reservations import End, Reservation
+from berth_server.state.reservations import End, Reservation, Reservations
 
 MANY_EVENTS: Final = 16
 _GIVEN_BACK: Final = {End.HANDED_OVER, End.RELEASED, End.LEASE_ENDED}
 """Ends of a reservation that are no conflict to the attempt which made it."""
 
 
+@dataclass(eq=False)
 class EventHandlers:
-    """Follows what is taken in, from the moment it is made."""
+    """The service subscribes `updated` and `rewound` to Ingest, and `reservation_ended` to Reservations."""
 
-    def __init__(
-        self, core: Core, reporter: Reporter, news: Notifier, behind: StaleViewTracker, groups: GroupKeys
-    ) -> None:
-        self._core = core
-        self._queue = core.queue
-        self._reporter = reporter
-        self._news = news
-        self._behind = behind
-        self._groups = groups
-        core.ingest.subscribe(self._changed)
-        core.ingest.subscribe_rewound(self._rewound)
+    _reader: Reader
+    _reservations: Reservations
+    _attempts: Attempts
+    _queue: PendingQueue
+    _breaker: CircuitBreaker
+    _writer: Writer
+    _metrics: Metrics
+    _reporter: Reporter
+    _notifier: Notifier
+    _stale: StaleViewTracker
+    _groups: GroupKeys
 
     def reservation_ended(self, reservation: Reservation, end: End) -> None:
         """Activate the key of an item whose reservation ended without an assignment."""
         # Whatever it ended by, it may have been one of those that held a brake.
-        self._news.notify()
-        attempt = self._core.attempts.find(reservation.attempt_id)
-        if attempt is not None and attempt.verdict is CycleStatus.RESERVED and end not in _GIVEN_BACK:
-            attempt.verdict = CycleStatus.CONFLICT
-        item = self._core.state.items.get(reservation.item.uid)
+        self._notifier.notify()
+        attempt = self._attempts.find(reservation.attempt_id)
+        if attempt is not None and attempt.result.status is CycleStatus.RESERVED and end not in _GIVEN_BACK:
+            self._attempts.record(attempt.id, CycleResult(CycleStatus.CONFLICT, None))
+        item = self._reader.state.items.get(reservation.item.uid)
         if end is End.HANDED_OVER or item is None or not self._is_ours(item):
             return
         # An activation would outrun what Done knows of the failure.
         if attempt is None or not self._is_requeued_by(attempt, item):
             self._wake(item)
-            self._core.metrics.queue_activations["reservation_ended"].inc()
+            self._metrics.queue_activations["reservation_ended"].inc()
 
     def _is_requeued_by(self, attempt: Attempt, item: Item) -> bool:
         """Whether Done will requeue the item. It will not if the item has moved to another key since the Pop."""
-        has_failed = attempt.verdict in {CycleStatus.CONFLICT, CycleStatus.ERROR, CycleStatus.REFUSED}
+        has_failed = attempt.result.status in {CycleStatus.CONFLICT, CycleStatus.ERROR, CycleStatus.REFUSED}
         return has_failed and self._queue.key_of(attempt.number) == self._groups.key_of(item)
 
-    def _changed(self, change: Update) -> None:
+    def updated(self, change: Update) -> None:
+        """Apply an update of the state to the reservations and the queue."""
         before, after = change.before, change.after
         one = after or before
-        held = None if one is None else self._core.state.holds.get(one.uid)
+        held = None if one is None else self._reader.state.holds.get(one.uid)
         if after is not None:
-            self._core.writer.seen(after.uid, after.version)
-            self._core.reservations.item_seen(after)
+            self._writer.seen(after.uid, after.version)
+            self._reservations.item_seen(after)
             self._groups.member_changed(before, after, held)
             self._item_changed(before, after)
         elif before is not None:
-            self._core.reservations.item_gone(before.uid)
-            self._core.writer.seen(before.uid, 2**63)
+            self._reservations.item_gone(before.uid)
+            self._writer.seen(before.uid, 2**63)
             self._groups.member_changed(before, None, held)
             self._forget(before.uid)
         if change.group:
-            if self._core.state.groups.get(change.group) is None:
-                self._core.reservations.drop_group(change.group, End.ITEM_GONE)
+            if self._reader.state.groups.get(change.group) is None:
+                self._reservations.drop_group(change.group, End.ITEM_GONE)
             for item in self._groups.group_changed(change.group):
                 self._enqueue(item)
-        # Both the item and any fact may end reservations, which makes facts of its own.
-        facts: list[StateEvent] = [*change.facts, *self._core.state.take_events()]
-        while facts:
-            for fact in facts if len(facts) < MANY_EVENTS else _merged(facts):
-                self._happened(fact)
-            facts = self._core.state.take_events()
+        for fact in change.facts if len(change.facts) < MANY_EVENTS else _merged(change.facts):
+            self._happened(fact)
 
-    def _rewound(self) -> None:
-        self._behind.clear()
-        self._core.writer.rewound()
-        self._core.reservations.rewound()
+    def rewound(self) -> None:
+        """The store was restored to an older version: forget all versions seen so far."""
+        self._stale.clear()
+        self._writer.rewound()
+        self._reservations.rewound()
 
     def _item_changed(self, before: Item | None, after: Item) -> None:
         if not self._is_ours(after):
             self._forget(after.uid)
             return
-        if self._behind.caught_up(after):
+        if self._stale.caught_up(after):
             self._wake(after)
         reset = before is not None and before.spec != after.spec
-        concerns = self._core.kind(after).concerns
+        concerns = self._reader.kind(after).concerns
         if before is None or not self._is_ours(before) or reset or concerns(before) != concerns(after):
             self._enqueue(after, reset=reset)
-            self._core.metrics.queue_activations["run_eligible" if before is None else "run_changed"].inc()
+            self._metrics.queue_activations["run_eligible" if before is None else "run_changed"].inc()
 
     def _happened(self, fact: StateEvent) -> None:
         if fact.change is ChangeKind.CANDIDATE_REMOVED:
-            self._core.reservations.candidate_gone(fact.subject)
-        woken = self._queue.happened(ClusterEvent(fact.change, fact.pool), self._core.clock.monotonic())
+            self._reservations.candidate_gone(fact.subject)
+        woken = self._queue.happened(ClusterEvent(fact.change, fact.pool), self._reader.clock.monotonic())
         if woken:
-            self._news.notify()
-            words = self._core.kinds[fact.pool.kind].MESSAGES
+            self._notifier.notify()
+            words = self._reader.kinds[fact.pool.kind].MESSAGES
             if fact.change in words.wakeups:
-                self._core.metrics.pending_run_wakeups[words.wakeups[fact.change]].inc(woken)
+                self._metrics.pending_run_wakeups[words.wakeups[fact.change]].inc(woken)
             else:
-                self._core.metrics.queue_activations[words.causes[fact.change]].inc(woken)
+                self._metrics.queue_activations[words.causes[fact.change]].inc(woken)
 
     def _wake(self, item: Item) -> None:
         """Activate the key that an item waits under: its own, or that of its group."""
@@ -125,21 +130,21 @@ class EventHandlers:
     def _enqueue(self, item: Item, *, reset: bool = False) -> None:
         """Queue an item by itself, unless its group is queued for it."""
         if self._groups.has(item):
-            self._queue.remove(item.uid, self._core.clock.monotonic())
+            self._queue.remove(item.uid, self._reader.clock.monotonic())
             return
         key = QueueKey(item.uid, item.pool, item.priority, item.arrival)
-        self._queue.add(key, self._core.clock.monotonic(), reset=reset)
-        self._news.notify()
+        self._queue.add(key, self._reader.clock.monotonic(), reset=reset)
+        self._notifier.notify()
 
     def _forget(self, uid: str) -> None:
-        self._behind.forget(uid)
-        self._queue.remove(uid, self._core.clock.monotonic())
+        self._stale.forget(uid)
+        self._queue.remove(uid, self._reader.clock.monotonic())
         self._reporter.forget(uid)
-        self._core.breaker.forget(uid)
+        self._breaker.forget(uid)
 
     def _is_ours(self, item: Item) -> bool:
         """Whether the queue has to do with the item at all."""
-        return self._core.kind(item).is_queued(item)
+        return self._reader.kind(item).is_queued(item)
 
 
 def _merged(facts: Iterable[StateEvent]) -> Iterable[StateEvent]:

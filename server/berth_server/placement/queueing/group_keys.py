@@ -22,13 +22,15 @@ from berth_server.groups.model.assembly import (
 )
 from berth_server.groups.model.rank import rank_of
 from berth_server.objects.candidate import PoolKey
+from berth_server.objects.clock import ScheduleWakeup
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.heap import LazyHeap
 from berth_server.objects.item import Item, Stage
-from berth_server.placement.context.core import Core
 from berth_server.placement.context.notifier import Notifier
+from berth_server.placement.context.reader import Reader
 from berth_server.placement.queueing.signature import signature
 from berth_server.queue.key import PendingState, QueueKey
+from berth_server.queue.pending import PendingQueue
 from berth_server.queue.unschedulable import Signature
 
 _Named = tuple[str, str]
@@ -38,9 +40,13 @@ _Named = tuple[str, str]
 class GroupKeys:
     """Written by `Arrivals`, which sees every change, and by whoever ends attempts."""
 
-    def __init__(self, core: Core, news: Notifier) -> None:
-        self._core = core
-        self._news = news
+    def __init__(
+        self, reader: Reader, queue: PendingQueue, schedule_wakeup: ScheduleWakeup, notifier: Notifier
+    ) -> None:
+        self._reader = reader
+        self._queue = queue
+        self._schedule_wakeup = schedule_wakeup
+        self._notifier = notifier
         self._waiting: dict[_Named, set[str]] = {}
         """PodGroup, there or not -> UIDs of the members that are to be placed; some may be reserved."""
         self._seen: dict[str, Group] = {}
@@ -62,13 +68,13 @@ class GroupKeys:
 
     def has(self, item: Item) -> bool:
         """Whether an item that waits is queued with its group, and never by itself."""
-        if not item.group or self._core.kind(item).settled(item) is not None:
+        if not item.group or self._reader.kind(item).settled(item) is not None:
             return False
-        return self._core.state.groups.named(POD_GROUP, item.namespace, item.group) is not None
+        return self._reader.state.groups.named(POD_GROUP, item.namespace, item.group) is not None
 
     def key_of(self, item: Item) -> str:
         """Return the UID of the key that an item waits under: that of its tree, or its own."""
-        leaf = self._core.state.groups.named(POD_GROUP, item.namespace, item.group or "")
+        leaf = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
         return self._top_of(leaf).uid if leaf is not None and self.has(item) else item.uid
 
     def member_changed(self, before: Item | None, after: Item | None, held: str | None) -> None:
@@ -76,7 +82,7 @@ class GroupKeys:
         was_delayed = before is not None and (before.uid in self._delays or before.uid in self._latest_ends)
         for item in (before, after):
             if item is not None and item.group:
-                kind = self._core.kind(item)
+                kind = self._reader.kind(item)
                 waits = item is after and kind.is_queued(item) and kind.settled(item) is None
                 self._note(item, waits=waits)
                 self._time_delay(item, waits=waits)
@@ -84,21 +90,21 @@ class GroupKeys:
         if was != now or was_delayed:
             for item in (before, after):
                 if item is not None and item.group:
-                    self._touch(self._core.state.groups.named(POD_GROUP, item.namespace, item.group))
+                    self._touch(self._reader.state.groups.named(POD_GROUP, item.namespace, item.group))
 
     def freed(self, item: Item) -> None:
         """A member can be placed again: its retry delay ended, or its reservation did without an assignment."""
-        self._touch(self._core.state.groups.named(POD_GROUP, item.namespace, item.group or ""))
+        self._touch(self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or ""))
 
     def group_changed(self, uid: str) -> list[Item]:
         """A group was observed, or is gone. Return the members that are queued otherwise than before."""
-        groups = self._core.state.groups
+        groups = self._reader.state.groups
         before, after = self._seen.pop(uid, None), groups.get(uid)
         if after is not None:
             self._seen[uid] = after
         else:
             # Its key may have outlived its leaves, through an attempt that was in flight when they went.
-            self._bring_up(uid, self._core.clock.monotonic())
+            self._bring_up(uid, self._reader.clock.monotonic())
         if before is not None and after is not None and _rules(before) == _rules(after):
             return []
         moved: list[Item] = []
@@ -108,7 +114,7 @@ class GroupKeys:
                 self._touch(leaf)
             if group.kind == POD_GROUP and (before is None or after is None):
                 uids = self._waiting.get((group.namespace, group.name), ())
-                moved += [self._core.state.items[uid] for uid in sorted(uids)]
+                moved += [self._reader.state.items[uid] for uid in sorted(uids)]
         return moved
 
     def _note(self, item: Item, *, waits: bool) -> None:
@@ -125,18 +131,18 @@ class GroupKeys:
         """Return what of a member bears on its group. Whoever has a place is nothing but that place to it."""
         if item is None or not item.group:
             return None
-        seat = held or seat_of(self._core.state, item)
+        seat = held or seat_of(self._reader.state, item)
         if seat is not None:
             return item.group, seat
         if item.stage is Stage.TERMINAL:
             return item.group, None
-        kind = self._core.kind(item)
+        kind = self._reader.kind(item)
         return item.group, kind.concerns(item), item.spec, item.stage, item.terminating, item.cancelled
 
     def _touch(self, leaf: Group | None) -> None:
         if leaf is not None:
             self._changed[leaf.uid] = None
-            self._core.time.schedule_wakeup(self._core.clock.monotonic())
+            self._schedule_wakeup(self._reader.clock.monotonic())
 
     # --- keys -----------------------------------------------------------------------------------------------------
 
@@ -149,7 +155,7 @@ class GroupKeys:
         """See Timed: bring the keys up to date of all trees in which something changed."""
         for ends in (self._delays, self._latest_ends):
             while (head := ends.head()) is not None and head[0] <= now:
-                item = self._core.state.items[head[1]]
+                item = self._reader.state.items[head[1]]
                 self._time_delay(item, waits=True)  # a step of the wall clock may have made it longer
                 self.freed(item)
         if not self._changed:
@@ -158,37 +164,37 @@ class GroupKeys:
         tops: dict[str, None] = {}
         for uid in changed:
             tops[self._top.pop(uid, "")] = None
-            leaf = self._core.state.groups.get(uid)
+            leaf = self._reader.state.groups.get(uid)
             if leaf is not None:
                 self._top[uid] = self._top_of(leaf).uid
                 tops[self._top[uid]] = None
         for uid in filter(None, tops):
             self.news.add(uid)
             self._bring_up(uid, now)
-        self._news.notify()
+        self._notifier.notify()
 
     def waiting(self, uid: str) -> list[Item]:
         """Return the members that the key of that UID has to place now, in no order."""
-        state = self._core.state
+        state = self._reader.state
         return [state.items[each] for uids in self._waiting_by_leaf(uid) for each in uids if each not in state.holds]
 
     def _waiting_by_leaf(self, uid: str) -> list[Collection[str]]:
-        top = self._core.state.groups.get(uid)
+        top = self._reader.state.groups.get(uid)
         leaves = [] if top is None else [leaf for leaf in self._leaves(top) if self._top.get(leaf.uid) == uid]
         return [self._waiting.get((leaf.namespace, leaf.name), ()) for leaf in leaves]
 
     def key(self, uid: str) -> QueueKey | None:
         """Return the key that a tree should have as of now; None: none, because it has nobody to place yet."""
-        top, waiting = self._core.state.groups.get(uid), self.waiting(uid)
+        top, waiting = self._reader.state.groups.get(uid), self.waiting(uid)
         waiting = [item for item in waiting if item.uid not in self._delays]
         if top is None or not waiting:
             return None
         pools = {item.pool for item in waiting}
-        if any(group.key for group in below(self._core.state, top)):
+        if any(group.key for group in below(self._reader.state, top)):
             # What a Node says of topology domains concerns no pool, but the kind.
             pools |= {PoolKey(pool.kind, "", "") for pool in pools}
         first, *others = sorted(pools, reverse=True)
-        rank = rank_of(self._core.state, self._core.kinds, top)
+        rank = rank_of(self._reader.state, self._reader.kinds, top)
         return QueueKey(uid, first, top.priority, top.arrival, is_group=True, others=tuple(others), rank=rank)
 
     def signature(self, uid: str) -> Signature:
@@ -196,32 +202,32 @@ class GroupKeys:
 
         Raises PluginError.
         """
-        top, waiting = self._core.state.groups.get(uid), self.waiting(uid)
-        if top is None or fault_of(self._core.state, top) or any(item.uid in self._delays for item in waiting):
+        top, waiting = self._reader.state.groups.get(uid), self.waiting(uid)
+        if top is None or fault_of(self._reader.state, top) or any(item.uid in self._delays for item in waiting):
             return None
-        return signature(self._core, top, waiting)
+        return signature(self._reader, top, waiting)
 
     def retry_now(self, uid: str) -> None:
         """Activate the key of a tree, and end its backoff."""
-        self._core.queue.activate(uid, self._core.clock.monotonic(), reset=True)
-        self._news.notify()
+        self._queue.activate(uid, self._reader.clock.monotonic(), reset=True)
+        self._notifier.notify()
 
     def _time_delay(self, item: Item, *, waits: bool) -> None:
         """Note when the retry delay of a member ends, if it has one."""
-        clock = self._core.clock
+        clock = self._reader.clock
         self._delays.discard(item.uid)
         self._latest_ends.discard(item.uid)
         if not waits:
             return
         for ends, wall in ((self._delays, clock.wall()), (self._latest_ends, 0)):
-            delay = self._core.kind(item).delayed(item, wall=wall, monotonic=clock.monotonic())
+            delay = self._reader.kind(item).delayed(item, wall=wall, monotonic=clock.monotonic())
             if isinstance(delay, Ineligible) and delay.retry_at is not None:
                 ends.push(item.uid, delay.retry_at)
-                self._core.time.schedule_wakeup(delay.retry_at)
+                self._schedule_wakeup(delay.retry_at)
                 return
 
     def _bring_up(self, uid: str, now: float) -> None:
-        queue, top = self._core.queue, self._core.state.groups.get(uid)
+        queue, top = self._queue, self._reader.state.groups.get(uid)
         why, key = None if top is None else self._held(top), self._incomplete.pop(uid, None)
         if why is None or key is None or not any(self._waiting_by_leaf(uid)):
             key = self.key(uid)
@@ -240,7 +246,7 @@ class GroupKeys:
 
     def _held(self, top: Group) -> tuple[str, str] | None:
         """Return why a tree can't be decided yet, as far as that can be told at a glance."""
-        state = self._core.state
+        state = self._reader.state
         root = root_of(state, top)
         if not isinstance(root, (Group, InvalidTree)):
             return root.why.value, root.message
@@ -253,14 +259,14 @@ class GroupKeys:
         """Return the root; the topmost group that is there if one is missing; the leaf itself in a circle."""
         at = leaf
         for _ in range(MAX_DEPTH):
-            parent = self._core.state.groups.parent(at)
+            parent = self._reader.state.groups.parent(at)
             if parent is None:
                 return at
             at = parent
         return leaf
 
     def _leaves(self, group: Group) -> list[Group]:
-        return [each for each in below(self._core.state, group) if each.kind == POD_GROUP]
+        return [each for each in below(self._reader.state, group) if each.kind == POD_GROUP]
 
 
 def _rules(group: Group) -> object:

@@ -4,14 +4,14 @@ from berth_server.api import results
 from berth_server.api.results import PendingState
 from berth_server.objects.clock import SECOND
 from berth_server.objects.timestamps import instant
-from berth_server.placement.context.core import Core
+from berth_server.placement.context.reader import Reader
 from berth_server.queue.key import PendingRow
 
 
-def shown_row(core: Core, row: PendingRow) -> results.PendingItem:
+def shown_row(reader: Reader, row: PendingRow) -> results.PendingItem:
     """Return a row of the queue, as it is now, in the words of an answer."""
-    uid, clock = row.key.uid, core.clock
-    item = core.state.groups.by_uid(uid) if row.key.is_group else core.state.items[uid]
+    uid, clock = row.key.uid, reader.clock
+    item = reader.state.groups.by_uid(uid) if row.key.is_group else reader.state.items[uid]
     due, left = None, 0.0
     if row.not_before is not None:
         left = max(row.not_before - clock.monotonic(), 0.0)

@@ -1,23 +1,40 @@
-"""The table that moves a key after its attempt: from what Plan and Bind of it came to, to where it waits next.
+"""The table that decides where a key goes after its attempt, for items and for trees of groups.
 
-The caller of Done brings no result. What is counted of an attempt is counted here, once, when it ends.
+Members of a group that were bound stay bound. The others are tried again, and the bound ones count towards the minimum.
 """
 
+from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from berth_server.api.ports import KubeError
 from berth_server.objects.item import Stage
-from berth_server.placement.context.attempts import Attempt, CycleStatus
-from berth_server.placement.context.core import Core
-from berth_server.placement.context.outgoing import outgoing
-from berth_server.placement.queueing.group_endings import GroupEndings, give_back
+from berth_server.placement.context.api_client import ApiClient
+from berth_server.placement.context.attempts import Attempt
+from berth_server.placement.context.breaker import CircuitBreaker
+from berth_server.placement.context.cycle_result import CycleStatus
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.queueing.group_keys import GroupKeys
 from berth_server.placement.queueing.stale_view import StaleViewTracker
 from berth_server.placement.status.reporter import Reporter
 from berth_server.queue.backoff import backoff
-from berth_server.queue.outcomes import Conflict, Error, Forget, Held, Requeue, ReservedForOther, RetryAt, Unschedulable
+from berth_server.queue.outcomes import (
+    Conflict,
+    Error,
+    Forget,
+    Held,
+    Left,
+    Requeue,
+    ReservedForOther,
+    RetryAt,
+    Unschedulable,
+)
+from berth_server.queue.pending import PendingQueue
+from berth_server.state.reservations import End, Reservations, State
 
-_RESULTS: Final = {
+RESERVED_RETRY_SECONDS: Final = 1.0
+_SYNC_RESULTS: Final = {
     CycleStatus.UNSCHEDULABLE: "no_pods",
     CycleStatus.NOT_JUDGED: "no_pods",
     CycleStatus.INVALID: "invalid",
@@ -26,119 +43,145 @@ _RESULTS: Final = {
 }
 
 
+@dataclass(eq=False)
 class Requeuer:
-    """Ends attempts. Shares `behind` with whoever sees the view move on."""
+    """Ends attempts that were taken out of `Attempts`."""
 
-    def __init__(self, core: Core, reporter: Reporter, behind: StaleViewTracker, groups: GroupKeys) -> None:
-        self._core = core
-        self._reporter = reporter
-        self._behind = behind
-        self._groups = GroupEndings(core, reporter, behind, groups)
+    _reader: Reader
+    _reservations: Reservations
+    _queue: PendingQueue
+    _api: ApiClient
+    _breaker: CircuitBreaker
+    _telemetry: Telemetry
+    _reporter: Reporter
+    _stale: StaleViewTracker
+    _groups: GroupKeys
 
     async def end(self, attempt: Attempt) -> None:
-        """Move the key of an attempt that was taken out of `core.attempts`. Ends it whatever happens on the way."""
-        core = self._core
-        core.metrics.sync_duration.observe(core.clock.monotonic() - attempt.started)
-        # Whatever happens on the way, the key leaves its attempt.
-        outcome: Requeue = Error("the attempt was not ended")
+        """Count, report and requeue an attempt that is done. The key leaves the attempt even if this is cancelled."""
+        self._telemetry.metrics.sync_duration.observe(self._reader.clock.monotonic() - attempt.started)
+        requeue: Requeue = Error("the attempt was not ended")
         try:
-            outcome = self._groups.outcome(attempt) if attempt.is_group else await self._outcome(attempt)
-        except Exception as error:  # a bug: this item backs off, the others go on
-            core.log.exception("attempt failed by a bug", run_uid=attempt.uid)
-            outcome = Error(repr(error))
+            requeue = await self._requeue(attempt, *self._status(attempt))
+        except Exception as error:  # a bug: this key backs off, and the others go on
+            self._telemetry.log.exception("attempt failed by a bug", run_uid=attempt.uid)
+            requeue = Error(repr(error))
         finally:
-            self._count(attempt, outcome)
-            self._move(attempt, outcome)
+            self._count(attempt.result.status, requeue)
+            self._report(attempt, requeue)
+            self._queue.done(attempt.number, requeue, self._reader.clock.monotonic())
+            self._breaker.ended(attempt.uid)
+            self._reporter.look()
 
-    def _count(self, attempt: Attempt, outcome: Requeue) -> None:
-        """Count what the attempt came to, once, by where its key goes. Assignments are counted where they are known."""
-        metrics = self._core.metrics
-        if isinstance(outcome, Error):
-            metrics.sync["selection_error" if attempt.verdict is CycleStatus.SELECTION_ERROR else "error"].inc()
-        elif attempt.verdict in _RESULTS:
-            metrics.sync[_RESULTS[attempt.verdict]].inc()
-        if isinstance(outcome, Unschedulable):
-            metrics.no_pods.inc()
+    def lose(self, attempt: Attempt) -> None:
+        """Requeue an attempt whose driver is gone. A write in flight goes on, and its end activates the key."""
+        self._release(attempt)
+        self._queue.done(attempt.number, Error("the lease of the attempt ended"), self._reader.clock.monotonic())
 
-    def _move(self, attempt: Attempt, outcome: Requeue) -> None:
-        core = self._core
-        if attempt.is_group:
-            self._groups.tell(attempt, outcome)
-        item = core.state.items.get(attempt.uid)
-        if item is not None and isinstance(outcome, (Unschedulable, Held)):
-            self._reporter.waits(item, outcome.message, decision_id=attempt.decision_id)
-        elif item is not None and isinstance(outcome, Error) and outcome.refused:
-            self._reporter.waits(item, outcome.message, attempt.message)
-        self._core.queue.done(attempt.number, outcome, core.clock.monotonic())
-        core.breaker.ended(attempt.uid)
-        self._reporter.look()
+    def _status(self, attempt: Attempt) -> tuple[CycleStatus, Sequence[Attempt]]:
+        """Return the status that decides, and the attempts that have it. A reserved tree has its worst member's."""
+        key = self._groups.key(attempt.uid) if attempt.is_group else None
+        if key is not None:
+            # The tree's rank depends on which members are bound.
+            self._queue.rekey(key, self._reader.clock.monotonic())
+        if not attempt.is_group or attempt.result.status is not CycleStatus.RESERVED:
+            return attempt.result.status, [attempt]
+        failures = () if key is None else (CycleStatus.REFUSED, CycleStatus.ERROR, CycleStatus.CONFLICT)
+        for status in (CycleStatus.RESERVED, *failures):
+            if members := [part for part in attempt.parts.values() if part.result.status is status]:
+                return status, members
+        return CycleStatus.SETTLED if key is None else CycleStatus.BOUND, [attempt]
 
-    async def _outcome(self, attempt: Attempt) -> Requeue:
-        match attempt.verdict:
-            case CycleStatus.BOUND:
-                return self._bound(attempt)
+    async def _requeue(self, attempt: Attempt, status: CycleStatus, having: Sequence[Attempt]) -> Requeue:
+        result, size = having[0].result, attempt.result.size
+        not_before = max(each.result.not_before for each in having)
+        match status:
             case CycleStatus.SETTLED:
                 return Forget()
-            case CycleStatus.UNSCHEDULABLE:
-                return Unschedulable(attempt.reasons, attempt.message)
-            case CycleStatus.NOT_JUDGED:
-                return Unschedulable(attempt.reasons, attempt.message, shared=False)
+            case CycleStatus.BOUND:
+                return Left() if attempt.is_group else self._bound(attempt.uid)
+            case CycleStatus.UNSCHEDULABLE | CycleStatus.NOT_JUDGED:
+                return Unschedulable(result.reasons, result.message, status is CycleStatus.UNSCHEDULABLE, size)
             case CycleStatus.HELD:
-                return Held(attempt.reasons[0], attempt.message)
+                return Held(result.reasons[0], result.message)
+            case CycleStatus.RESERVED_BY_OTHER if attempt.is_group:
+                # A hold that gets bound does not change the key, so no event would wake the members that it left out.
+                return RetryAt(self._reader.clock.monotonic() + RESERVED_RETRY_SECONDS)
             case CycleStatus.RESERVED_BY_OTHER:
                 return ReservedForOther()
             case CycleStatus.CONFLICT:
-                return self._conflict(attempt)
+                return self._conflict(having)
             case CycleStatus.RETRY_DELAY:
-                return RetryAt(attempt.until)
-            case CycleStatus.INVALID:
-                return await self._finish(attempt, attempt.reasons[0])
-            case CycleStatus.CANCELLED:
-                return await self._finish(attempt, "Cancelled")
+                return RetryAt(not_before)
+            case CycleStatus.INVALID | CycleStatus.CANCELLED:
+                return await self._terminate(attempt.uid, result.reasons[0], result.message)
             case CycleStatus.RESERVED:
-                give_back(self._core, attempt)
-                return Error("reserved, but not bound before the attempt was done")
+                self._release(attempt)
+                return Error("reserved, but not bound before the attempt was done", size=size)
             case CycleStatus.REFUSED:
-                return self._refused(attempt)
+                what = f"to assign {len(having)} of {len(attempt.parts)} members" if attempt.parts else "the assignment"
+                # If other binds succeeded since, the API server refuses these items alone, which then wait longer.
+                alone = all(self._breaker.is_alone(each.uid) for each in having)
+                message = f"the API server refuses {what}: {result.reasons[0]}"
+                return Error(message, not_before, refused=True, alone=alone, size=size)
             case CycleStatus.SELECTION_ERROR | CycleStatus.ERROR | CycleStatus.NOTHING:
-                return Error(attempt.message, not_before=attempt.until)
+                return Error(result.message, not_before, size=size)
 
-    def _bound(self, attempt: Attempt) -> Requeue:
-        """Forget the key, unless the item is Pending once more: the view may have passed the assignment already."""
-        item = self._core.state.items.get(attempt.uid)
-        if item is None or not self._core.kind(item).is_queued(item):
-            return Forget()
-        return Conflict() if self._core.reservations.of_item(item.uid) is None else Forget()
+    def _bound(self, uid: str) -> Requeue:
+        """Forget the key, unless the item is Pending again: the view may have passed the assignment already."""
+        item = self._reader.state.items.get(uid)
+        pending = item is not None and self._reader.kind(item).is_queued(item)
+        return Conflict() if pending and self._reservations.of_item(uid) is None else Forget()
 
-    def _refused(self, attempt: Attempt) -> Requeue:
-        """Try again later: much later if others were bound since, because then the API dislikes this item alone."""
-        alone = self._core.breaker.is_alone(attempt.uid)
-        return Error(
-            f"the API server refuses the assignment: {attempt.reasons[0]}",
-            not_before=attempt.until,
-            refused=True,
-            alone=alone,
-        )
+    def _conflict(self, attempts: Sequence[Attempt]) -> Requeue:
+        """Retry at once, unless the view of an item is known to be old: that write would be refused again."""
+        times = 0
+        for each in attempts:
+            item = self._reader.state.items.get(each.uid)
+            if item is None or item.version > each.result.stale_version:
+                self._stale.forget(each.uid)
+            else:
+                times = max(times, self._stale.refused(each.uid, each.result.stale_version))
+        # The next update of the item activates the key. The timer is for an update that never comes.
+        return RetryAt(self._reader.clock.monotonic() + backoff(times, lambda: 0.0)) if times else Conflict()
 
-    def _conflict(self, attempt: Attempt) -> Requeue:
-        """Try again at once, but not on a view that is known to be old: that would be refused again, and again."""
-        item = self._core.state.items.get(attempt.uid)
-        if item is None or item.version > attempt.refused:
-            self._behind.forget(attempt.uid)
-            return Conflict()
-        times = self._behind.refused(item.uid, attempt.refused)
-        # The view's next step activates the key; the time is for a step that never comes.
-        return RetryAt(self._core.clock.monotonic() + backoff(times, lambda: 0.0))
-
-    async def _finish(self, attempt: Attempt, reason: str) -> Requeue:
+    async def _terminate(self, uid: str, reason: str, message: str) -> Requeue:
         """Write the terminal status of an item that will never be placed."""
-        item = self._core.state.items.get(attempt.uid)
+        item = self._reader.state.items.get(uid)
         if item is None or item.stage is not Stage.PENDING:
             return Forget()
-        self._core.budget.record_write(self._core.clock.monotonic())
         try:
-            await self._core.writer.write(outgoing(item), self._core.kind(item).end(reason, attempt.message))
+            await self._api.write(item, self._reader.kind(item).end(reason, message))
         except KubeError as error:
-            self._core.log.warning("terminal status not written", run_uid=item.uid, reason=str(error))
+            self._telemetry.log.warning("terminal status not written", run_uid=uid, reason=str(error))
             return Error(str(error))
         return Forget()
+
+    def _release(self, attempt: Attempt) -> None:
+        """Drop the reservations of an attempt whose writes were not sent."""
+        ids = {each.uid: each.id for each in (attempt.parts.values() if attempt.is_group else (attempt,))}
+        held = filter(None, map(self._reservations.of_item, ids))
+        unsent = [each for each in held if each.state is State.HELD and each.attempt_id == ids[each.item.uid]]
+        self._reservations.drop_all(unsent, End.LEASE_ENDED)
+
+    def _count(self, status: CycleStatus, requeue: Requeue) -> None:
+        """Count a failed attempt. The binder counts assignments."""
+        metrics = self._telemetry.metrics
+        if isinstance(requeue, Error):
+            metrics.sync["selection_error" if status is CycleStatus.SELECTION_ERROR else "error"].inc()
+        elif status in _SYNC_RESULTS:
+            metrics.sync[_SYNC_RESULTS[status]].inc()
+        if isinstance(requeue, Unschedulable):
+            metrics.no_pods.inc()
+
+    def _report(self, attempt: Attempt, requeue: Requeue) -> None:
+        """Write on the waiting items why they wait. Members of an incomplete group get no message."""
+        result, item = attempt.result, self._reader.state.items.get(attempt.uid)
+        if not isinstance(requeue, (Unschedulable, Held, Error)) or (
+            isinstance(requeue, Error) and not requeue.refused
+        ):
+            return
+        if item is not None:
+            self._reporter.waits(item, requeue.message, result.message, decision_id=result.decision_id)
+        elif attempt.is_group and (isinstance(requeue, Error) or result.status is CycleStatus.UNSCHEDULABLE):
+            self._reporter.group_waits(attempt.uid, requeue.message, result.decision_id)

@@ -5,44 +5,44 @@ from typing import Final
 
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
-from berth_server.placement.context.core import Core
+from berth_server.placement.context.reader import Reader
 from berth_server.queue.unschedulable import Signature
 
 MOST_MEMBERS: Final = 256
 """Of a tree that is compared with others: larger ones are few, and each waits for itself."""
 
 
-def signature(core: Core, top: Group, waiting: Sequence[Item]) -> Signature:
+def signature(reader: Reader, top: Group, waiting: Sequence[Item]) -> Signature:
     """Return all that decides about a tree whose members are nowhere yet; None: it is like no other.
 
     That is so where members of one PodGroup differ: then it matters who goes first. Raises PluginError.
     """
-    if not 0 < len(waiting) <= MOST_MEMBERS or any(core.kind(item).nominated(item) for item in waiting):
+    if not 0 < len(waiting) <= MOST_MEMBERS or any(reader.kind(item).nominated(item) for item in waiting):
         return None
-    if len(waiting) < _size(core, top):
+    if len(waiting) < _size(reader, top):
         return None  # some are somewhere, or have ended
     # Filters ignore labels that no placed item selects, but a member may select those of its siblings.
-    selects = any(item.terms or not core.kind(item).is_independent(item) for item in waiting)
-    found = _of(core, top, labelled=selects)
+    selects = any(item.terms or not reader.kind(item).is_independent(item) for item in waiting)
+    found = _of(reader, top, labelled=selects)
     return None if None in found else (top.priority, *found)
 
 
-def _of(core: Core, group: Group, *, labelled: bool) -> tuple[Hashable, ...]:
+def _of(reader: Reader, group: Group, *, labelled: bool) -> tuple[Hashable, ...]:
     """Do the same for a part of a tree; None is in it if members differ. `labelled`: their labels count."""
     rules = (group.minimum, group.key)
     if group.kind != POD_GROUP:
-        parts = [_of(core, child, labelled=labelled) for child in core.state.groups.children(group)]
+        parts = [_of(reader, child, labelled=labelled) for child in reader.state.groups.children(group)]
         return (None,) if any(None in part for part in parts) else (*rules, *parts)
-    members = [core.state.items[uid] for uid in core.state.groups.members(group)]
+    members = [reader.state.items[uid] for uid in reader.state.groups.members(group)]
     others = [item for item in members if (item.spec, item.labels) != (members[0].spec, members[0].labels)]
     found = {
-        (item.pool, core.reader.signature(item), labelled and frozenset(item.labels.items()))
+        (item.pool, reader.signature(item), labelled and frozenset(item.labels.items()))
         for item in (*members[:1], *others)
     }
     return (None,) if len(found) > 1 else (*rules, len(members), *found)
 
 
-def _size(core: Core, group: Group) -> int:
+def _size(reader: Reader, group: Group) -> int:
     if group.kind == POD_GROUP:
-        return core.state.groups.size(group)
-    return sum(_size(core, child) for child in core.state.groups.children(group))
+        return reader.state.groups.size(group)
+    return sum(_size(reader, child) for child in reader.state.groups.children(group))

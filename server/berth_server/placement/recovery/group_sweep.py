@@ -6,29 +6,36 @@ and a later one fits. A tree that is found here is therefore counted, but it is 
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
 from typing import Final
 
 from berth_server.objects.group import Group
-from berth_server.placement.context.core import Core
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.queueing.group_keys import GroupKeys
+from berth_server.queue.pending import PendingQueue
 
 TREES_A_SWEEP: Final = 16
 
 
+@dataclass(eq=False)
 class GroupSweeper:
     """Goes round all trees that wait for a cure, oldest first."""
 
-    def __init__(self, core: Core, keys: GroupKeys, would_fit: Callable[[Group], Awaitable[bool]]) -> None:
-        self._core = core
-        self._keys = keys
-        self._would_fit = would_fit
-        self._left: list[Group] = []
+    _reader: Reader
+    _queue: PendingQueue
+    _telemetry: Telemetry
+    _keys: GroupKeys
+    _would_fit: Callable[[Group], Awaitable[bool]]
+    _left: list[Group] = field(default_factory=list)
 
     async def sweep(self) -> int:
         """Look at the next trees and activate those that would fit; return how many."""
-        core, waits = self._core, self._core.queue.waits_for_event
+        waits = self._queue.waits_for_event
         if not self._left:
-            self._left = sorted((each for each in core.state.groups if waits(each.uid)), key=lambda each: each.arrival)
+            self._left = sorted(
+                (each for each in self._reader.state.groups if waits(each.uid)), key=lambda each: each.arrival
+            )
         looked, self._left = self._left[:TREES_A_SWEEP], self._left[TREES_A_SWEEP:]
         rescued = 0
         for root in looked:
@@ -36,6 +43,6 @@ class GroupSweeper:
             if waits(root.uid) and await self._would_fit(root) and waits(root.uid):
                 rescued += 1
                 self._keys.retry_now(root.uid)
-                core.metrics.queue_activations["sweep"].inc()
-                core.log.warning("a group fits and no event woke it", group=root.title)
+                self._telemetry.metrics.queue_activations["group_sweep"].inc()
+                self._telemetry.log.warning("a group fits and no event woke it", group=root.title)
         return rescued

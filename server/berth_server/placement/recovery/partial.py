@@ -13,8 +13,9 @@ from berth_server.groups.model.assembly import members_below
 from berth_server.groups.model.rank import rank_of
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
-from berth_server.placement.context.core import Core
-from berth_server.placement.context.outgoing import outgoing
+from berth_server.placement.context.api_client import ApiClient
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.queueing.group_keys import GroupKeys
 from berth_server.queue.key import Rank
 
@@ -28,9 +29,13 @@ REASON: Final = "GroupBelowMinCount"
 class PartialGroups:
     """Looks when it is told to, every few seconds. Belongs to one event loop; writes only where this process leads."""
 
-    def __init__(self, core: Core, groups: GroupKeys, *, timeout: float) -> None:
+    def __init__(
+        self, reader: Reader, api: ApiClient, telemetry: Telemetry, groups: GroupKeys, *, timeout: float
+    ) -> None:
         """`timeout`: seconds for which a group may stay so; 0: for ever."""
-        self._core = core
+        self._reader = reader
+        self._api = api
+        self._telemetry = telemetry
         self._groups = groups
         self._timeout = timeout
         self._not_before = 0.0
@@ -44,17 +49,16 @@ class PartialGroups:
     @property
     def oldest_age(self) -> float:
         """For how many seconds the first of them has been so; 0 if there is none."""
-        return self._core.clock.monotonic() - min(self._since.values()) if self._since else 0.0
+        return self._reader.clock.monotonic() - min(self._since.values()) if self._since else 0.0
 
     def look(self) -> None:
         """See which groups are partly bound, and let one go that has been so for too long, if there is any."""
-        core, now = self._core, self._core.clock.monotonic()
-        core.reader.run_due_timers()
+        now = self._reader.clock.monotonic()
         looked, self._groups.news = {*self._since, *self._groups.news}, set()
         found = [group for uid in looked if (group := self._partly_bound(uid)) is not None]
         self._since = {group.uid: self._since.get(group.uid, now) for group in found}
         late = [group for group in found if now >= self._since[group.uid] + self._timeout]
-        leads = core.reader.identity.leader and self._timeout > 0
+        leads = self._reader.replica.leader and self._timeout > 0
         if not leads or self._work is not None or now < self._not_before:
             return
         late.sort(key=lambda group: (group.priority, -group.arrival, group.uid))
@@ -63,9 +67,12 @@ class PartialGroups:
             self._work = asyncio.create_task(self._let_go(least), name=f"let go of {least.title}")
 
     def _partly_bound(self, uid: str) -> Group | None:
-        core = self._core
-        group = core.state.groups.get(uid)
-        return group if group is not None and rank_of(core.state, core.kinds, group) is Rank.PARTLY_BOUND else None
+        group = self._reader.state.groups.get(uid)
+        return (
+            group
+            if group is not None and rank_of(self._reader.state, self._reader.kinds, group) is Rank.PARTLY_BOUND
+            else None
+        )
 
     async def drain(self) -> None:
         """Wait until no write is under way."""
@@ -83,37 +90,36 @@ class PartialGroups:
             if returned:
                 ref = ObjectRef(group.kind, group.namespace, group.name, group.uid)
                 note = f"{returned} members that nobody had begun with were given back"
-                self._core.recorder.record(ref, REASON, note)
-                self._core.log.warning("a group was partly bound for too long", group=group.title, members=returned)
+                self._telemetry.recorder.record(ref, REASON, note)
+                self._telemetry.log.warning(
+                    "a group was partly bound for too long", group=group.title, members=returned
+                )
                 # The backoff of a large group is longer than its turn.
                 for uid in sorted(self._since.keys() - {group.uid}):
                     self._groups.retry_now(uid)
         finally:
             self._work = None
-            self._not_before = self._core.clock.monotonic() + TURN_SECONDS
+            self._not_before = self._reader.clock.monotonic() + TURN_SECONDS
 
     def _unclaimed(self, group: Group) -> list[Item]:
         """Return the members whose assignment can be taken back: nobody has begun them, and their kind allows it."""
-        core = self._core
-        kinds = {kind.NAME for kind in core.kinds if kind.unassigned(REASON, "") is not None}
-        members = (core.state.items[uid] for uid in members_below(core.state, group))
+        kinds = {kind.NAME for kind in self._reader.kinds if kind.unassigned(REASON, "") is not None}
+        members = (self._reader.state.items[uid] for uid in members_below(self._reader.state, group))
         return [
             item
             for item in members
-            if item.kind in kinds and item.holds_capacity and core.kind(item).is_unclaimed(item)
+            if item.kind in kinds and item.holds_capacity and self._reader.kind(item).is_unclaimed(item)
         ]
 
     async def _take_back(self, item: Item, message: str) -> bool:
         """Undo one assignment, unless somebody begins with it first: that write and this one exclude each other."""
-        core = self._core
-        write = core.kind(item).unassigned(REASON, message)
+        write = self._reader.kind(item).unassigned(REASON, message)
         assert write is not None
-        core.budget.record_write(core.clock.monotonic())
         try:
-            await core.writer.write(outgoing(item), write)
+            await self._api.write(item, write)
         except (ConflictError, NotFoundError):
             return False
         except KubeError as error:
-            core.log.warning("an assignment was not taken back", run_uid=item.uid, reason=str(error))
+            self._telemetry.log.warning("an assignment was not taken back", run_uid=item.uid, reason=str(error))
             return False
         return True

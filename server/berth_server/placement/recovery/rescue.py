@@ -11,8 +11,9 @@ from typing import Final
 
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError
 from berth_server.objects.item import Item
-from berth_server.placement.context.core import Core
-from berth_server.placement.context.outgoing import outgoing
+from berth_server.placement.context.api_client import ApiClient
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.telemetry import Telemetry
 
 PATIENCE_SECONDS: Final = 60.0
 """For a view of candidates that lags behind that of items, and for whoever repairs it by hand."""
@@ -21,42 +22,44 @@ MOST_AT_ONCE: Final = 16
 REASON: Final = "CandidateGone"
 
 
-def lost(core: Core) -> Iterator[Item]:
+def lost(reader: Reader) -> Iterator[Item]:
     """Yield the items that are assigned to a candidate which is gone, and that nobody has begun.
 
     Costs with the number of candidates, not of items.
     """
-    state = core.state
+    state = reader.state
     for candidate in state.occupancy.ledger.candidates():
         if candidate in state.candidates:
             continue
         for uid in state.occupancy.ledger.items_on(candidate):
             item = state.items.get(uid)
-            if item is not None and item.assigned_uid == candidate and core.kind(item).is_unclaimed(item):
+            if item is not None and item.assigned_uid == candidate and reader.kind(item).is_unclaimed(item):
                 yield item
     for uid in state.occupancy.unresolved():
         item = state.items[uid]
-        if item.assigned_name and core.kind(item).is_unclaimed(item) and core.kind(item).unassigned(REASON, ""):
+        if item.assigned_name and reader.kind(item).is_unclaimed(item) and reader.kind(item).unassigned(REASON, ""):
             yield item
 
 
 class Rescuer:
     """Looks when it is told to, every few seconds. Belongs to one event loop; writes only where this process leads."""
 
-    def __init__(self, core: Core) -> None:
-        self._core = core
+    def __init__(self, reader: Reader, api: ApiClient, telemetry: Telemetry) -> None:
+        self._reader = reader
+        self._api = api
+        self._telemetry = telemetry
         self._since: dict[str, float] = {}
         """Item UID -> when it was first seen to be lost, in monotonic seconds."""
         self._writes: dict[str, asyncio.Task[None]] = {}
 
     def look(self) -> None:
         """Take back what has been lost for long enough."""
-        core, now = self._core, self._core.clock.monotonic()
-        found = list(lost(core))
+        now = self._reader.clock.monotonic()
+        found = list(lost(self._reader))
         self._since = {item.uid: self._since.get(item.uid, now) for item in found}
-        if not core.reader.identity.leader:
+        if not self._reader.replica.leader:
             return
-        complete_at = now - core.reader.view_age()
+        complete_at = now - self._reader.view_age()
         for item in found:
             if len(self._writes) >= MOST_AT_ONCE:
                 return
@@ -71,19 +74,18 @@ class Rescuer:
             await asyncio.wait(list(self._writes.values()))
 
     async def _take_back(self, item: Item) -> None:
-        core, kind = self._core, self._core.kind(item)
+        kind = self._reader.kind(item)
         try:
             write = kind.unassigned(REASON, f"{item.assigned_name} was gone before it began")
             if write is None:
                 return
-            core.budget.record_write(core.clock.monotonic())
-            await core.writer.write(outgoing(item), write)
+            await self._api.write(item, write)
         except (ConflictError, NotFoundError):
             # It was claimed, moved or deleted. If it was something else, the next look finds it again.
             return
         except KubeError as error:
-            core.log.warning("a lost assignment was not taken back", run_uid=item.uid, reason=str(error))
+            self._telemetry.log.warning("a lost assignment was not taken back", run_uid=item.uid, reason=str(error))
         else:
-            core.log.warning("a lost assignment was taken back", run_uid=item.uid, namespace=item.namespace)
+            self._telemetry.log.warning("a lost assignment was taken back", run_uid=item.uid, namespace=item.namespace)
         finally:
             self._writes.pop(item.uid, None)

@@ -17,7 +17,9 @@ from berth_server.groups.status.failures import SCHEDULER_ERROR
 from berth_server.objects.conditions import TRUE, OwnCondition, read_conditions
 from berth_server.objects.group import Group
 from berth_server.objects.writes import StatusPatch
-from berth_server.placement.context.core import Core
+from berth_server.placement.context.api_client import ApiClient
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.status.reporter import same_reasons
 from berth_server.queue.backoff import backoff
 
@@ -48,13 +50,14 @@ class _Sent:
 class GroupConditions:
     """Belongs to one event loop."""
 
-    def __init__(self, core: Core, again: Again) -> None:
-        self._core = core
+    def __init__(self, reader: Reader, api: ApiClient, telemetry: Telemetry, again: Again) -> None:
+        self._reader = reader
+        self._api = api
+        self._telemetry = telemetry
         self._again = again
         self._sent: dict[str, _Sent] = {}
         """By UID of the group."""
         self._tasks: set[asyncio.Task[None]] = set()
-        core.ingest.subscribe_rewound(self._rewound)
 
     def offer(self, group: Group, conditions: Sequence[OwnCondition], now: float) -> None:
         """Let a group have these conditions. What can't be written now is asked for again."""
@@ -70,7 +73,7 @@ class GroupConditions:
             return
         sent.at, sent.under_way = now, True
         self._sent[group.uid] = sent
-        self._core.budget.record_message(now)
+        self._api.budget.record_message(now)
         # It falls due in whatever step looks at the time, and is no part of the trace of that.
         writing = self._write(group, sent, news, texts)
         task = asyncio.create_task(writing, name=f"status of {group.title}", context=Context())
@@ -86,23 +89,23 @@ class GroupConditions:
         while self._tasks:
             await asyncio.wait(list(self._tasks))
 
-    def _rewound(self) -> None:
+    def rewound(self) -> None:
+        """The store was restored: forget the versions of earlier writes."""
         for sent in self._sent.values():
             sent.version = 0
 
     async def _write(
         self, group: Group, sent: _Sent, news: Sequence[OwnCondition], texts: Sequence[OwnCondition]
     ) -> None:
-        core = self._core
         try:
             patch = StatusPatch({}, [await self._known(each) for each in (*news, *texts)])
-            version = await core.writer.note(Outgoing(ref_of(group), group.version, group.conditions), patch)
+            version = await self._api.writer.note(Outgoing(ref_of(group), group.version, group.conditions), patch)
         except KubeError as error:
             if not isinstance(error, NotFoundError):  # of one that is gone the watch will tell
-                core.log.warning("status of a group not written yet", group=group.title, reason=str(error))
+                self._telemetry.log.warning("status of a group not written yet", group=group.title, reason=str(error))
             sent.failures += 1
             wait = backoff(sent.failures, lambda: 0.0, RETRY_LIMIT)
-            sent.not_before = core.clock.monotonic() + wait
+            sent.not_before = self._reader.clock.monotonic() + wait
             self._again(group.uid, wait)
         else:
             sent.version, sent.failures = version or 0, 0
@@ -110,13 +113,13 @@ class GroupConditions:
             for each in news:
                 if each.reason in EVENTS:
                     reason, note = EVENTS[each.reason]
-                    core.recorder.record(ref_of(group), reason, each.message or note)
+                    self._telemetry.recorder.record(ref_of(group), reason, each.message or note)
         finally:
             sent.under_way = False
 
     async def _known(self, condition: OwnCondition) -> OwnCondition:
         """Return the condition in words that the API server's version has."""
-        if condition.reason in INVALID.values() and await self._core.store.minor() < INVALID_SINCE:
+        if condition.reason in INVALID.values() and await self._api.store.minor() < INVALID_SINCE:
             return OwnCondition(condition.type, condition.status, SCHEDULER_ERROR, condition.message, condition.final)
         return condition
 

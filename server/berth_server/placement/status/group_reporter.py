@@ -21,13 +21,16 @@ from berth_server.groups.model.assembly import (
 from berth_server.groups.model.outcome import Outcome
 from berth_server.groups.status.conditions import INITIALLY_SCHEDULED, SCHEDULED_IN_V1ALPHA2, invalid, wanted
 from berth_server.groups.status.failures import GroupFailure, failures
+from berth_server.objects.clock import ScheduleWakeup
 from berth_server.objects.conditions import OwnCondition
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.heap import LazyHeap
 from berth_server.objects.item import Item, Stage
-from berth_server.placement.context.core import Core
-from berth_server.placement.context.ingest import Update
+from berth_server.placement.context.api_client import ApiClient
+from berth_server.placement.context.ingest import Ingest, Update
+from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import STEP_SECONDS
+from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.status.group_conditions import GroupConditions, ref_of
 
 GATHER_SECONDS: Final = 0.5
@@ -42,17 +45,23 @@ _LOOK_PAUSE: Final = 0.01
 class GroupReporter:
     """Belongs to one event loop. Looks at whole trees, by the UID of the root; where there is none, at one group."""
 
-    def __init__(self, core: Core) -> None:
-        self._core = core
-        self._conditions = GroupConditions(core, self._look)
+    def __init__(
+        self, reader: Reader, api: ApiClient, telemetry: Telemetry, schedule_wakeup: ScheduleWakeup, ingest: Ingest
+    ) -> None:
+        self._reader = reader
+        self._api = api
+        self._telemetry = telemetry
+        self._schedule_wakeup = schedule_wakeup
+        self._conditions = GroupConditions(reader, api, telemetry, self._look)
         self._failures: dict[str, GroupFailure] = {}
         """Of the last attempt, by UID of the group."""
         self._looks: LazyHeap[str, float] = LazyHeap()
         self._not_before = -inf
-        followed = core.kinds.followed.get(POD_GROUP)
+        followed = self._reader.kinds.followed.get(POD_GROUP)
         old = followed is not None and followed.api.version == "v1alpha2"
         self._words = SCHEDULED_IN_V1ALPHA2 if old else INITIALLY_SCHEDULED
-        core.ingest.subscribe(self._changed)
+        ingest.subscribe(self._changed)
+        ingest.subscribe_rewound(self._conditions.rewound)
 
     # --- what is told ---------------------------------------------------------------------------------------------
 
@@ -66,30 +75,30 @@ class GroupReporter:
                 continue
             self._failures[uid] = failure
             if failure.own:
-                self._core.recorder.record(ref_of(group), "FailedScheduling", failure.message)
+                self._telemetry.recorder.record(ref_of(group), "FailedScheduling", failure.message)
         self._look(outcome.group.uid)
 
     def _changed(self, change: Update) -> None:
-        groups = self._core.state.groups
+        groups = self._reader.state.groups
         if change.group:
             group = groups.get(change.group)
             if group is None:
                 self._forget(change.group)
             else:
-                self._core.writer.seen(group.uid, group.version)
+                self._api.writer.seen(group.uid, group.version)
                 self._look_above(group)
         for item in (change.before, change.after):
             if item is not None and item.group:
                 self._look_above(groups.named(POD_GROUP, item.namespace, item.group))
 
     def _forget(self, uid: str) -> None:
-        self._core.writer.seen(uid, 2**63)
+        self._api.writer.seen(uid, 2**63)
         self._conditions.forget(uid)
         self._failures.pop(uid, None)
         self._looks.discard(uid)
 
     def _look_above(self, group: Group | None) -> None:
-        root = None if group is None else root_of(self._core.state, group)
+        root = None if group is None else root_of(self._reader.state, group)
         if isinstance(root, Group):
             self._look(root.uid)
         elif group is not None and isinstance(root, InvalidTree):
@@ -97,35 +106,35 @@ class GroupReporter:
 
     def _look(self, uid: str, seconds: float = GATHER_SECONDS) -> None:
         """Look at a group and all below it that soon; a look that is due before stays."""
-        at = self._core.clock.monotonic() + seconds
+        at = self._reader.clock.monotonic() + seconds
         if uid not in self._looks or at < self._looks[uid]:
             self._looks.push(uid, at)
-            self._core.time.schedule_wakeup(at)
+            self._schedule_wakeup(at)
 
     # --- time -----------------------------------------------------------------------------------------------------
 
     def next_due(self) -> float:
         """See Timed."""
-        return self._due(self._core.clock.monotonic())
+        return self._due(self._reader.clock.monotonic())
 
     def _due(self, now: float) -> float:
         head = self._looks.head()
         if head is None:
             return inf
-        return max(head[0], self._not_before, self._core.budget.free_at(now))
+        return max(head[0], self._not_before, self._api.budget.free_at(now))
 
     def pass_time(self, now: float) -> None:
         """See Timed: look at what is due, within the budget of writes."""
         left = LOOKS
         while self._due(now) <= now:
-            if not self._core.reader.identity.leader:
+            if not self._reader.replica.leader:
                 self._not_before = now + ELSEWHERE_SECONDS
-            elif not left or self._core.clock.monotonic() > now + STEP_SECONDS:
-                self._not_before = self._core.clock.monotonic() + _LOOK_PAUSE
+            elif not left or self._reader.clock.monotonic() > now + STEP_SECONDS:
+                self._not_before = self._reader.clock.monotonic() + _LOOK_PAUSE
             else:
                 left -= 1
                 uid = self._looks.pop()
-                group = None if uid is None else self._core.state.groups.get(uid)
+                group = None if uid is None else self._reader.state.groups.get(uid)
                 if group is not None and self._is_ours(group):
                     for each, conditions in self._wanted(group):
                         self._conditions.offer(each, conditions, now)
@@ -137,7 +146,7 @@ class GroupReporter:
     # --- what holds now -------------------------------------------------------------------------------------------
 
     def _wanted(self, group: Group) -> Iterable[tuple[Group, list[OwnCondition]]]:
-        state = self._core.state
+        state = self._reader.state
         root = root_of(state, group)
         if isinstance(root, InvalidTree):
             return invalid(below(state, group), root.message, self._words)
@@ -152,12 +161,12 @@ class GroupReporter:
         return wanted(state, root, self._failures, self._words)
 
     def _is_ours(self, group: Group) -> bool:
-        return any(self._core.kind(item).is_ours(item) for item in self._members(group))
+        return any(self._reader.kind(item).is_ours(item) for item in self._members(group))
 
     def _mixed_schedulers(self, root: Group) -> str:
         """Say so if waiting members name different schedulers: then none of those places the tree."""
-        owners = {self._core.kind(item).is_ours(item) for item in self._members(root) if item.stage is Stage.PENDING}
+        owners = {self._reader.kind(item).is_ours(item) for item in self._members(root) if item.stage is Stage.PENDING}
         return f"{root.title}: its members must all name the same scheduler" if len(owners) > 1 else ""
 
     def _members(self, group: Group) -> Iterator[Item]:
-        return map(self._core.state.items.__getitem__, members_below(self._core.state, group))
+        return map(self._reader.state.items.__getitem__, members_below(self._reader.state, group))

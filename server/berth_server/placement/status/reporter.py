@@ -17,10 +17,14 @@ from math import inf
 from typing import TYPE_CHECKING, Final
 
 from berth_server.api.ports import KubeError, NotFoundError
+from berth_server.objects.clock import ScheduleWakeup
 from berth_server.objects.heap import LazyHeap
 from berth_server.objects.item import Item, Stage
-from berth_server.placement.context.core import Core
-from berth_server.placement.context.outgoing import outgoing
+from berth_server.placement.context.api_client import ApiClient, outgoing
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.telemetry import Telemetry
+from berth_server.queue.pending import PendingQueue
+from berth_server.state.reservations import Reservations
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -35,8 +39,21 @@ _COUNTS: Final = re.compile(r"[0-9]+")
 class Reporter:
     """Writes messages of items that wait. Belongs to one event loop."""
 
-    def __init__(self, core: Core) -> None:
-        self._core = core
+    def __init__(
+        self,
+        reader: Reader,
+        reservations: Reservations,
+        queue: PendingQueue,
+        api: ApiClient,
+        telemetry: Telemetry,
+        schedule_wakeup: ScheduleWakeup,
+    ) -> None:
+        self._reader = reader
+        self._reservations = reservations
+        self._queue = queue
+        self._api = api
+        self._telemetry = telemetry
+        self._schedule_wakeup = schedule_wakeup
         self._wanted: dict[str, str] = {}
         self._noted_at: dict[str, float] = {}
         self._due: LazyHeap[str, float] = LazyHeap()
@@ -51,7 +68,7 @@ class Reporter:
 
     @property
     def _has_untold(self) -> bool:
-        return bool(self._untold) or self._core.queue.has_untold
+        return bool(self._untold) or self._queue.has_untold
 
     def group_waits(self, uid: str, message: str, decision_id: str = "") -> None:
         """The tree of that root waits. Its members are told a few at a time, since there may be thousands."""
@@ -60,11 +77,13 @@ class Reporter:
     def look(self) -> None:
         """The queue may have somebody who was not told."""
         if self._has_untold:
-            self._core.time.schedule_wakeup(self.next_due())
+            self._schedule_wakeup(self.next_due())
 
     def waits(self, item: Item, message: str, note: str = "", *, decision_id: str = "") -> None:
         """The item waits, and this is why; `note`: what the Event says, if that is more."""
-        self._core.recorder.record(outgoing(item).ref, "FailedScheduling", note or message, decision_id=decision_id)
+        self._telemetry.recorder.record(
+            outgoing(item).ref, "FailedScheduling", note or message, decision_id=decision_id
+        )
         if same_reasons(item.message, message) or item.stage is not Stage.PENDING:
             self._drop(item.uid)
             return
@@ -85,11 +104,11 @@ class Reporter:
         due = inf if head is None else head[0]
         if self._has_untold:
             due = min(due, self._look_at)
-        return due if due == inf else max(due, self._core.budget.free_at(self._core.clock.monotonic()))
+        return due if due == inf else max(due, self._api.budget.free_at(self._reader.clock.monotonic()))
 
     def pass_time(self, now: float) -> None:
         """Write what is due, within the budget."""
-        budget, looks = self._core.budget, 0
+        budget, looks = self._api.budget, 0
         while budget.free_at(now) <= now:
             head = self._due.head()
             if head is not None and head[0] <= now:
@@ -102,12 +121,12 @@ class Reporter:
                 return
 
     def _ask(self) -> None:
-        state = self._core.state
+        state = self._reader.state
         if self._untold:
             uid, (message, decision_id) = self._untold.popitem(last=False)
             if uid in state.items and uid not in state.holds:
                 self.waits(state.items[uid], message, decision_id=decision_id)
-        elif (found := self._core.queue.take_untold()) is not None:
+        elif (found := self._queue.take_untold()) is not None:
             if found[0] in state.items:
                 self.waits(state.items[found[0]], found[1])
             else:
@@ -115,11 +134,11 @@ class Reporter:
 
     def _write(self, uid: str, now: float) -> None:
         self._due.discard(uid)
-        message, item = self._wanted.pop(uid), self._core.state.items.get(uid)
+        message, item = self._wanted.pop(uid), self._reader.state.items.get(uid)
         if item is None or not self._is_worth_it(item, message):
             return
         self._noted_at[uid] = now
-        self._core.budget.record_message(now)
+        self._api.budget.record_message(now)
         # The message falls due in whatever step looks at the time, and is no part of the trace of that.
         task = asyncio.create_task(self._note(item, message), name=f"note {uid}", context=Context())
         self._tasks.add(task)
@@ -132,17 +151,16 @@ class Reporter:
 
     def _is_worth_it(self, item: Item, message: str) -> bool:
         # What is reserved may be assigned any moment; the end of the reservation brings a verdict of its own.
-        reserved = self._core.reservations.of_item(item.uid) is not None
+        reserved = self._reservations.of_item(item.uid) is not None
         return item.stage is Stage.PENDING and not reserved and not same_reasons(item.message, message)
 
     async def _note(self, item: Item, message: str) -> None:
-        core = self._core
         try:
-            await core.writer.note(outgoing(item), core.kind(item).waiting(message))
+            await self._api.writer.note(outgoing(item), self._reader.kind(item).waiting(message))
         except NotFoundError:
             return
         except KubeError as error:
-            core.log.warning("message not written yet", run_uid=item.uid, reason=str(error))
+            self._telemetry.log.warning("message not written yet", run_uid=item.uid, reason=str(error))
             self._owe(item.uid, message)
 
     def _owe(self, uid: str, message: str) -> None:
@@ -153,10 +171,10 @@ class Reporter:
         self._put_off(uid)
 
     def _put_off(self, uid: str) -> None:
-        now = self._core.clock.monotonic()
+        now = self._reader.clock.monotonic()
         at = max(now, self._noted_at.get(uid, now - NOTE_PAUSE_SECONDS) + NOTE_PAUSE_SECONDS)
         self._due.push(uid, at)
-        self._core.time.schedule_wakeup(at)
+        self._schedule_wakeup(at)
 
     def _drop(self, uid: str) -> None:
         self._wanted.pop(uid, None)

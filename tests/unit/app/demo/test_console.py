@@ -15,7 +15,6 @@ from berth_server.api.ports import ObjectRef
 from berth_server.api.results import ItemSummary
 from berth_server.app.demo.console import Console, news
 from berth_server.app.demo.layout import WIDTH
-from berth_server.app.demo.play import Play
 from berth_server.app.wiring import Parts, build_parts
 from berth_server.config.addresses import TcpAddress, UnixAddress
 from berth_server.config.file import Config
@@ -46,7 +45,9 @@ async def placed() -> AsyncIterator[Parts]:
 async def picture(parts: Parts, *addresses: TcpAddress | UnixAddress, driven: bool = True) -> list[str]:
     """Return the lines that are printed for a cluster that stands still."""
     said: list[str] = []
-    await asyncio.wait_for(Console(parts, addresses or (PORT,), said.append).run(driven=driven), 30)
+    await asyncio.wait_for(
+        Console(parts.service, parts.inspector, parts.origin, addresses or (PORT,), said.append).run(driven=driven), 30
+    )
     return "\n".join(said).splitlines()
 
 
@@ -81,15 +82,15 @@ async def test_the_gang_waits_and_then_starts_whole(monkeypatch: pytest.MonkeyPa
         return line
 
     async with asyncio.timeout(60), placed() as parts, asyncio.TaskGroup() as tasks:
-        core = parts.service.core
-        assert isinstance(core.store, EmbeddedStore)
-        console = Console(replace(parts, play=Play(core.store, core.clock)), (PORT,), said.put_nowait)
+        service = parts.service
+        assert isinstance(service.api.store, EmbeddedStore)
+        console = Console(service, parts.inspector, parts.origin, (PORT,), said.put_nowait, live=True)
         running = [
             tasks.create_task(each)
-            for each in (console.run(driven=True), core.time.keep(), Driver(parts.service, NullLog()).run())
+            for each in (console.run(driven=True), service.timers.keep(), Driver(parts.service, NullLog()).run())
         ]
         assert (await line_with("lab/solver ")).endswith("  rack-a1 lacks 1 member: gpu 6 of 8 free")
-        await core.store.delete(ObjectRef("Run", "lab", "calibrate"))
+        await service.api.store.delete(ObjectRef("Run", "lab", "calibrate"))
         assert (await line_with("group lab/solver")).endswith("starts with 4 of 4 members")
         for task in running:
             task.cancel()

@@ -36,7 +36,7 @@ async def found(
 ) -> dict[str, dict[str, str]]:
     """Return group -> type -> status and reason, of the tree of the first thing."""
     harness = await stage(POD, *things)
-    state = harness.core.state
+    state = harness.service.state
     root = state.groups.named(things[0]["kind"], "ns", things[0]["metadata"]["name"])
     assert root is not None
     return {

@@ -24,7 +24,7 @@ def job(name: str, gpu: int, minutes: int | None, *, ran: int = 0, **more: Any) 
 
 async def expected(harness: Harness, name: str = "me", kind: str = "Run") -> tuple[float, float] | None:
     """Return the range in minutes from now."""
-    told = await harness.service.inspector.explain(ExplainRequest(ExistingItem(kind, "ns", name)))
+    told = await harness.inspector.explain(ExplainRequest(ExistingItem(kind, "ns", name)))
     if (start := told.expected_start) is None:
         return None
     return (start.earliest - told.now).total_seconds() / 60, (start.latest - told.now).total_seconds() / 60

@@ -16,7 +16,7 @@ GROUP = {"berth.dev/pod-group-name": "g"}
 
 async def explain(harness: Harness, name: str = "r", **more: Any) -> ExplainResult:
     """Ask about a Run."""
-    return await harness.service.inspector.explain(ExplainRequest(ExistingItem("Run", "ns", name), **more))
+    return await harness.inspector.explain(ExplainRequest(ExistingItem("Run", "ns", name), **more))
 
 
 @pytest.mark.parametrize(
@@ -108,7 +108,7 @@ async def test_its_place_in_the_queue() -> None:
     """Among all in its state, and among those of its pool there."""
     runs = [run(f"r{number}", runtime="js" if number % 2 else "py") for number in range(6)]
     harness = await Harness(*runs, FREE).start()
-    for row in (await harness.service.inspector.list_pending(namespace="", page_size=9, page_token="")).rows:
+    for row in (await harness.inspector.list_pending(namespace="", page_size=9, page_token="")).rows:
         place = (await explain(harness, row.name)).queue
         assert place is not None
         assert (place.item, place.of, place.pool_of) == (row, 6, 3)
@@ -125,7 +125,7 @@ async def test_a_manifest() -> None:
     """It has no age and no turn; a UID that it carries is none of the cluster's."""
     harness = await Harness(run("r", uid="u"), FREE).start()
     manifest = b'{"metadata": {"name": "new", "namespace": "ns", "uid": "u"}, "spec": {"runtime": "py"}}'
-    told = await harness.service.inspector.explain(ExplainRequest(HypotheticalItem("Run", manifest, "ns")))
+    told = await harness.inspector.explain(ExplainRequest(HypotheticalItem("Run", manifest, "ns")))
     assert (told.reason, told.message) == ("Fits", "Run ns/new would go to p1.")
     assert (told.phase, told.created_at, told.queue) == ("", None, None)
 

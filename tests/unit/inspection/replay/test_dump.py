@@ -71,7 +71,7 @@ async def test_a_dump_is_of_one_moment() -> None:
     """Changes while it is being sent are not in it."""
     harness = await Harness(run("a"), pod()).start()
     held = await harness.reserve("a")
-    chunks = await harness.service.inspector.dump(redact=True)
+    chunks = await harness.inspector.dump(redact=True)
     await harness.bind(held.id)
     harness.pump()
     dump = read("".join([each async for each in chunks]).encode(), RECORDS)
@@ -82,12 +82,12 @@ async def test_heartbeats_are_logged_only_when_they_matter(tmp_path: Path) -> No
     """A fresh one takes no room in the undo log; an expiry is rewound."""
     harness = await Harness(run("a"), run("b"), pod(), standing=False).start()
     await harness.plan("a")
-    before = len(harness.core.state.journal)
+    before = len(harness.service.state.journal)
     await harness.set_ready("p1", stamp=ago(0))
-    assert (harness.pump(), len(harness.core.state.journal)) == (1, before)
+    assert (harness.pump(), len(harness.service.state.journal)) == (1, before)
     await harness.advance(20)
     await harness.plan("b")
-    assert [bool(each.result.placements) for each in harness.core.decisions] == [True, False]
+    assert [bool(each.result.placements) for each in harness.service.decisions] == [True, False]
     assert await check_replay(harness, tmp_path) == {"identical": 2}
 
 
@@ -104,7 +104,7 @@ async def test_a_reservation_of_a_deleted_item_is_rewound(tmp_path: Path) -> Non
 async def test_decisions_before_the_undo_log_are_skipped(tmp_path: Path) -> None:
     """They are never replayed on a wrong state."""
     harness = await Harness(*map(run, "abcdef"), pod(capacity={"runs": 6})).start()
-    harness.core.state.journal = Journal(3)
+    harness.service.state.journal = Journal(3)
     for name in "abcdef":
         await harness.plan(name)
     assert await check_replay(harness, tmp_path) == {"identical": 2, "skipped": 4}
@@ -126,7 +126,7 @@ async def test_a_group_that_saw_several_states(
     harness.put(run("other"))
     harness.pump()
     await deciding
-    assert [each.basis for each in harness.core.decisions] == [Basis.INTERLEAVED]
+    assert [each.basis for each in harness.service.decisions] == [Basis.INTERLEAVED]
     assert await check_replay(harness, tmp_path) == {want: 1}
 
 

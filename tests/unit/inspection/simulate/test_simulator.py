@@ -102,9 +102,9 @@ async def test_the_cluster_moves_on_meanwhile(monkeypatch: pytest.MonkeyPatch) -
     harness = await stage(ROOMY, *(run(f"r{number}", on=ROOMY) for number in range(10)))
     running, turns = asyncio.create_task(simulate(harness, RUNS)), 0
     await asyncio.sleep(0)
-    for uid in list(harness.core.state.items):
-        harness.core.state.remove_item(uid)
-    harness.core.state.remove_candidate("ns/p1")
+    for uid in list(harness.service.state.items):
+        harness.service.state.remove_item(uid)
+    harness.service.state.remove_candidate("ns/p1")
     while not running.done():
         await asyncio.sleep(0)
         turns += 1
@@ -131,7 +131,7 @@ async def test_a_follower_answers_if_any_replica_will_do() -> None:
         await simulate(harness, RUNS)
     assert caught.value.reason is Reason.NOT_LEADER
     request = ParseDict({"read": {"consistency": "CONSISTENCY_ANY"}}, pb.SimulateRequest(steps=[RUNS]))
-    answer = await harness.service.inspector.simulate(simulate_question(request, deadline=None))
+    answer = await harness.inspector.simulate(simulate_question(request, deadline=None))
     assert (answer.results[0].placed, answer.snapshot.reservations_included) == (2, False)
 
 

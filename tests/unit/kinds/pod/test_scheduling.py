@@ -9,7 +9,6 @@ from berth_server.api.ports import ObjectRef
 from berth_server.api.requests import PlanRequest
 from berth_server.framework.eligibility import Ineligible, IneligibleReason
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.placement.recovery.sweep import Sweeper
 from berth_server.state.reservations import State
 from tests.builders import Json
 from tests.harness import Harness
@@ -26,7 +25,7 @@ async def test_binds_a_pod() -> None:
     assert await harness.drive() == 1
     assert (node_of(harness, "a"), condition_of(harness, "a")["status"]) == ("n1", "True")
     assert not harness.reservations
-    assert harness.core.state.occupancy.ledger.use("node/n1")["cpu"] == 1000
+    assert harness.service.state.occupancy.ledger.use("node/n1")["cpu"] == 1000
 
 
 @pytest.mark.parametrize(
@@ -100,7 +99,7 @@ async def test_what_is_not_judged_is_no_lost_wake_up() -> None:
     harness = await stage(node_json(), pod_json(volumes=volumes), claim_json("data"))
     await harness.drive()
     await harness.advance(60)
-    assert Sweeper(harness.core).sweep() == 0
+    assert harness.service.sweeper.sweep() == 0
     assert harness.metric("berth_queue_activations_total", cause="sweep") == 0
 
 
@@ -133,7 +132,7 @@ async def test_counts_pods_of_others_as_they_come() -> None:
     harness = await stage(node_json(cpu="2"), pod_json("theirs", on="n1", cpu="3", scheduler="other"), pod_json("a"))
     await harness.drive()
     assert node_of(harness, "a") == ""
-    assert list(harness.core.state.overcommits) == ["node/n1"]
+    assert list(harness.service.state.overcommits) == ["node/n1"]
     await harness.delete("Pod", "theirs")
     harness.pump()
     await harness.advance(10)
@@ -150,7 +149,7 @@ async def test_pods_that_ask_for_nothing_come_and_go() -> None:
     for name in "cab":
         await harness.delete("Pod", name)
         harness.pump()
-    assert len(harness.core.state.occupancy.ledger) == 0
+    assert len(harness.service.state.occupancy.ledger) == 0
 
 
 async def test_takes_the_more_important_first() -> None:
@@ -273,15 +272,15 @@ async def test_a_binding_holds_room_on_whoever_bears_the_name() -> None:
     await harness.delete("Node", "n1", "")
     harness.put(node_json(uid="node/again"))
     harness.pump()
-    assert harness.core.state.occupancy.ledger.use("node/again")["cpu"] == 2000
+    assert harness.service.state.occupancy.ledger.use("node/again")["cpu"] == 2000
     (write,) = harness.store.writes
     await harness.store.answer(write)
     await driving
     await harness.rest()
     harness.pump()
     assert not harness.reservations
-    assert harness.core.state.occupancy.ledger.use("node/again")["cpu"] == 2000
-    assert harness.core.state.occupancy.ledger.use("node/n1").get("cpu", 0) == 0
+    assert harness.service.state.occupancy.ledger.use("node/again")["cpu"] == 2000
+    assert harness.service.state.occupancy.ledger.use("node/n1").get("cpu", 0) == 0
 
 
 async def test_a_heartbeat_of_a_node_wakes_nobody() -> None:

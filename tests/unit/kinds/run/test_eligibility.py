@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Invalid, Member
-from berth_server.kinds.run.eligibility import delayed, retry_ends, settled, standing
+from berth_server.kinds.run.eligibility import delayed, ineligibility, retry_ends, settled
 from berth_server.kinds.run.item import NEVER
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.clock import SECOND
@@ -21,7 +21,7 @@ CANCELLED: dict[str, Any] = {"cancelRequested": True}
 
 def word(judged: Item) -> str:
     """The outcome in one word."""
-    match standing(judged, wall=NOW, monotonic=MONOTONIC):
+    match ineligibility(judged, wall=NOW, monotonic=MONOTONIC):
         case None:
             return "eligible"
         case AlreadyAssigned(candidate=found):
@@ -111,7 +111,7 @@ def test_retry_delay(attempt: int, backoff: str | None, since: float | None, see
     found = delayed(judged, wall=NOW, monotonic=MONOTONIC)
     if want is None:
         assert found is None
-        assert standing(judged, wall=NOW, monotonic=MONOTONIC) is None
+        assert ineligibility(judged, wall=NOW, monotonic=MONOTONIC) is None
         return
     assert found is not None
     assert found.until == instant(NOW + round(want * SECOND))

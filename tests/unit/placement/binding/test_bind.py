@@ -93,9 +93,9 @@ class TestRoomComesBack:
         """An exception of ours between Reserve and the write drops the reservation before it passes on."""
         harness = await world()
         reservation = await harness.reserve("a")
-        harness.core.state.generation += 1
+        harness.service.state.generation += 1
         with monkeypatch.context() as patch:
-            patch.setattr(harness.core.reader, "look", None)
+            patch.setattr(harness.service.reader, "new_cycle", None)
             with pytest.raises(TypeError):
                 await harness.bind(reservation.id)
         assert not harness.reservations
@@ -151,13 +151,13 @@ class TestTheSecondLook:
         """Bind a, reserved before, and return how often the state was looked at for that."""
         (reservation,) = harness.reservations
         looked: list[Item] = []
-        look = harness.core.reader.new_cycle
+        look = harness.service.reader.new_cycle
 
         def counted(item: Item, profile: str = "") -> Cycle:
             looked.append(item)
             return look(item, profile)
 
-        monkeypatch.setattr(harness.core.reader, "look", counted)
+        monkeypatch.setattr(harness.service.reader, "new_cycle", counted)
         assert (await harness.bind(reservation.id)).outcome is BindOutcome.BOUND
         return len(looked)
 
@@ -305,7 +305,7 @@ class TestEcho:
             if isinstance(outcome, Awaitable):
                 await outcome
             await harness.rest()
-            assert dict(harness.core.state.occupancy.ledger.use("ns/p1")) == {"runs": 1}
+            assert dict(harness.service.state.occupancy.ledger.use("ns/p1")) == {"runs": 1}
             check_same(harness)
         await task
         assert not harness.reservations
@@ -319,7 +319,7 @@ class TestEcho:
         (label,) = harness.waiting("Run")
         harness.pump()
         await harness.bind(reservation.id)
-        harness.core.ingest.apply(label)
+        harness.service.ingest.apply(label)
         assert [each.state for each in harness.reservations] == [State.BOUND]
 
     @pytest.mark.parametrize(
@@ -355,9 +355,9 @@ class TestEcho:
         harness.pump()
         reservation = await harness.reserve("a")
         await harness.bind(reservation.id)
-        harness.core.ingest._rewind("Run")
+        harness.service.ingest._rewind("Run")
         backup = [decoded(run(name)) for name in ("a", "b")]
-        assert harness.core.ingest.replace(Listing("Run", 1, backup))
+        assert harness.service.ingest.replace(Listing("Run", 1, backup))
         assert not harness.reservations
         assert isinstance(await harness.plan("a"), Reserved)
 
@@ -458,7 +458,7 @@ async def test_the_second_look_uses_the_profile_that_reserved() -> None:
     first = pod()
     shy = run("shy", on=first, affinity=avoids(term(app="web")))
     harness = await Harness(first, shy, run("web", labels={"app": "web"})).start()
-    harness.core.reader.engines["lenient"] = {"Run": Engine(lenient)}  # type: ignore[index]  # a dict behind a Mapping
+    harness.service.reader.engines["lenient"] = {"Run": Engine(lenient)}  # type: ignore[index]  # a dict behind a Mapping
     reserved = await harness.plan("web", read=ReadOptions(profile="lenient"))
     assert isinstance(reserved, Reserved)
     assert (await harness.bind(reserved.reservation.id)).outcome is BindOutcome.BOUND

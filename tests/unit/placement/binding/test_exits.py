@@ -131,14 +131,14 @@ class Attempt:
     async def deposed(self) -> str:
         """This replica does not lead."""
         with self.patch.context() as patch:
-            patch.setattr(self.harness.core.reader.identity, "leader", False)
+            patch.setattr(self.harness.service.reader.replica, "leader", False)
             return await self.bind()
 
     async def bug(self, part: str, method: str) -> str:
         """A method of the server raises."""
-        self.harness.core.state.generation += 1
+        self.harness.service.state.generation += 1
         with self.patch.context() as patch:
-            patch.setattr(getattr(self.harness.core, part), method, None)
+            patch.setattr(getattr(self.harness.service, part), method, None)
             try:
                 return await self.bind()
             except TypeError:
@@ -212,12 +212,14 @@ async def test_exit(monkeypatch: pytest.MonkeyPatch, kind: str, leave: Exit, wan
     """Both kinds end alike. The view has seen no write unless the row says so."""
     runs, pods = [pod(capacity={"runs": 1}), run("a"), run("b")], [node_json(cpu="1"), pod_json("a"), pod_json("b")]
     harness, events = await stage(*(runs if kind == "Run" else pods)), list[str]()
-    monkeypatch.setattr(harness.core.recorder, "record", lambda _, reason, *__, **___: events.append(reason))
+    monkeypatch.setattr(
+        harness.service.telemetry.recorder, "record", lambda _, reason, *__, **___: events.append(reason)
+    )
     (taken,) = harness.service.work.take(1, lease=10.0)
     planned = await harness.service.plan(PlanRequest(taken.item, OWNER, attempt_id=taken.attempt_id, hold=2.0))
 
     answer = await leave(Attempt(harness, kind, taken.attempt_id, planned.reservation_id, monkeypatch))
-    if harness.core.attempts.find(taken.attempt_id) is not None:
+    if harness.service.attempts.find(taken.attempt_id) is not None:
         await harness.service.done(taken.attempt_id)
     await harness.advance(0.0)
 
@@ -228,7 +230,7 @@ async def test_exit(monkeypatch: pytest.MonkeyPatch, kind: str, leave: Exit, wan
 
 
 def _key(harness: Harness) -> str:
-    row = next((row for row in harness.core.queue.rows() if row.key.uid == "ns/a"), None)
+    row = next((row for row in harness.service.queue.rows() if row.key.uid == "ns/a"), None)
     if row is None:
         return ""
     where = f"place {row.position}" if row.not_before is None else f"{row.not_before - harness.clock.monotonic():g} s"

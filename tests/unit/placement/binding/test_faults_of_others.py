@@ -32,15 +32,15 @@ class TestDeletedAndCreatedAsOneChange:
     async def test_pending(self) -> None:
         """p1 is free again, and the new Run waits in the queue."""
         harness = await self.gap(run("a", uid="u2"))
-        assert not harness.core.state.occupancy.ledger.use("ns/p1")
-        assert "u2" in harness.core.queue
+        assert not harness.service.state.occupancy.ledger.use("ns/p1")
+        assert "u2" in harness.service.queue
         await harness.drive()
         assert harness.placements().keys() == {"u2", "ns/b"}
 
     async def test_assigned_elsewhere(self) -> None:
         """p1 is free, p2 is taken, and nothing waits but b."""
         harness = await self.gap(run("a", uid="u2", on=P2))
-        assert dict(harness.core.state.occupancy.ledger.use("ns/p2")) == {"runs": 1}
+        assert dict(harness.service.state.occupancy.ledger.use("ns/p2")) == {"runs": 1}
         await harness.drive()
         assert harness.placements() == {"u2": "ns/p2", "ns/b": "ns/p1"}
 
@@ -73,19 +73,19 @@ async def test_in_flight_log_is_bounded() -> None:
         await harness.set_ready("p1", "True" if number % 2 else "False")
         await harness.set_ready("p2", stamp=ago(-number))
         harness.pump()
-    assert harness.core.queue.inflight_events <= 2
+    assert harness.service.queue.inflight_events <= 2
     await harness.advance(61.0)
-    assert harness.core.queue.inflight_events == 0
+    assert harness.service.queue.inflight_events == 0
 
 
 async def test_attempt_that_fails_by_a_bug_leaves_no_key(monkeypatch: pytest.MonkeyPatch) -> None:
     """A cycle that raises ends as an error of that Run, which is tried again."""
     harness = await Harness(run("a"), P1).start()
     with monkeypatch.context() as patch:
-        patch.setattr(harness.core.reader, "look", None)
+        patch.setattr(harness.service.reader, "new_cycle", None)
         assert await harness.driver.step(wait=0) == 1
-    assert not len(harness.core.attempts)
-    assert harness.core.queue.inflight_events == 0
+    assert not len(harness.service.attempts)
+    assert harness.service.queue.inflight_events == 0
     await harness.advance(1.0)
     await harness.drive()
     assert harness.placements() == {"ns/a": "ns/p1"}
@@ -114,7 +114,7 @@ async def test_churn() -> None:
 async def test_restart_with_a_terminating_run() -> None:
     """An assigned Run that is terminating counts until it is terminal, and is never queued or planned."""
     harness = await Harness(run("a", on=P1, terminating=True), run("gone", terminating=True), run("b"), P1).start()
-    assert [row.key.uid for row in harness.core.queue.rows()] == ["ns/b"]
+    assert [row.key.uid for row in harness.service.queue.rows()] == ["ns/b"]
     assert isinstance(await harness.plan("b"), Unschedulable)
     await harness.set_status("Run", "a", phase="Failed")
     harness.pump()
@@ -140,7 +140,7 @@ async def test_shrunk_capacity_is_never_made_worse() -> None:
     held = await harness.reserve("a")
     await harness.set_capacity("p1", "ns", runs=2)
     harness.pump()
-    assert list(harness.core.state.overcommits) == ["ns/p1"]
+    assert list(harness.service.state.overcommits) == ["ns/p1"]
     with pytest.raises(PlacementError, match="InsufficientCapacity"):
         await harness.bind(held.id)
     await harness.drive()

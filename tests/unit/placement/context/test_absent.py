@@ -43,7 +43,7 @@ def neighbour(**spec):
 
 
 def make_absent(harness, kind, why=Absence.FORBIDDEN):
-    harness.core.ingest.replace(Listing(kind, 0, (), absent=why))
+    harness.service.ingest.replace(Listing(kind, 0, (), absent=why))
 
 
 @pytest.mark.parametrize(
@@ -102,13 +102,13 @@ async def test_server_info_names_what_is_absent():
     harness = await stage(run("a"))
     make_absent(harness, "Run", Absence.NOT_SERVED)
     make_absent(harness, "CSINode")
-    info = await harness.service.inspector.server_info()
+    info = await harness.inspector.server_info()
     assert info.synced
     assert {each.kind: (each.objects, each.absent, each.limitation) for each in info.views if each.absent} == {
         "Run": (0, Absence.NOT_SERVED, ""),
         "CSINode": (0, Absence.FORBIDDEN, "Pods with CSI volumes are not bound"),
     }
-    assert not harness.core.state.items
+    assert not harness.service.state.items
 
 
 async def test_an_api_that_appears_is_not_scheduled_from_half_a_list(monkeypatch):
@@ -124,7 +124,7 @@ async def test_an_api_that_appears_is_not_scheduled_from_half_a_list(monkeypatch
             await harness.drive()
 
     monkeypatch.setattr(harness.store, "list", pages)
-    await asyncio.wait_for(harness.core.ingest.relist("Run"), 10)
+    await asyncio.wait_for(harness.service.ingest.relist("Run"), 10)
     await harness.drive()
     assert harness.placements() == {"ns/b": "ns/p1"}
     assert harness.item("a").message == "0/1 runtime pods: 1 InsufficientCapacity"

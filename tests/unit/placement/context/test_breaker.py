@@ -79,7 +79,7 @@ async def test_refusals_of_different_items_stop_the_taking(
 ) -> None:
     """Twenty in a row, of one kind and of five items: no key is taken any more, and the server says why, once."""
     harness = await refused_by_turns(*failures, runs=runs)
-    info = await harness.service.inspector.server_info()
+    info = await harness.inspector.server_info()
     assert bool(info.brake) is want_braked
     said = [line for line in harness.log.lines if line[0] == "the driver stops taking keys"]
     assert len(said) == want_braked
@@ -96,7 +96,7 @@ async def test_an_outside_callers_refusals_do_not_count() -> None:
         reserved = await harness.reserve(f"r{number:02}", owner="client")
         with pytest.raises(PlacementError, match="refused"):
             await harness.bind(reserved.id, owner="client")
-    assert not harness.core.breaker.reason()
+    assert not harness.service.breaker.reason()
 
 
 async def drive_for(harness: Harness, seconds: int) -> None:
@@ -116,7 +116,7 @@ async def test_one_item_that_is_refused_for_ever_holds_up_nobody() -> None:
     pauses = [later - sooner for sooner, later in pairwise(policy.asked)]
     assert pauses[-1] == pytest.approx(300.0, abs=1.0)
     assert len(policy.asked) < 20
-    assert not harness.core.breaker.reason()
+    assert not harness.service.breaker.reason()
     assert harness.status("bad")["message"] == "the API server refuses the assignment: 422 Invalid"
     harness.put(run("late"))
     harness.pump()
@@ -140,12 +140,12 @@ async def test_probes_go_to_other_items() -> None:
     harness = await Harness(pod(capacity={"runs": 100}), *(run(name) for name in bad)).start()
     Policy(harness, *bad)
     await drive_for(harness, 30)
-    assert harness.core.breaker.reason()
+    assert harness.service.breaker.reason()
     harness.put(run("good"))
     harness.pump()
     await drive_for(harness, 70)
     assert "ns/good" in harness.placements()
-    assert not harness.core.breaker.reason()
+    assert not harness.service.breaker.reason()
 
 
 async def test_rights_that_are_given_back_are_used_within_a_probe() -> None:
@@ -154,7 +154,7 @@ async def test_rights_that_are_given_back_are_used_within_a_probe() -> None:
     harness = await Harness(pod(capacity={"runs": 100}), *(run(name) for name in names)).start()
     policy = Policy(harness, *names)
     await drive_for(harness, 100)
-    assert harness.core.breaker.reason()
+    assert harness.service.breaker.reason()
     policy.denied = frozenset()
     await drive_for(harness, 11)
     assert len(harness.placements()) == 12
@@ -170,8 +170,8 @@ async def test_each_kind_has_its_own_brake(priority: int) -> None:
         harness.put(pod_json(f"web{number}", priority=priority))
         await drive_for(harness, 1)
         assert node_of(harness, f"web{number}")
-    assert "runs/status" in harness.core.breaker.reason()
-    assert not harness.core.breaker.reason("Pod")
+    assert "runs/status" in harness.service.breaker.reason()
+    assert not harness.service.breaker.reason("Pod")
     assert len(policy.asked) <= 2 * len(names) + 80 / breaker.PROBE_SECONDS
     policy.denied = frozenset()
     await drive_for(harness, 10)
@@ -190,7 +190,7 @@ async def test_a_probe_that_finds_no_room_does_not_count() -> None:
 async def test_no_connection_is_no_matter_of_rights() -> None:
     """The remedy names the network."""
     harness = await refused_by_turns(*[RefusedError("connection refused", code=0, reason="Unreachable")] * 20)
-    assert "check the way to the API server" in harness.core.breaker.reason()
+    assert "check the way to the API server" in harness.service.breaker.reason()
 
 
 async def test_a_probe_that_is_bound_releases_the_brake() -> None:
@@ -200,7 +200,7 @@ async def test_a_probe_that_is_bound_releases_the_brake() -> None:
     assert await harness.driver.step(wait=0) == 1
     await harness.driver.settle()
     harness.pump()
-    assert not harness.core.breaker.reason()
+    assert not harness.service.breaker.reason()
     await harness.drive()
     assert len(harness.placements()) == 25
 
@@ -213,7 +213,7 @@ async def test_a_probe_that_is_refused_leaves_the_brake_on() -> None:
     assert await harness.driver.step(wait=0) == 1
     await harness.driver.settle()
     assert await harness.driver.step(wait=0) == 0
-    assert harness.core.breaker.reason()
+    assert harness.service.breaker.reason()
 
 
 async def test_writes_that_cannot_be_settled_stop_the_taking(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -225,7 +225,7 @@ async def test_writes_that_cannot_be_settled_stop_the_taking(monkeypatch: pytest
         reserved = await harness.reserve(name)
         with pytest.raises(Exception, match="unknown"):
             await harness.bind(reserved.id)
-    assert "2 writes of unknown outcome" in harness.core.breaker.reason()
+    assert "2 writes of unknown outcome" in harness.service.breaker.reason()
     assert harness.service.work.take(8) == []
     await harness.delete("Run", "r0")
     harness.pump()
@@ -236,6 +236,6 @@ async def test_the_brake_names_no_tenant() -> None:
     """Every caller may ask GetServerInfo, so the API server's own message is in the log only."""
     refusal = RefusedError('runs "secret" is forbidden in the namespace "team-b"', code=403, reason="Forbidden")
     harness = await refused_by_turns(*[refusal] * 20)
-    brake = (await harness.service.inspector.server_info()).brake
+    brake = (await harness.inspector.server_info()).brake
     assert ("403 Forbidden" in brake, "secret" in brake) == (True, False)
     assert ("the driver stops taking keys", {"reason": brake, "error": str(refusal)}) in harness.log.lines

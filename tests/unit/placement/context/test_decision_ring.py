@@ -30,7 +30,7 @@ async def watching(harness: Harness, namespace: str = "") -> AsyncIterator[list[
     seen: list[DecisionsResult] = []
 
     async def collect() -> None:
-        async for each in watch(harness.service.inspector, DecisionsRequest(namespace=namespace), harness.clock):
+        async for each in watch(harness.inspector, DecisionsRequest(namespace=namespace), harness.clock):
             seen.append(each)  # noqa: PERF401 - the stream has no end
 
     task = asyncio.create_task(collect())
@@ -38,7 +38,7 @@ async def watching(harness: Harness, namespace: str = "") -> AsyncIterator[list[
     yield seen
     assert task.cancel()
     await harness.rest()
-    assert not len(harness.core.decisions._news)
+    assert not len(harness.service.decisions._news)
 
 
 @pytest.mark.parametrize(
@@ -58,7 +58,7 @@ async def test_no_loss_is_silent(
 ) -> None:
     """A ring of three after five decisions."""
     monkeypatch.setattr(decision_ring, "CAPACITY", 3)
-    answer = await (await decided(5)).service.inspector.decisions(DecisionsRequest(since_id))
+    answer = await (await decided(5)).inspector.decisions(DecisionsRequest(since_id))
     assert [each.id for each in answer.decisions] == [f"test-{number}" for number in want_numbers]
     assert (answer.gap, answer.resume_id) == (want_gap, "test-5")
 
@@ -69,7 +69,7 @@ async def test_large_gangs_evict_older_decisions(monkeypatch: pytest.MonkeyPatch
     members = [member_run(f"{group}{number}", group) for group in "gh" for number in range(3)]
     harness = await stage(pod(capacity={"runs": 6}), pod_group("g"), pod_group("h"), *members)
     await harness.drive()
-    assert [(each.id, len(each.result.placements)) for each in harness.core.decisions] == [("test-2", 3)]
+    assert [(each.id, len(each.result.placements)) for each in harness.service.decisions] == [("test-2", 3)]
 
 
 async def test_reads_and_repeats_are_not_decisions() -> None:
@@ -78,7 +78,7 @@ async def test_reads_and_repeats_are_not_decisions() -> None:
     await harness.plan("a", dry_run=True)
     await harness.plan("a")
     await harness.plan("a")
-    assert [each.id for each in harness.core.decisions] == [(await harness.reserve("a")).decision_id]
+    assert [each.id for each in harness.service.decisions] == [(await harness.reserve("a")).decision_id]
 
 
 async def test_events_and_the_log_have_the_id(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -87,13 +87,15 @@ async def test_events_and_the_log_have_the_id(monkeypatch: pytest.MonkeyPatch) -
     harness = await stage(pod(), run("a"), run("b", requests={"gpu": 2}), *groups)
     events: dict[str, str] = {}
     monkeypatch.setattr(
-        harness.core.recorder, "record", lambda ref, *_, decision_id="", **__: events.setdefault(ref.name, decision_id)
+        harness.service.telemetry.recorder,
+        "record",
+        lambda ref, *_, decision_id="", **__: events.setdefault(ref.name, decision_id),
     )
-    logging = asyncio.create_task(log_decisions(harness.core, harness.log))
+    logging = asyncio.create_task(log_decisions(harness.service, harness.log))
     await harness.drive()
     await harness.rest()
     logging.cancel()
-    names = {each.id: each.name for each in harness.core.decisions}
+    names = {each.id: each.name for each in harness.service.decisions}
     assert [names[events[name]] for name in ("a", "b", "g1", "h1")] == ["a", "b", "g", "h"]
     assert [values["decision_id"] for event, values in harness.log.lines if event == "decision"] == list(names)
 
@@ -122,7 +124,7 @@ async def test_other_namespaces_cause_only_heartbeats() -> None:
 
 async def test_a_follower_refuses() -> None:
     """It has neither decisions nor reservations."""
-    inspector = (await Harness(run("a"), leader=False).start()).service.inspector
+    inspector = (await Harness(run("a"), leader=False).start()).inspector
     for call in (inspector.decisions(DecisionsRequest()), inspector.dump(redact=True)):
         with pytest.raises(PlacementError) as caught:
             await call

@@ -51,22 +51,20 @@ async def _score(harness: Harness) -> bool:
 
 
 async def _reservations(harness: Harness) -> bool:
-    return not (await harness.service.inspector.list_reservations(namespace="", page_size=9, page_token="")).rows
+    return not (await harness.inspector.list_reservations(namespace="", page_size=9, page_token="")).rows
 
 
 async def _candidates(harness: Harness) -> bool:
-    page = await harness.service.inspector.list_candidates(
-        kind="Run", namespace="", pool="", page_size=9, page_token=""
-    )
+    page = await harness.inspector.list_candidates(kind="Run", namespace="", pool="", page_size=9, page_token="")
     return page.rows[0].resources["runs"] == (1, 0)
 
 
 async def _server(harness: Harness) -> bool:
-    return (await harness.service.inspector.server_info()).counts["reservations_held"] == 0
+    return (await harness.inspector.server_info()).counts["reservations_held"] == 0
 
 
 async def _bind(harness: Harness) -> bool:
-    reservation = next(iter(harness.core.reservations._by_id), "gone")
+    reservation = next(iter(harness.service.reservations._by_id), "gone")
     return await _refusal(harness.service.bind(BindRequest(reservation, "client"))) is Reason.UNKNOWN_RESERVATION
 
 
@@ -122,8 +120,8 @@ async def _heartbeat(harness: Harness) -> float:
 
 async def _backoff(harness: Harness) -> float:
     (taken,) = harness.service.work.take(1)
-    attempt = harness.core.attempts.end(taken.attempt_id)
-    harness.core.queue.done(attempt.number, Error("down"), harness.clock.monotonic())
+    attempt = harness.service.attempts.end(taken.attempt_id)
+    harness.service.queue.done(attempt.number, Error("down"), harness.clock.monotonic())
     return 1.0
 
 
@@ -157,7 +155,7 @@ async def test_whoever_waits_hears_of_a_nearer_deadline(deadline: Callable[[Harn
     await harness.rest()
     seconds = await deadline(harness)
     due = harness.clock.monotonic() + seconds
-    sources = harness.core.time._sources
+    sources = harness.service.timers._sources
     before = min(source.next_due() for source in sources)
     assert before <= due + 1e-6
     await harness.advance(seconds + 0.001)

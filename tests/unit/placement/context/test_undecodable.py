@@ -221,8 +221,8 @@ async def test_operators_see_how_many_there_are_now() -> None:
         if not want:
             await harness.delete("Run", "a")
         await harness.relist("Run")
-        refresh(harness.core, harness.service.work)
+        refresh(harness.service)
         assert harness.metric("berth_undecodable_objects", resource="runs") == want
         assert harness.metric("berth_undecodable_objects", resource="pods") == 0
-        info = await harness.service.inspector.server_info()
+        info = await harness.inspector.server_info()
         assert {view.kind: (view.objects, view.undecodable) for view in info.views}["Run"] == (want, want)

@@ -41,12 +41,12 @@ async def test_ten_dry_runs_on_one_slot(*, independent: bool, want_fits: int, ex
     """It is promised once, unless each is asked as if it were alone; and nothing is changed."""
     names = [f"r{number}" for number in range(10)]
     harness = await Harness(pod(capacity=ONE), *(run(name) for name in names)).start()
-    before = canonical(harness.core.state)
+    before = canonical(harness.service.state)
     asked: list[ItemRef] = [harness.run(name) if exist else hypothetical() for name in names]
     found = await results(harness, *asked, independent=independent)
     assert sum(isinstance(each, Fits) for each in found) == want_fits
     assert sum(isinstance(each, Unschedulable) for each in found) == 10 - want_fits
-    assert canonical(harness.core.state) == before
+    assert canonical(harness.service.state) == before
     assert not harness.reservations
     assert isinstance((await results(harness, asked[0]))[0], Fits)
 

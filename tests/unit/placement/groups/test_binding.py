@@ -80,8 +80,8 @@ async def test_room_that_is_taken_between_decision_and_reservation(monkeypatch: 
 
     async def late(*arguments: Any) -> Outcome:
         outcome = await evaluate(*arguments)
-        if "ns/p1" in harness.core.state.candidates:
-            harness.core.state.remove_candidate("ns/p1")
+        if "ns/p1" in harness.service.state.candidates:
+            harness.service.state.remove_candidate("ns/p1")
         return outcome
 
     monkeypatch.setattr("berth_server.placement.groups.placer.evaluate", late)

@@ -265,5 +265,5 @@ async def test_a_group_of_another_scheduler_is_planned_and_never_placed(first: s
 async def test_a_follower_refuses(call: Step) -> None:
     """Only the leader has holds."""
     harness = await stage(pod_group(), *gang(2), room(2))
-    harness.core.reader.identity.leader = False
+    harness.service.reader.replica.leader = False
     assert await refusal(call(harness)) is Reason.NOT_LEADER

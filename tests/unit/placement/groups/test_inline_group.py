@@ -24,7 +24,7 @@ GANG: Json = {"schedulingPolicy": {"gang": {}}}
 
 async def asked(harness: Harness, *objects: Any) -> PlanGroupResult:
     """Ask, and check that the state is untouched."""
-    state = harness.core.state
+    state = harness.service.state
     before = canonical(state), list(state.groups), state.generation
     answer = await harness.service.plan_group(plan_group_question(berth.inline_group(*objects), deadline=None))
     assert (canonical(state), list(state.groups), state.generation) == before

@@ -23,10 +23,10 @@ GROUP = GroupRef("PodGroup", "ns", "g")
 
 async def asked(harness: Harness, what: GroupRef | ExistingItem = GROUP) -> PlanGroupResult:
     """Ask, and check that nothing came of it."""
-    before = canonical(harness.core.state)
+    before = canonical(harness.service.state)
     answer = await harness.service.plan_group(PlanGroupRequest(what))
-    assert canonical(harness.core.state) == before
-    assert not list(harness.core.reservations)
+    assert canonical(harness.service.state) == before
+    assert not list(harness.service.reservations)
     return answer
 
 

@@ -26,13 +26,13 @@ def room(count: int, name: str = "p1") -> Json:
 
 def state(harness: Harness, uid: str = G) -> PendingState | None:
     """Return where a key is."""
-    harness.core.reader.run_due_timers()
-    return harness.core.queue.state_of(uid)
+    harness.service.run_due_timers()
+    return harness.service.queue.state_of(uid)
 
 
 async def reasons(harness: Harness, uid: str = G) -> list[str]:
     """Return why a key waits, as the list of pending items says it."""
-    page = await harness.service.inspector.list_pending(namespace="", page_size=100, page_token="")
+    page = await harness.inspector.list_pending(namespace="", page_size=100, page_token="")
     return [word for row in page.rows if row.uid == uid for word in row.reasons]
 
 
@@ -52,7 +52,7 @@ async def test_members_come_before_their_group() -> None:
     harness = await stage(*gang(2), room(9))
     await harness.drive()
     assert harness.placements() == {}
-    assert len(harness.core.queue) == 2
+    assert len(harness.service.queue) == 2
     harness.put(pod_group(minimum=2))
     harness.pump()
     assert await harness.drive() == 1
@@ -101,7 +101,7 @@ async def test_a_gated_member_holds_all() -> None:
     await harness.change("Pod", "x", {"spec": {"schedulingGates": None}})
     harness.pump()
     await harness.drive()
-    assert len(harness.core.state.occupancy.ledger) == 3
+    assert len(harness.service.state.occupancy.ledger) == 3
 
 
 async def test_a_group_that_waits_holds_up_nobody() -> None:

@@ -56,7 +56,7 @@ async def test_a_retry_delay_ends_whatever_the_wall_clock_does(failed_ago: int, 
 async def test_a_deleted_tree_leaves_no_key(steps: tuple[str, ...]) -> None:
     """During an attempt the tree's parts are deleted and its driver is lost, in any order."""
     harness = await stage(composite("c", 1), pod_group("g", 1, parent="c"), member_run("a"))
-    (popped,) = harness.service.work.take(1)
+    (popped,) = await harness.service.pop(max_items=1, wait=0)
     objects = {"leaf": ("PodGroup", "g"), "root": ("CompositePodGroup", "c"), "member": ("Run", "a")}
     for step in steps:
         if step == "driver":
@@ -64,5 +64,5 @@ async def test_a_deleted_tree_leaves_no_key(steps: tuple[str, ...]) -> None:
         else:
             await harness.delete(*objects[step])
         harness.pump()
-        harness.core.reader.run_due_timers()
-    assert not len(harness.core.queue)
+        harness.service.run_due_timers()
+    assert not len(harness.service.queue)

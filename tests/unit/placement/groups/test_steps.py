@@ -64,7 +64,7 @@ async def test_an_event_at_every_pause(event: Event, want: int, last: int, monke
             break
         held_before.add(held)
         assert sum(bool(each.group) for each in harness.reservations) == want, f"at pause {at}"
-        assert not set(harness.core.state.overcommits)
+        assert not set(harness.service.state.overcommits)
         assert harness.placements() == {}
         check_same(harness)
     assert held_before == {0, 2}
@@ -105,7 +105,7 @@ async def test_a_decision_that_outlasts_its_lease(monkeypatch: pytest.MonkeyPatc
 
     async def pause(_: object) -> bool:
         harness.clock.advance(20)
-        harness.core.reader.run_due_timers()
+        harness.service.run_due_timers()
         return True
 
     monkeypatch.setattr(ShortSteps, "__call__", pause)

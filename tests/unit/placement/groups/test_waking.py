@@ -109,7 +109,7 @@ async def test_members_of_two_schedulers() -> None:
     """Nobody is placed, and the group says why."""
     harness = await stage(pod_group(), member_pod("a"), member_pod("b", scheduler="other"), node_json())
     await after(harness, 1)
-    assert len(harness.core.state.occupancy.ledger) == 0
+    assert len(harness.service.state.occupancy.ledger) == 0
     assert conditions(harness)[LEAF][1:] == (
         "PodGroupError",
         "PodGroup ns/g: its members must all name the same scheduler",

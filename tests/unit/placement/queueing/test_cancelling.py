@@ -18,7 +18,7 @@ Wait = Callable[[Harness], Coroutine[Any, Any, object]]
     [
         pytest.param(lambda harness: Timekeeper(harness.clock).keep(), id="time"),
         pytest.param(lambda harness: harness.service.pop(max_items=1, wait=1000.0), id="pop"),
-        pytest.param(lambda harness: harness.core.ingest.wait_for("Run", 10**9, 10**9), id="view"),
+        pytest.param(lambda harness: harness.service.ingest.wait_for("Run", 10**9, 10**9), id="view"),
     ],
 )
 async def test_news_and_the_end_in_one_step(wait: Wait) -> None:

@@ -34,7 +34,7 @@ async def waiting(**of_first: Any) -> Harness:
 
 async def quiet(harness: Harness) -> None:
     """Drive until there is nothing to try."""
-    while await harness.drive() or harness.core.queue.counts()[PendingState.ACTIVE]:
+    while await harness.drive() or harness.service.queue.counts()[PendingState.ACTIVE]:
         pass
 
 
@@ -92,7 +92,7 @@ async def _head_in_backoff(harness: Harness) -> list[str]:
     await harness.set_capacity("p1", "ns", runs=SLOTS)
     harness.pump()
     await harness.driver.step(wait=0)
-    assert harness.core.queue.unschedulable()
+    assert harness.service.queue.unschedulable()
     await end(harness, 0, 1, 2)
     harness.pump()
     return NAMES[1 : SLOTS + 1]

@@ -19,7 +19,7 @@ def activations(harness: Harness) -> float:
 
 def available(harness: Harness) -> int:
     """Return how many Pods take Runs, as decisions see them, without letting time pass by looking."""
-    columns = harness.core.state.pools[PoolKey("Run", "ns", "py")].columns()
+    columns = harness.service.state.pools[PoolKey("Run", "ns", "py")].columns()
     return int((columns.availability == Availability.AVAILABLE).sum())
 
 
@@ -28,7 +28,7 @@ async def test_a_thousand_pods() -> None:
     full = [pod(f"p{number}", capacity={"runs": 0}, stamp=ago(0)) for number in range(PODS)]
     harness = await Harness(run("a"), *full, standing=False).start()
     await harness.drive()
-    assert harness.core.queue.state_of("ns/a") is PendingState.UNSCHEDULABLE
+    assert harness.service.queue.state_of("ns/a") is PendingState.UNSCHEDULABLE
     before = activations(harness)
     for beat in range(1, 5):
         await harness.advance(PERIOD)

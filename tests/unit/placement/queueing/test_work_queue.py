@@ -33,7 +33,7 @@ async def planned(harness: Harness) -> tuple[PoppedItem, str]:
 
 def state(harness: Harness, name: str = "a") -> PendingState | None:
     """Return where the key of a Run is."""
-    return harness.core.queue.state_of(f"ns/{name}")
+    return harness.service.queue.state_of(f"ns/{name}")
 
 
 @pytest.mark.parametrize(
@@ -56,9 +56,9 @@ async def test_after_bind(failure: Exception | None, want_state: PendingState | 
     await harness.driver.step(wait=0)
     await harness.driver.settle()
     assert state(harness) is want_state
-    due = harness.core.queue.next_due()
+    due = harness.service.queue.next_due()
     assert due == harness.clock.monotonic() + want_wait if want_wait else due == float("inf")
-    assert not len(harness.core.attempts)
+    assert not len(harness.service.attempts)
 
 
 async def test_conflict_on_an_old_view_does_not_spin() -> None:
@@ -225,7 +225,7 @@ class TestLease:
         """The next attempt finds the outcome unknown: its key waits for the settlement."""
         harness, again, first = await self.overtaken()
         (reservation,) = harness.reservations
-        harness.core.reservations.adopt(reservation, "")
+        harness.service.reservations.adopt(reservation, "")
         harness.store.lose(harness.store.writes[0])
         await asyncio.gather(first, return_exceptions=True)
         with pytest.raises(PlacementError) as caught:
@@ -368,4 +368,4 @@ async def test_news_that_come_as_a_waiter_lies_down_wake_it() -> None:
     harness.pump()
     taken = await asyncio.wait_for(popping, 5)
     assert [each.item.name for each in taken] == ["a"]
-    assert not harness.service.work.news
+    assert not harness.service.work.notifier

@@ -108,7 +108,7 @@ async def test_a_follower_writes_nothing() -> None:
     harness = await Harness(run("a", on=GONE, phase="Scheduled"), leader=False).start()
     await looked(harness)
     assert not harness.store.written
-    harness.core.reader.identity.leader = True
+    harness.service.reader.replica.leader = True
     await looked(harness, 0.0)
     assert harness.status("a")["phase"] == "Pending"
 

@@ -13,23 +13,23 @@ async def full_pod_and_one_waiting() -> Harness:
     first = pod(capacity={"runs": 1})
     harness = await Harness(first, run("a", on=first), run("b")).start()
     await harness.drive()
-    assert harness.core.queue.state_of(harness.item("b").uid) is PendingState.UNSCHEDULABLE
+    assert harness.service.queue.state_of(harness.item("b").uid) is PendingState.UNSCHEDULABLE
     return harness
 
 
 async def test_nothing_is_rescued_where_nothing_fits() -> None:
     """A Run that waits with good reason is left waiting, and nothing is counted."""
     harness = await full_pod_and_one_waiting()
-    assert Sweeper(harness.core).sweep() == 0
+    assert harness.service.sweeper.sweep() == 0
     assert harness.metric(SWEPT, cause="sweep") == 0
 
 
 async def test_a_lost_wake_up_is_rescued_counted_and_logged() -> None:
     """Room that came without an event is found by the next sweep, and said to be a bug."""
     harness = await full_pod_and_one_waiting()
-    harness.core.state.remove_item(harness.item("a").uid)
-    harness.core.state.take_events()  # the wake-up that is lost
-    assert Sweeper(harness.core).sweep() == 1
+    harness.service.state.remove_item(harness.item("a").uid)
+    harness.service.state.take_events()  # the wake-up that is lost
+    assert harness.service.sweeper.sweep() == 1
     assert harness.metric(SWEPT, cause="sweep") == 1
     assert harness.log.lines[-1][0] == "a wake-up was lost"
     await harness.advance(10)
@@ -43,7 +43,7 @@ async def test_a_sweep_goes_on_where_the_last_one_ended() -> None:
     names = [f"w{number}" for number in range(5)]
     harness = await Harness(first, run("a", on=first), *(run(name) for name in names)).start()
     await harness.drive()
-    harness.core.state.remove_item(harness.item("a").uid)
-    harness.core.state.take_events()
-    sweeper = Sweeper(harness.core, keys=2)
+    harness.service.state.remove_item(harness.item("a").uid)
+    harness.service.state.take_events()
+    sweeper = Sweeper(harness.service.reader, harness.service.queue, harness.service.telemetry, keys=2)
     assert [sweeper.sweep() for _ in range(3)] == [2, 2, 1]

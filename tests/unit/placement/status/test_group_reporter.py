@@ -32,13 +32,13 @@ async def quiet(harness: Harness, seconds: float = 1.0) -> None:
 
 async def attempt(harness: Harness, name: str = "g", kind: str = "PodGroup") -> None:
     """Decide on a tree as an attempt does, and tell what it came to."""
-    core = harness.core
-    root = core.state.groups.named(kind, "ns", name)
+    service = harness.service
+    root = service.state.groups.named(kind, "ns", name)
     assert root is not None
-    whole = assemble(core.state, root, takes_part=lambda _: True, is_gated=lambda _: False)
+    whole = assemble(service.state, root, takes_part=lambda _: True, is_gated=lambda _: False)
     assert isinstance(whole, ReadyTree)
-    engines = core.reader.engines_of("")
-    outcome = await evaluate(PlacementContext(core.state, engines, core.kinds, Trial(core.state)), whole.tree)
+    engines = service.reader.engines_of("")
+    outcome = await evaluate(PlacementContext(service.state, engines, service.kinds, Trial(service.state)), whole.tree)
     harness.service.group_reporter.decided(whole, outcome)
 
 
@@ -55,7 +55,7 @@ def events_of(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> list[tuple[s
     def record(regarding: Any, reason: str, note: str, **_: Any) -> None:
         found.append((regarding.name, reason, note))
 
-    monkeypatch.setattr(harness.core.recorder, "record", record)
+    monkeypatch.setattr(harness.service.telemetry.recorder, "record", record)
     return found
 
 
@@ -173,10 +173,10 @@ async def test_a_write_that_failed(failure: Exception, want: int) -> None:
 async def test_only_the_leader_writes() -> None:
     """Another replica knows all the same, and writes once it leads."""
     harness = await stage(POD, pod_group("g", 1), member_run("a", phase="Running", on=POD))
-    harness.core.reader.identity.leader = False
+    harness.service.reader.replica.leader = False
     await quiet(harness, 60.0)
     assert harness.store.written == 0
-    harness.core.reader.identity.leader = True
+    harness.service.reader.replica.leader = True
     await quiet(harness, 5.0)
     assert conditions(harness)[LEAF] == ("True", "Scheduled", "")
 
@@ -236,7 +236,7 @@ async def test_a_store_that_was_restored() -> None:
     sent = harness.service.group_reporter._conditions._sent
     for each in sent.values():
         each.version = 10**9
-    for rewound in harness.core.ingest._rewound:
+    for rewound in harness.service.ingest._rewound:
         rewound()
     await bind(harness, "a")
     await quiet(harness)

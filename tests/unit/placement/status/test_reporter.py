@@ -44,7 +44,7 @@ async def test_belongs_to_no_call(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(harness.writer, "note", noting)
     call.set("somebody's")
     await harness.driver.step(wait=0)
-    harness.core.time.catch_up()
+    harness.service.timers.catch_up()
     await harness.service.drain()
     assert seen == [""]
 
@@ -118,7 +118,7 @@ async def test_many_that_wait_cost_no_more_than_the_budget() -> None:
 async def test_the_budget_does_not_grow_with_the_queue() -> None:
     """100,000 waiting Runs cause no more writes a second than 1,000 do."""
     harness = await Harness(*(run(f"r{number:06}") for number in range(100_000)), FULL).start()
-    while harness.core.queue.ready(harness.clock.monotonic()):
+    while harness.service.queue.ready(harness.clock.monotonic()):
         await harness.driver.step(wait=0)
         await harness.driver.settle()
     for second in range(5):

@@ -18,7 +18,7 @@ from berth_server.kinds.pod.plugins.shares import (
     used,
     used_of,
 )
-from berth_server.kinds.pod.requests import CPU, EPHEMERAL_STORAGE, MEMORY, PODS, written
+from berth_server.kinds.pod.requests import CPU, EPHEMERAL_STORAGE, MEMORY, PODS
 from berth_server.kinds.pod.spec import needs_of
 from berth_server.objects.item import Item, Requests
 from berth_server.queue.events import QueueingHints
@@ -125,16 +125,12 @@ class NodeResourcesFit(Flat):
 
     def nearest(self, prepared: _Wanted, view: View, rows: Rows, code: int) -> Nearest | None:
         """Of Nodes that are short, the one that is short of the fewest resources, then of the least share."""
+        del code
         short = self._short(prepared, view, rows)
         asked = prepared.amounts.astype(np.float64)
         lack = np.where(short, 1.0 - self._free(prepared, view, rows) / asked, 0.0)
         row = int(rows[np.lexsort((lack.sum(axis=0), short.sum(axis=0)))[0]])
-        lacks = tuple(self._lacks(prepared, view, row))
-        says = ", ".join(
-            f"{lack.resource} needs {written(lack.resource, lack.needs)}, free {written(lack.resource, lack.free)}"
-            for lack in lacks
-        )
-        return Nearest(row, f"{self.detail(prepared, view, row, code)}: {says}", lacks)
+        return Nearest(row, lacks=tuple(self._lacks(prepared, view, row)))
 
     def score(self, prepared: _Wanted, view: View, rows: Rows | slice) -> Int64s:
         """Return the mean of both resources' scores, 0 to 100."""

@@ -97,7 +97,8 @@ class RuntimePodAvailability:
             missing = [resource for resource, _ in prepared.requests if _capacity(view, resource, row) < 0]
             return f"{missing[0]}: not advertised"
         if code == _INSUFFICIENT:
-            return _says(next(_lacks(prepared, view, row)))
+            lack = next(_lacks(prepared, view, row))
+            return f"{lack.resource}: needs {amount(lack.needs)}, free {amount(lack.free)}"
         return ""
 
     def nearest(self, prepared: _Wanted, view: View, rows: Rows, code: int) -> Nearest | None:
@@ -111,8 +112,7 @@ class RuntimePodAvailability:
         lack = np.maximum(asked - free[indexes], 0.0)
         order = np.lexsort((lack.sum(axis=0), (lack > 0).sum(axis=0)))
         row = int(rows[order[0]])
-        lacks = tuple(_lacks(prepared, view, row))
-        return Nearest(row, _says(lacks[0]), lacks)
+        return Nearest(row, lacks=tuple(_lacks(prepared, view, row)))
 
 
 def _lacks(wanted: _Wanted, view: View, row: int) -> Iterator[Lack]:
@@ -120,10 +120,6 @@ def _lacks(wanted: _Wanted, view: View, row: int) -> Iterator[Lack]:
         free = _free(view, resource, row)
         if needs > free:
             yield Lack(resource, needs, max(free, 0))
-
-
-def _says(lack: Lack) -> str:
-    return f"{lack.resource}: needs {amount(lack.needs)}, free {amount(lack.free)}"
 
 
 def _capacity(view: View, resource: str, row: int) -> int:

@@ -2,6 +2,7 @@
 
 import pytest
 
+from berth_server.framework.contracts import Lack
 from berth_server.framework.engine import Engine
 from berth_server.kinds.pod.candidate import Unavailable, candidate_of, facts_of
 from berth_server.kinds.pod.caveats import caveats
@@ -65,7 +66,7 @@ def test_the_nearest_miss_tells_numbers() -> None:
     found = cycle.nearest((codes > 0).nonzero()[0], int(codes[0]))
 
     assert found is not None
-    assert (found.row, found.says) == (1, "Insufficient cpu: cpu needs 4, free 3")
+    assert (found.row, found.lacks) == (1, (Lack("cpu", 4000, 3000),))
     assert [(lack.resource, lack.needs, lack.free) for lack in found.lacks] == [("cpu", 4000, 3000)]
 
 

@@ -124,8 +124,8 @@ def test_nearest_miss() -> None:
         mem=4,
     )
     code = int(cycle.filter()[0])
-    assert cycle.nearest(np.arange(5), code) == Nearest(2, "mem: needs 4, free 3", (Lack("mem", 4, 3),))
-    least = Nearest(1, "mem: needs 4, free 1", (Lack("mem", 4, 1),))
+    assert cycle.nearest(np.arange(5), code) == Nearest(2, lacks=(Lack("mem", 4, 3),))
+    least = Nearest(1, lacks=(Lack("mem", 4, 1),))
     assert cycle.nearest(np.array([0, 1]), code) == least
     assert cycle.nearest(np.array([1, 4]), code) == least, "short of one thing, if of more of it"
     assert cycle.nearest(np.array([0, 1]), 1) is None

@@ -1,0 +1,69 @@
+"""Nearest misses: how close the best rejected candidate comes to fitting. All their wording is here."""
+
+from collections.abc import Sequence
+
+from berth_server.api.results import ReasonCount
+from berth_server.framework.contracts import Lack
+from berth_server.framework.cycle import Cycle
+from berth_server.framework.kind import Kind
+from berth_server.objects.candidate import Candidate, CandidateRef
+from berth_server.objects.clock import SECOND
+from berth_server.state.view import Rows, View
+
+
+def with_nearest_miss(kind: Kind, cycle: Cycle, rows: Rows, code: int, now: int | None) -> ReasonCount:
+    """Describe the rows that have one rejection code. `now`: see `diagnose`."""
+    (plugin, reason), view = cycle.profile.reasons[code - 1], cycle.view
+    if now is not None and reason in kind.MESSAGES.unavailable and (silent := _longest_silent(view, rows)):
+        text = "no heartbeat yet" if silent.stamp is None else f"oldest {max(now - silent.stamp, 0) // SECOND} s"
+        return ReasonCount(plugin, reason, len(rows), text, silent.ref)
+    found = cycle.nearest(rows, code)
+    if found is None:
+        return ReasonCount(plugin, reason, len(rows))
+    text = found.note or "; ".join(_needs(kind, lack) for lack in found.lacks)
+    if now is not None and found.lacks and (ties := _ties(cycle, rows, found.lacks)) > 1:
+        text += f" on {ties} {kind.MESSAGES.candidates}"
+    nearest = CandidateRef(view.columns.names[found.row], view.columns.uids[found.row]) if found.row >= 0 else None
+    return ReasonCount(plugin, reason, len(rows), text, nearest, found.lacks)
+
+
+def group_miss_text(
+    kind: Kind, members: int, totals: Sequence[tuple[Lack, int]], others: Sequence[ReasonCount], *, exact: bool
+) -> str:
+    """Say what a group lacks: `lacks 2 members: gpu 14 of 16 free`.
+
+    `totals`: what the group needs of each resource, with one member's request. `others`: rejections without amounts.
+    """
+    words = [_free(kind, *each) for each in totals] + [f"{each.count} {each.reason}" for each in others]
+    count = "1 member" if members == 1 else f"{'' if exact else 'up to '}{members} members"
+    return f"lacks {count}: {', '.join(words) or kind.MESSAGES.none}"
+
+
+def _needs(kind: Kind, lack: Lack) -> str:
+    needs, free = (kind.format_quantity(lack.resource, units) for units in (lack.needs, lack.free))
+    return f"{lack.resource}: needs {needs}, free {free}"
+
+
+def _free(kind: Kind, total: Lack, request: int) -> str:
+    free, needs, one = (kind.format_quantity(total.resource, units) for units in (total.free, total.needs, request))
+    if total.free < total.needs:
+        return f"{total.resource} {free} of {needs} free"
+    return f"{total.resource} {free} free but not in pieces of {one}"
+
+
+def _ties(cycle: Cycle, rows: Rows, lacks: Sequence[Lack]) -> int:
+    """Count the rows that would fit with exactly what the nearest one lacks."""
+    free = cycle.view.free()
+    for resource, amount in (dict(cycle.item.requests) | {lack.resource: lack.free for lack in lacks}).items():
+        if (index := cycle.view.columns.resources.get(resource)) is not None:
+            rows = rows[free[index, rows] >= amount]
+    return len(rows)
+
+
+def _longest_silent(view: View, rows: Rows) -> Candidate | None:
+    """Return the candidate with the oldest heartbeat, if stale heartbeats are why the rows are unavailable."""
+    candidates = [each for row in rows if (each := view.candidate_named(view.columns.names[row]))]
+    first, code = candidates[0], view.columns.availability[rows[0]]
+    if first.silent is None or code != first.silent[0] or code == first.unavailable:
+        return None
+    return min(candidates, key=lambda each: each.stamp or 0)

@@ -1,0 +1,62 @@
+"""Turns rows of a cycle into the candidates, scores and rejections of an API result."""
+
+from berth_server.api import results
+from berth_server.framework.contracts import Codes
+from berth_server.framework.cycle import Cycle, Ranked
+from berth_server.framework.kind import Kind
+from berth_server.objects.candidate import CandidateRef
+
+
+def chosen(kind: Kind, cycle: Cycle, best: int) -> int:
+    """Return the row that is taken, `best` being that of the best scores: another one if room was made there."""
+    name = kind.nominated(cycle.item)
+    row = cycle.view.columns.row_of_name.get(name, -1) if name else -1
+    return row if row >= 0 and not cycle.judge(row) else best
+
+
+def candidate_at(cycle: Cycle, row: int) -> CandidateRef:
+    """Return the candidate of a row."""
+    return CandidateRef(cycle.view.columns.names[row], cycle.view.columns.uids[row])
+
+
+def rejection_at(cycle: Cycle, row: int, code: int) -> results.Rejection:
+    """Return, for people, why `row` has that code."""
+    plugin, reason = cycle.profile.reasons[code - 1]
+    return results.Rejection(plugin, reason, cycle.detail(row, code))
+
+
+def best_rows(cycle: Cycle, ranked: Ranked, limit: int) -> list[results.ScoredCandidate]:
+    """Return the best `limit` rows with all their scores."""
+    return [_scored(cycle, ranked, int(position)) for position in ranked.order()[:limit]]
+
+
+def filter_row(cycle: Cycle, codes: Codes, row: int, *, all_plugins: bool) -> results.FilterRow:
+    """Return a row with its first rejection, or with that of every plugin."""
+    code = int(codes[row])
+    found = cycle.filter_all(row) if all_plugins and code else [code] if code else []
+    return results.FilterRow(candidate_at(cycle, row), [rejection_at(cycle, row, code) for code in found])
+
+
+def named_rows(cycle: Cycle, codes: Codes, ranked: Ranked, names: list[str]) -> list[results.ScoredCandidate]:
+    """Return the named rows: feasible ones best first, then the others in name order with their rejections."""
+    wanted = {cycle.view.columns.row_of_name[name] for name in names}
+    feasible = [
+        _scored(cycle, ranked, int(position)) for position in ranked.order() if int(ranked.rows[position]) in wanted
+    ]
+    rejected = [
+        results.ScoredCandidate(candidate_at(cycle, row), rejection=rejection_at(cycle, row, int(codes[row])))
+        for row in sorted(wanted)
+        if codes[row]
+    ]
+    return feasible + rejected
+
+
+def _scored(cycle: Cycle, ranked: Ranked, position: int) -> results.ScoredCandidate:
+    row = int(ranked.rows[position])
+    scores = [
+        results.PluginScore(plugin.NAME, raw, int(normalized[position]), weight)
+        for (plugin, weight), raw, normalized in zip(
+            cycle.profile.scores, cycle.raw(row), ranked.normalized, strict=True
+        )
+    ]
+    return results.ScoredCandidate(candidate_at(cycle, row), int(ranked.total[position]), scores)
