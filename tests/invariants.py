@@ -71,11 +71,11 @@ def check_judged(harness: Harness) -> None:
     """What the filters took at this generation they still take: a bind rests on it without asking them again."""
     state, reader = harness.service.state, harness.service.reader
     for reservation in harness.reservations:
-        if reservation.judged == state.generation and reservation.state is State.HELD:
+        if reservation.checked_generation == state.generation and reservation.state is State.HELD:
             cycle = reader.engine(reservation.profile, reservation.item.kind).cycle(
                 reservation.item, state.view(reservation.item)
             )
-            assert cycle.judge(cycle.view.columns.row_of_uid[reservation.candidate.uid]) == 0
+            assert cycle.filter_one(cycle.view.columns.row_of_uid[reservation.candidate.uid]) == 0
 
 
 def check_same(harness: Harness) -> None:

@@ -281,7 +281,7 @@ class Model:
                 for each in service.queue.rows()
             ],
             [(entry.key.uid, entry.activated, entry.reset) for entry in service.queue._places.in_flight.values()],
-            sorted((each.uid, each.verdict.value, each.lease_until - now) for each in service.attempts),
+            sorted((each.uid, each.result.status.name, each.lease_until - now) for each in service.attempts),
             [(write.ref.uid, rank(write.version), write.landed is None) for write in harness.store.writes],
             [(write.ref.uid, rank(write.version)) for write in harness.store.late],
             [(sorted(each.reserved), sorted(each.attempts), sorted(each.calls)) for each in self.callers],

@@ -350,7 +350,7 @@ class ChangingCluster:
             self.reservations.item_seen(change.after)
         elif change.before is not None:
             self.reservations.item_gone(change.before.uid)
-        for fact in change.facts:
+        for fact in change.events:
             if fact.change is ChangeKind.CANDIDATE_REMOVED:
                 self.reservations.candidate_gone(fact.subject)
 

@@ -8,8 +8,8 @@ import numpy as np
 import pytest
 
 from berth_server.config.file import PluginConfig
-from berth_server.framework.contracts import RowFilter, RowScore
 from berth_server.framework.cycle_state import prepare
+from berth_server.framework.fast_paths import RowFilter, RowScore
 from berth_server.framework.profile import build
 from berth_server.kinds.pod.candidate import NODES, candidate_of
 from berth_server.kinds.pod.plugins import PLUGINS

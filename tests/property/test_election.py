@@ -142,9 +142,7 @@ class World:
         for replica in self.replicas:
             if not replica.awake:
                 continue
-            if replica.election.standing is LeaderState.LEADING and replica.election.may_write(
-                replica.clock.monotonic()
-            ):
+            if replica.election.state is LeaderState.LEADING and replica.election.may_write(replica.clock.monotonic()):
                 by, over = self.last_write
                 assert by == replica.name or over <= now, f"{replica.name} leads while a write of {by} is under way"
                 self.last_write = (replica.name, now + WRITE_SECONDS)

@@ -84,7 +84,7 @@ RECORDS: Final = Registry(
     Record("NodeSelectorRequirement", NodeRequirement),
     Record("NodeSelectorOperator", NodeOperator),
     # Scheduler state
-    Record("Reservation", Reservation),
+    Record("Reservation", Reservation, renamed={"checked_generation": "judged"}),
     Record("ReservationState", State),
     Record("QueueEntry", PendingRow),
     Record("QueueKey", QueueKey),

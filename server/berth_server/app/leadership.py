@@ -64,7 +64,7 @@ class Candidacy:
 
     async def release(self, service: PlacementService) -> None:
         """Let the next one lead at once, unless a write of this one may still land: then the lease runs out."""
-        if self._elector.election.standing is not LeaderState.LEADING:
+        if self._elector.election.state is not LeaderState.LEADING:
             return
         open_writes = sum(each.state in {State.BINDING, State.UNCONFIRMED} for each in service.reservations)
         if open_writes:
@@ -98,7 +98,7 @@ class Candidacy:
         leader = election.leader(self._clock.monotonic())
         self._replica.other = leader is not None
         self._replica.address = "" if leader is None else leader.address
-        if election.standing is LeaderState.LEADING:
+        if election.state is LeaderState.LEADING:
             self._leads.set()
 
     def _holder(self) -> str:

@@ -9,15 +9,9 @@ from typing import Final
 
 from msgspec import Struct
 
-from berth_server.framework.contracts import (
-    ArgmaxScore,
-    IncrementalScore,
-    Prepared,
-    RowArgmaxScore,
-    RowFilter,
-    RowScore,
-)
+from berth_server.framework.contracts import Prepared
 from berth_server.framework.cycle_state import SpeakingFilter, guarded
+from berth_server.framework.fast_paths import ArgmaxScore, IncrementalScore, RowArgmaxScore, RowFilter, RowScore
 from berth_server.framework.profile import Profile
 from berth_server.state.view import View
 

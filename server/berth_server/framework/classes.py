@@ -14,9 +14,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.framework.by_row import FEW, RowChain, row_chain, row_leading
-from berth_server.framework.contracts import ArgmaxScore, Codes, Plugin, PluginError, Prepared, RowArgmaxScore
+from berth_server.framework.contracts import Codes, Plugin, PluginError, Prepared
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.cycle_state import CycleState, SpeakingFilter, guarded
+from berth_server.framework.fast_paths import ArgmaxScore, RowArgmaxScore
 from berth_server.framework.scored import Scored, scored
 from berth_server.objects.item import Item
 from berth_server.state.pool import Columns, Pool

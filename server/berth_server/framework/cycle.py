@@ -75,7 +75,7 @@ class Cycle:
             left = feasible if isinstance(rows, slice) else rows[feasible]
         return codes
 
-    def judge(self, row: int, waived: Container[int] = ()) -> int:
+    def filter_one(self, row: int, waived: Container[int] = ()) -> int:
         """Return what `filter` says of one row. Rejections with a `waived` code do not count."""
         for plugin, offset, prepared in self.cycle_state.filters:
             verdict = self._verdict(plugin, prepared, row)

@@ -8,7 +8,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from berth_server.framework.contracts import ArgmaxScore, Filter, Plugin, PluginError, Prepared, Score
+from berth_server.framework.contracts import Filter, Plugin, PluginError, Prepared, Score
+from berth_server.framework.fast_paths import ArgmaxScore
 from berth_server.framework.profile import Profile
 from berth_server.objects.item import Item
 from berth_server.state.view import View

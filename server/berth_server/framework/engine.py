@@ -10,9 +10,9 @@ import numpy as np
 from msgspec import Struct
 
 from berth_server.framework.classes import ClassCache
-from berth_server.framework.contracts import Alike
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.cycle_state import guarded
+from berth_server.framework.fast_paths import Alike
 from berth_server.framework.profile import Profile
 from berth_server.objects.item import Item
 from berth_server.state.view import View

@@ -59,97 +59,88 @@ class Share:
     amount: int
 
 
-class Kind(Protocol):
-    """One kind of item, and of candidate."""
-
-    NAME: ClassVar[str]
-    """Of its items, as in `Item.kind`; a store keeps them under this name."""
-    MESSAGES: ClassVar[Messages]
-    PLUGINS: ClassVar[Sequence[Factory]]
-    """In the order in which filters are asked."""
-    follows: Sequence[Followed]
-    """The resources to list and watch. Any order gives the same state."""
-
-    # --- what objects are ---------------------------------------------------------------------------------------
+class KindDecoding(Protocol):
+    """How a kind reads objects."""
 
     def translate(self, resource: Resource, *, monotonic: float, before: Item | None) -> Seen:
-        """Translate an object of a followed resource. `before`: the item of its UID as last observed."""
+        """Translate an object of a followed resource. `before`: the item with its UID, as last observed."""
         ...
 
     def is_assigned(self, resource: Resource, candidate: Candidate) -> bool:
-        """Whether an object that was read shows its item assigned to exactly this candidate."""
+        """Whether an object that was read from the API server shows its item assigned to this candidate."""
         ...
 
-    # --- whether it takes part ----------------------------------------------------------------------------------
+
+class KindEligibility(Protocol):
+    """Which items are scheduled, and when. The defaults describe a kind without gates, delays or caveats."""
 
     def ineligibility(self, item: Item, *, wall: int, monotonic: float) -> Ineligibility | None:
-        """Return why the item is not planned now; None: it is eligible. A reservation is not looked at here."""
+        """Return why the item cannot be scheduled now; None: it can. Reservations are not considered."""
         ...
 
     def settled(self, item: Item) -> Settled | None:
-        """Return what only a change of the item itself can change; None: nothing does."""
+        """Return a reason not to schedule the item that only a change of the item can remove; None: there is none."""
         ...
 
     def delayed(self, item: Item, *, wall: int, monotonic: float) -> Settled | None:
-        """Return until when the item itself asks to wait; None: it does not."""
-        ...
+        """Return the retry delay that the item asks for; None: it has none now."""
+        return None
 
     def is_queued(self, item: Item) -> bool:
-        """Whether the queue has to do with the item at all."""
+        """Whether the item belongs in the queue."""
         ...
 
     def is_ours(self, item: Item) -> bool:
-        """Whether the item is for this server to place, be it placed already or not."""
-        ...
+        """Whether this server is the item's scheduler, whether or not the item is assigned."""
+        return True
 
     def is_gated(self, item: Item) -> bool:
-        """Whether the item waits for somebody to let it be scheduled at all."""
-        ...
+        """Whether the item has scheduling gates."""
+        return False
 
     def concerns(self, item: Item) -> object:
-        """Return what of an item, besides its spec, wakes its own key when it changes. Our own message must not."""
+        """Return the fields besides the spec whose change activates the item. Berth's own message must not be one."""
         ...
 
     def fault(self, item: Item) -> tuple[str, str] | None:
-        """Return the reason and the detail of a spec that can't be judged; None: it can."""
+        """Return the reason and detail of a spec that cannot be evaluated; None: it can."""
         ...
 
     def unevaluable(self, item: Item) -> tuple[str, str] | None:
-        """Return why no candidate can be judged for the item, as `fault`, or because it names no pool."""
-        ...
+        """Return why no candidate can be evaluated for the item: its `fault`, or that it names no pool."""
+        return self.fault(item)
 
     def nominated(self, item: Item) -> str:
-        """Return the candidate, by name, that room was made on for the item: if it takes it, scores do not matter."""
-        ...
+        """Return the name of the item's nominated candidate. If that one is feasible, scores do not matter."""
+        return ""
 
     def is_independent(self, item: Item) -> bool:
         """Whether the item's reservation stays feasible wherever later items are placed."""
         ...
 
     def shares(self, item: Item) -> Sequence[Share]:
-        """Return by what the item makes a topology domain fuller, where domains are compared. Weights are equal."""
-        ...
+        """Return the resources by which topology domains are compared for the item. They have equal weights."""
+        return [Share(resource, resource, amount) for resource, amount in item.requests]
 
     def caveats(self, item: Item, view: View) -> Sequence[str]:
-        """Return the scheduling constraints that Berth cannot evaluate, one clause from a closed list each.
-
-        Answers list them, and evaluate all other constraints.
-        """
-        ...
+        """Return the constraints that Berth cannot evaluate, one clause from a closed list each. Answers list them."""
+        return self.blockers(item, view)
 
     def blockers(self, item: Item, view: View) -> Sequence[str]:
         """Return the caveats that keep Berth from placing the item."""
-        ...
+        return ()
 
     def uncompiled(self, item: Item) -> int:
-        """Count the terms that should bear on others and can't be understood."""
-        ...
+        """Count the item's affinity terms that should affect other items but cannot be parsed."""
+        return 0
 
     def is_unclaimed(self, item: Item) -> bool:
-        """Whether it is assigned and nobody has begun to execute it."""
+        """Whether the item is assigned and has not started."""
         ...
 
-    # --- what is written ----------------------------------------------------------------------------------------
+
+class KindWrites(Protocol):
+    """The writes of a kind, as values."""
 
     def assignment(self, candidate: Candidate) -> Write:
         """Return the write that assigns an item."""
@@ -164,17 +155,21 @@ class Kind(Protocol):
         ...
 
     def unassigned(self, reason: str, message: str) -> StatusPatch | None:
-        """Return the write that takes back the assignment of an item which nobody has begun; None: there is no way."""
-        ...
+        """Return the write that unassigns an item which has not started; None: assignments are final."""
+        return None
 
     def invalidate(self, sent: int) -> StatusPatch:
-        """Return a write that differs from whatever is stored, for an item whose assignment at `sent` is unknown."""
+        """Return a write that changes the item, so that an assignment sent at version `sent` can no longer land."""
         ...
 
-    # --- words that hold a name ---------------------------------------------------------------------------------
+
+class KindMessages(Protocol):
+    """How a kind names things in messages."""
+
+    MESSAGES: ClassVar[Messages]
 
     def describe_member(self, pool: PoolKey) -> str:
-        """Return what a candidate of the pool is called, with article: `a Runtime Pod of runtime gpu`."""
+        """Return what a candidate of the pool is called, with an article: `a Runtime Pod of runtime gpu`."""
         ...
 
     def describe_pool(self, pool: PoolKey, name: str) -> str:
@@ -182,14 +177,16 @@ class Kind(Protocol):
         ...
 
     def format_quantity(self, resource: str, units: int) -> str:
-        """Write an amount of a resource as people do: `16Gi`."""
+        """Format an amount of a resource: `16Gi`."""
         ...
 
     def pool_metadata(self, pool: PoolKey) -> Mapping[str, str]:
         """Return the pool as metadata of an error."""
         ...
 
-    # --- hypothetical candidates --------------------------------------------------------------------------------
+
+class KindSimulation(Protocol):
+    """How a simulation changes candidates."""
 
     def replica(
         self, candidate: Candidate, name: str, related: Mapping[RelatedKey, Related]
@@ -198,9 +195,20 @@ class Kind(Protocol):
         ...
 
     def cordoned(self, candidate: Candidate) -> Candidate:
-        """Return the candidate as it is once an operator has closed it to new items."""
+        """Return the candidate closed to new items."""
         ...
 
     def units(self, resource: str, quantity: str) -> int | None:
-        """Read a capacity, as the inverse of `written`; None: no candidate can have that."""
+        """Parse a capacity, as the inverse of `format_quantity`; None: it is not valid."""
         ...
+
+
+class Kind(KindDecoding, KindEligibility, KindWrites, KindMessages, KindSimulation, Protocol):
+    """One kind of item and its candidates. An implementation derives from this class to get the defaults."""
+
+    NAME: ClassVar[str]
+    """The Kubernetes kind of its items, as in `Item.kind`."""
+    PLUGINS: ClassVar[Sequence[Factory]]
+    """In the order in which filters run."""
+    follows: Sequence[Followed]
+    """The resources to list and watch. Any order gives the same state."""

@@ -8,17 +8,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from berth_server.config.file import PluginConfig
-from berth_server.framework.contracts import (
-    ArgmaxScore,
-    Filter,
-    Fixed,
-    IncrementalScore,
-    Plugin,
-    RowArgmaxScore,
-    RowFilter,
-    RowScore,
-    Score,
-)
+from berth_server.framework.contracts import Filter, Plugin, Score
+from berth_server.framework.fast_paths import ArgmaxScore, Fixed, IncrementalScore, RowArgmaxScore, RowFilter, RowScore
 from berth_server.queue.events import QueueingHints
 
 Factory = Callable[..., Plugin]

@@ -13,8 +13,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.framework.by_row import FEW, RowChain, RowScores, row_chain, row_scores
-from berth_server.framework.contracts import Codes, IncrementalScore, Prepared
+from berth_server.framework.contracts import Codes, Prepared
 from berth_server.framework.cycle_state import CycleState, SpeakingFilter, guarded
+from berth_server.framework.fast_paths import IncrementalScore
 from berth_server.framework.profile import Profile
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View

@@ -52,18 +52,18 @@ class InFlightLog:
         view = self._views[attempt]
         if view == self._position:
             return False
-        return any(self._last(cure, key) > view for cure in hints)
+        return any(self._last(hint, key) > view for hint in hints)
 
-    def _last(self, cure: QueueingHint, key: QueueKey) -> int:
+    def _last(self, hint: QueueingHint, key: QueueKey) -> int:
         if key.others:
-            return max(self._last_in(cure, pool) for pool in (key.pool, *key.others))
-        return self._last_in(cure, key.pool)
+            return max(self._last_in(hint, pool) for pool in (key.pool, *key.others))
+        return self._last_in(hint, key.pool)
 
-    def _last_in(self, cure: QueueingHint, pool: PoolKey) -> int:
-        if cure.scope is Scope.NAMESPACE:
-            return self._newest.get(near(cure.kind, pool), 0)
+    def _last_in(self, hint: QueueingHint, pool: PoolKey) -> int:
+        if hint.scope is Scope.NAMESPACE:
+            return self._newest.get(near(hint.kind, pool), 0)
         places = pool, pool._replace(name="")
-        return max(self._events.get(ClusterEvent(cure.kind, place), 0) for place in places)
+        return max(self._events.get(ClusterEvent(hint.kind, place), 0) for place in places)
 
     def _trim(self) -> None:
         head = self._views.head()

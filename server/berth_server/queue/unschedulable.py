@@ -170,15 +170,15 @@ class UnschedulablePool:
 
     def _open(self, lot: _Lot) -> None:
         pools, hints = lot.key
-        for pool, cure in product(pools, hints):
-            places = self._index.setdefault(near(cure.kind, pool), {})
-            places.setdefault(_place(cure, pool), {})[lot] = None
+        for pool, hint in product(pools, hints):
+            places = self._index.setdefault(near(hint.kind, pool), {})
+            places.setdefault(_place(hint, pool), {})[lot] = None
 
     def _close(self, lot: _Lot) -> None:
         pools, hints = lot.key
-        for pool, cure in product(pools, hints):
+        for pool, hint in product(pools, hints):
             # Cures from anywhere in a namespace are one place for all its pools.
-            here, place = near(cure.kind, pool), _place(cure, pool)
+            here, place = near(hint.kind, pool), _place(hint, pool)
             places = self._index.get(here, {})
             if lot not in places.get(place, {}):
                 continue
@@ -189,5 +189,5 @@ class UnschedulablePool:
                 del self._index[here]
 
 
-def _place(cure: QueueingHint, pool: PoolKey) -> str | None:
-    return pool.name if cure.scope is Scope.POOL else None
+def _place(hint: QueueingHint, pool: PoolKey) -> str | None:
+    return pool.name if hint.scope is Scope.POOL else None

@@ -53,7 +53,7 @@ class ClusterState:
         self.occupancy = Occupancy(self.candidate_uids.get, self._occupied)
         self.overcommits = Overcommits()
         self._around = SharedState(self.occupancy, self.candidates, self.candidate_uids, self.related, self.nominations)
-        self._facts: list[StateEvent] = []
+        self._events: list[StateEvent] = []
 
     # --- observations ---------------------------------------------------------------------------------------------
 
@@ -128,7 +128,7 @@ class ClusterState:
         self.related[related.key] = related
         if related.kind == Node.kind and (before is None or before.value != related.value):
             self._relabelled(related.near.kind)
-        self._facts.append(StateEvent(ChangeKind.RELATED_CHANGED, related.near, related.uid))
+        self._events.append(StateEvent(ChangeKind.RELATED_CHANGED, related.near, related.uid))
 
     def remove_related(self, key: RelatedKey) -> None:
         """The object is gone."""
@@ -137,7 +137,7 @@ class ClusterState:
             self._changing(Table.RELATED, key, related)
             if related.kind == Node.kind:
                 self._relabelled(related.near.kind)
-            self._facts.append(StateEvent(ChangeKind.RELATED_CHANGED, related.near, related.uid))
+            self._events.append(StateEvent(ChangeKind.RELATED_CHANGED, related.near, related.uid))
 
     def put_group(self, group: Group) -> None:
         """The group was observed, first or again."""
@@ -163,7 +163,7 @@ class ClusterState:
             was = self.pools[candidate.pool].show_availability(candidate.name, now)
             self._changing(Table.CANDIDATES, uid, (candidate, was))
             kind = ChangeKind.CANDIDATE_UNAVAILABLE if now else ChangeKind.CANDIDATE_AVAILABLE
-            self._facts.append(StateEvent(kind, candidate.pool, uid))
+            self._events.append(StateEvent(kind, candidate.pool, uid))
 
     # --- reservations ---------------------------------------------------------------------------------------------
 
@@ -213,8 +213,8 @@ class ClusterState:
 
     def take_events(self) -> list[StateEvent]:
         """Return what changed since this was last asked, oldest first."""
-        facts, self._facts = self._facts, []
-        return facts
+        events, self._events = self._events, []
+        return events
 
     # --- inner ----------------------------------------------------------------------------------------------------
 
@@ -236,7 +236,7 @@ class ClusterState:
         pool.remove(candidate.name)
         if not pool:
             del self.pools[candidate.pool]
-        self._facts.append(StateEvent(ChangeKind.CANDIDATE_REMOVED, candidate.pool, uid))
+        self._events.append(StateEvent(ChangeKind.CANDIDATE_REMOVED, candidate.pool, uid))
 
     def _relabelled(self, kind: str) -> None:
         """The labels of a Node changed, and with them the domains of the candidates on it."""
@@ -262,7 +262,7 @@ class ClusterState:
     def _tell_of_room(self, name: Named | None) -> None:
         uid = None if name is None else self.candidate_uids.get(name)
         if uid is not None:
-            self._facts.append(StateEvent(ChangeKind.CAPACITY_RELEASED, self.candidates[uid].pool, uid))
+            self._events.append(StateEvent(ChangeKind.CAPACITY_RELEASED, self.candidates[uid].pool, uid))
 
     def _reserved_on(self, item_uid: str) -> str | None:
         name = self._hold_names.get(item_uid)
@@ -277,12 +277,12 @@ class ClusterState:
         self.pools[candidate.pool].show_use(candidate.name, use)
         self.overcommits.look(candidate, use)
         if before is not None and _less(before, after):
-            self._facts.append(StateEvent(ChangeKind.CAPACITY_RELEASED, candidate.pool, candidate_uid))
+            self._events.append(StateEvent(ChangeKind.CAPACITY_RELEASED, candidate.pool, candidate_uid))
         if before is None or after is None or before.target != after.target:
             if before is not None:
-                self._facts.append(StateEvent.of_namespace(ChangeKind.TARGET_REMOVED, candidate.pool, item_uid))
+                self._events.append(StateEvent.of_namespace(ChangeKind.TARGET_REMOVED, candidate.pool, item_uid))
             if after is not None:
-                self._facts.append(StateEvent.of_namespace(ChangeKind.TARGET_ADDED, candidate.pool, item_uid))
+                self._events.append(StateEvent.of_namespace(ChangeKind.TARGET_ADDED, candidate.pool, item_uid))
 
     def _tell_of(self, candidate: Candidate, before: Candidate | None, was: int | None, now: int) -> None:
         kinds = []
@@ -296,7 +296,7 @@ class ClusterState:
                 kinds.append(ChangeKind.CANDIDATE_CAPACITY)
             if before.traits != candidate.traits:
                 kinds.append(ChangeKind.CANDIDATE_CHANGED)
-        self._facts.extend(StateEvent(kind, candidate.pool, candidate.uid) for kind in kinds)
+        self._events.extend(StateEvent(kind, candidate.pool, candidate.uid) for kind in kinds)
 
 
 def _name_of(candidate: Candidate) -> Named:

@@ -18,7 +18,7 @@ _CLOCK_STEP_SECONDS = 0.5
 class Heartbeats:
     """Candidate UID -> heartbeat and pulse."""
 
-    __slots__ = ("_due", "_heartbeats", "_offset", "_pulses", "_schedule_wakeup", "_standing")
+    __slots__ = ("_due", "_heartbeats", "_offset", "_pulses", "_schedule_wakeup", "_standing_at")
 
     def __init__(self, standing_at: int | None = None, schedule_wakeup: ScheduleWakeup = ignored) -> None:
         """`standing_at`: the wall time, in microseconds, of a clock that stands still; None: time moves.
@@ -26,7 +26,7 @@ class Heartbeats:
         `schedule_wakeup` is told of every moment at which a verdict may change.
         """
         self._schedule_wakeup = schedule_wakeup
-        self._standing = standing_at
+        self._standing_at = standing_at
         self._heartbeats: dict[str, Heartbeat] = {}
         self._pulses: dict[str, Pulse] = {}
         self._due: list[tuple[float, str]] = []
@@ -37,8 +37,8 @@ class Heartbeats:
         if self._offset is None:
             self._offset = wall / SECOND - monotonic
         before = self._heartbeats.get(uid)
-        if self._standing is not None:
-            self._heartbeats[uid] = first_sight(stamp, monotonic=0.0, wall=self._standing)
+        if self._standing_at is not None:
+            self._heartbeats[uid] = first_sight(stamp, monotonic=0.0, wall=self._standing_at)
         elif before is None:
             self._heartbeats[uid] = first_sight(stamp, monotonic=monotonic, wall=wall)
         else:
@@ -60,7 +60,7 @@ class Heartbeats:
 
     def advance(self, *, monotonic: float, wall: int) -> list[str]:
         """Move time on; return the UIDs whose pulse changed."""
-        if self._standing is not None:
+        if self._standing_at is not None:
             return []
         offset = wall / SECOND - monotonic
         due = []
@@ -82,11 +82,11 @@ class Heartbeats:
         return self._due[0][0] if self._due else math.inf
 
     def _judge(self, uid: str, monotonic: float, wall: int) -> Pulse:
-        if self._standing is not None:
-            monotonic, wall = 0.0, self._standing
+        if self._standing_at is not None:
+            monotonic, wall = 0.0, self._standing_at
         pulse, until = judge(self._heartbeats[uid], monotonic=monotonic, wall=wall)
         self._pulses[uid] = pulse
-        if self._standing is None and until < math.inf:
+        if self._standing_at is None and until < math.inf:
             # Looked at then, and if it is the same at that very moment, just after.
             due = until if until > monotonic else math.nextafter(monotonic, math.inf)
             heapq.heappush(self._due, (due, uid))

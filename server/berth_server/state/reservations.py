@@ -55,30 +55,31 @@ class End(Enum):
 
 @dataclass(slots=True, eq=False)
 class Reservation:
-    """Room for one item on one candidate. Changed by `Reservations` alone.
-
-    `item` is as it was when reserved, judged by `profile`. `judged`: the generation of the state, this reservation in
-    it, at which every filter took it. `held_until` in monotonic seconds, `created_at` in wall microseconds. `version`
-    depends on the state: of the write that is out (BINDING, UNCONFIRMED), of the object that it made (BOUND). `newest`:
-    what was seen of the item since the write went out. `group`: the UID of the root of the tree that it was decided
-    with; empty: it was decided alone. `waived`: codes of the rejections that later members of that tree cause.
-    """
+    """Capacity held for one item on one candidate. Only `Reservations` changes its state."""
 
     id: str
     item: Item
+    """As it was when it was reserved."""
     candidate: Candidate
     owner: str
     attempt_id: str
     held_until: float
+    """Monotonic seconds."""
     created_at: int
+    """Wall microseconds."""
     profile: str = ""
-    judged: int = 0
+    checked_generation: int = 0
+    """The generation of the state, with this reservation in it, at which every filter accepted it."""
     state: State = State.HELD
     version: int = 0
+    """BINDING and UNCONFIRMED: the version that the write carries. BOUND: the version that it made."""
     newest: Item | None = None
+    """The newest observation of the item since the write was sent."""
     group: str = ""
+    """The UID of the root of the tree that it was reserved with; empty: it was reserved alone."""
     decision_id: str = ""
     waived: tuple[int, ...] = ()
+    """Rejection codes that later members of that tree cause."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,19 +174,26 @@ class Reservations:
         self._flush_events()
         return held
 
-    def hold_some(self, seats: Sequence[MemberAssignment], terms: Terms) -> list[Reservation]:
+    def hold_some(self, assignments: Sequence[MemberAssignment], terms: Terms) -> list[Reservation]:
         """Take room for some members of a tree. It can't be bound before `hold_all` completes it.
 
         None of them may have any. The filters must take each of them now, with those before it in their places.
         """
-        taken = [seat for seat in seats if seat.item.uid in self._by_item]
+        taken = [assignment for assignment in assignments if assignment.item.uid in self._by_item]
         assert not taken, f"{taken[0].item.uid} is reserved already"
         common = terms.held_until, terms.wall, terms.profile
         held = [
             self._hold(
-                Reservation(secrets.token_hex(16), seat.item, seat.candidate, terms.owner, seat.attempt_id, *common)
+                Reservation(
+                    secrets.token_hex(16),
+                    assignment.item,
+                    assignment.candidate,
+                    terms.owner,
+                    assignment.attempt_id,
+                    *common,
+                )
             )
-            for seat in seats
+            for assignment in assignments
         ]
         for reservation in held:
             reservation.group = terms.group
@@ -196,22 +204,22 @@ class Reservations:
         item, candidate = reservation.item, reservation.candidate
         self._by_id[reservation.id] = self._by_item[item.uid] = reservation
         self._state.hold(item, candidate.uid, candidate.name if candidate.by_name else "")
-        reservation.judged = self._state.generation
+        reservation.checked_generation = self._state.generation
         self._hold_until(reservation, reservation.held_until)
         return reservation
 
     def hold_all(
-        self, seats: Sequence[MemberAssignment], terms: Terms, earlier: Sequence[Reservation] = ()
+        self, assignments: Sequence[MemberAssignment], terms: Terms, earlier: Sequence[Reservation] = ()
     ) -> list[Reservation]:
         """Take room for the members of a tree, or for the last of them after `hold_some`; return the whole hold.
 
         Until `commit`, whatever ends one of these reservations ends all of them.
         """
-        held = [*earlier, *self.hold_some(seats, terms)]
+        held = [*earlier, *self.hold_some(assignments, terms)]
         # Each reservation is one generation. If there were no others, the verdicts of the filters still stand.
-        if self._state.generation - held[0].judged < len(held):
+        if self._state.generation - held[0].checked_generation < len(held):
             for reservation in held:
-                reservation.judged = self._state.generation
+                reservation.checked_generation = self._state.generation
         self._by_group.setdefault(terms.group, {}).update((each.id, each) for each in held)
         return held
 

@@ -124,7 +124,7 @@ async def test_a_lease_that_is_lost_ends_it() -> None:
         lease.put(LeaseRecord("other", 15.0, "x", address="o:1"), lease.record.version)
         await harness.clock.run_for(3)
         await rest()
-        assert candidacy._elector.election.standing is LeaderState.LOST
+        assert candidacy._elector.election.state is LeaderState.LOST
         assert not harness.service.reader.replica.leader
 
 

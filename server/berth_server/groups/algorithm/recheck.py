@@ -85,7 +85,7 @@ def still_fit(context: PlacementContext, members: Sequence[tuple[Region, Placed]
     for region, each in members:
         cycle = context.cycle(each.item)
         row = cycle.view.columns.row_of_uid.get(each.candidate)
-        if row is None or row not in context.rows(cycle.view, region) or cycle.judge(row):
+        if row is None or row not in context.rows(cycle.view, region) or cycle.filter_one(row):
             return False
         context.trial.place(each.item, each.candidate)
     return True

@@ -11,9 +11,10 @@ from typing import Final, cast
 
 import numpy as np
 
-from berth_server.framework.contracts import Comparable, IncrementalScore, Prepared
+from berth_server.framework.contracts import Prepared
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.cycle_state import guarded
+from berth_server.framework.fast_paths import Comparable, IncrementalScore
 from berth_server.groups.algorithm.context import PlacementContext, chunks
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS

@@ -57,11 +57,11 @@ class Explainer:
         cycle, kind = self._reader.new_cycle(item, read.profile), self._reader.kind(item)
         now = self._as_of or self._reader.clock.wall()
         plan = dry_run(self._reader, self._reservations, cycle, now=now)
-        standing, brake = (
+        ineligibility, brake = (
             (self._reader.ineligibility(item), self._breaker.reason(item.kind)) if is_known else (None, None)
         )
         blocked = bool(kind.blockers(item, cycle.view))
-        reason, message = reason_of(kind, item, plan, standing, place, brake, blocked=blocked)
+        reason, message = reason_of(kind, item, plan, ineligibility, place, brake, blocked=blocked)
         is_judged = isinstance(plan.result, Fits | Unschedulable)
         answer = ExplainResult(
             reason=reason,
@@ -74,7 +74,7 @@ class Explainer:
             would_fit_if=remedies(self._reader.state, kind, cycle) if isinstance(plan.result, Unschedulable) else (),
             matrix=matrix(cycle, request.matrix_rows) if is_judged and request.matrix_rows else None,
         )
-        if plan.result != Unschedulable() or standing is not None or blocked:
+        if plan.result != Unschedulable() or ineligibility is not None or blocked:
             return answer
         return replace(answer, expected_start=await expected_start(self._reader, cycle, now, queued=is_known))
 

@@ -39,7 +39,7 @@ def reason_of(
     kind: Kind,
     item: Item,
     plan: PlanResult,
-    standing: Ineligibility | None,
+    ineligibility: Ineligibility | None,
     place: QueuePlace | None,
     brake: str | None,
     *,
@@ -47,11 +47,11 @@ def reason_of(
 ) -> tuple[str, str]:
     """Return the word and the sentence.
 
-    `standing`: see `Kind.ineligibility`. `brake`: why the queue is paused; empty: it is not; None: the item is not in
+    `ineligibility`: the kind's. `brake`: why the queue is paused; empty: it is not; None: the item is not in
     the cluster. `blocked`: the item has a caveat that keeps Berth from placing it.
     """
     result = plan.result
-    why = standing if isinstance(standing, Ineligible | Invalid) else result
+    why = ineligibility if isinstance(ineligibility, Ineligible | Invalid) else result
     match why:
         case AlreadyAssigned(candidate=candidate):
             return WaitReason.ASSIGNED.value, f"{item.title} is on {candidate.name or candidate.uid or '(nobody)'}."
@@ -70,8 +70,8 @@ def reason_of(
     fits = f"{item.title} fits on {result.candidate.name}"
     if blocked:
         return IneligibleReason.NOT_JUDGED.value, f"{fits} as far as it is judged, and is not placed for what is not."
-    if isinstance(standing, Member):
-        return WaitReason.MEMBER_OF_GROUP.value, f"{fits}, and waits to be placed with its group {standing.group}."
+    if isinstance(ineligibility, Member):
+        return WaitReason.MEMBER_OF_GROUP.value, f"{fits}, and waits to be placed with its group {ineligibility.group}."
     if brake:
         return WaitReason.BRAKE.value, f"{fits}, but nothing is placed at present: {brake}."
     return _in_turn(fits, place)

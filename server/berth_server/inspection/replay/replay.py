@@ -114,18 +114,18 @@ def _decide_item(service: PlacementService, decision: Decision) -> Result:
 
 
 async def _decide_group(service: PlacementService, root: Group, profile: str) -> Result:
-    whole = Trees(service.reader).assembled(root)
-    if not isinstance(whole, ReadyTree):
-        return _refused(whole.message)
+    ready = Trees(service.reader).assembled(root)
+    if not isinstance(ready, ReadyTree):
+        return _refused(ready.message)
     context = Trees(service.reader).context(profile)
-    return decision_results.of_group(service.state, await evaluate(context, whole.tree, Rejections(service.kinds)))
+    return decision_results.of_group(service.state, await evaluate(context, ready.tree, Rejections(service.kinds)))
 
 
 def _rejected(service: PlacementService, placement: Placement, profile: str) -> Result | None:
     item = service.state.items[placement.uid]
     cycle = service.reader.engine(profile, item.kind).cycle(item, service.state.view(item))
     row = cycle.view.columns.row_of_uid[placement.candidate_uid]
-    if code := cycle.judge(row):
+    if code := cycle.filter_one(row):
         return _refused(f"{item.name} does not fit on {placement.candidate}: {rejection_at(cycle, row, code).reason}")
     return None
 

@@ -124,48 +124,48 @@ class Placer:
 
     async def _tree(self, step: Step, subject: Group | IncompleteTree | InlineGroup) -> StepResult:
         if isinstance(subject, InlineGroup):
-            whole, state = await self._trees.drafted(subject, self._read)
+            ready, state = await self._trees.drafted(subject, self._read)
         else:
-            whole, state = await self._trees.assembled_in_steps(subject, self._pause), self._fork
-        if not isinstance(whole, ReadyTree):
+            ready, state = await self._trees.assembled_in_steps(subject, self._pause), self._fork
+        if not isinstance(ready, ReadyTree):
             title = subject.title if isinstance(subject, Group) else "Group"
-            return self._with_plan(StepResult(step, title), self._planner.not_evaluated(whole))
-        result = StepResult(step, whole.objects[whole.tree.uid].title)
-        if step.copies and any(self._fork.groups.get(uid) is not None for uid in whole.objects):
+            return self._with_plan(StepResult(step, title), self._planner.not_evaluated(ready))
+        result = StepResult(step, ready.objects[ready.tree.uid].title)
+        if step.copies and any(self._fork.groups.get(uid) is not None for uid in ready.objects):
             raise invalid_field(f"{step.field}.count", f"{result.title} exists: give its copies another name")
-        return await self._trees_of(result, whole, state)
+        return await self._trees_of(result, ready, state)
 
-    async def _trees_of(self, result: StepResult, whole: ReadyTree, state: ClusterState) -> StepResult:
+    async def _trees_of(self, result: StepResult, ready: ReadyTree, state: ClusterState) -> StepResult:
         fork, step = self._fork, result.step
         placed, placements, outcome, limit = 0, Counter[str](), None, ""
         while (step.fill or placed < step.requested) and not (limit := self._limit()):
             context = PlacementContext(fork, self._engines, self._reader.kinds, Trial(fork), self._pause_within_limits)
             try:
                 if outcome is None and isinstance(step.what, InlineGroup):
-                    await check_size(context, whole.tree, step.field)
-                outcome = await evaluate(context, whole.tree, self._planner.explain)
+                    await check_size(context, ready.tree, step.field)
+                outcome = await evaluate(context, ready.tree, self._planner.explain)
             except _LimitReachedError as error:
                 limit = str(error)
                 break
             placed += self._planner.briefly(outcome).outcome.is_success
             if not outcome.placed:
                 break
-            await self._keep(whole, outcome, as_copy=step.copies)
+            await self._keep(ready, outcome, as_copy=step.copies)
             placements.update(fork.candidates[each.candidate].name for each in outcome.placed)
-        pending = [item for leaf in leaves(whole.tree) for item in leaf.pending]
+        pending = [item for leaf in leaves(ready.tree) for item in leaf.pending]
         result = replace(result, placed=placed, placements=placements, pools=sorted({item.pool for item in pending}))
         if outcome is not None:
             # An answer lists a bounded number of members and domains, however many trees the steps name.
             in_full = self._described < MAX_MEMBERS and self._domains < MAX_DOMAINS
             self._domains += _domains_in(outcome)
-            self._described += sum(state.groups.size(group) for group in whole.objects.values())
-            plan = self._planner.evaluated(whole, outcome, state) if in_full else self._planner.briefly(outcome)
+            self._described += sum(state.groups.size(group) for group in ready.objects.values())
+            plan = self._planner.evaluated(ready, outcome, state) if in_full else self._planner.briefly(outcome)
             result = self._with_plan(result, plan)
         return replace(result, reason=LIMIT_REACHED, message=limit) if limit else result
 
-    async def _keep(self, whole: ReadyTree, outcome: Outcome, *, as_copy: bool) -> None:
+    async def _keep(self, ready: ReadyTree, outcome: Outcome, *, as_copy: bool) -> None:
         """Write a decision into the fork. Later steps can join a tree that is no copy."""
-        for group in () if as_copy else whole.objects.values():
+        for group in () if as_copy else ready.objects.values():
             self._fork.put_group(group)
         async for each in self._pause.each(outcome.placed):
             if as_copy:

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import ClassVar
 
 from berth_server.framework.eligibility import Ineligibility, Settled
-from berth_server.framework.kind import Messages, Seen, Share
+from berth_server.framework.kind import Kind, Messages, Seen, Share
 from berth_server.framework.profile import Factory
 from berth_server.kinds.pod import eligibility, hypothetical, writes
 from berth_server.kinds.pod.candidate import candidate_of
@@ -26,8 +26,8 @@ from berth_server.objects.writes import StatusPatch, Write
 from berth_server.state.view import View
 
 
-class PodKind:
-    """Implements `framework.kind.Kind`."""
+class PodKind(Kind):
+    """Pods on Nodes. A binding is final: Kubernetes itself deletes the Pods of a Node that is gone."""
 
     NAME: ClassVar[str] = POD
     MESSAGES: ClassVar[Messages] = MESSAGES
@@ -57,10 +57,6 @@ class PodKind:
         """See Kind."""
         return eligibility.settled(item)
 
-    def delayed(self, item: Item, *, wall: int, monotonic: float) -> Settled | None:  # noqa: ARG002 -- see Kind
-        """See Kind. A Pod has no delay of its own."""
-        return None
-
     def is_queued(self, item: Item) -> bool:
         """See Kind."""
         return eligibility.is_queued(item, self._claims)
@@ -81,10 +77,6 @@ class PodKind:
         """See Kind."""
         found = needs_of(item).fault
         return None if found is None else (found.reason, found.message)
-
-    def unevaluable(self, item: Item) -> tuple[str, str] | None:
-        """See Kind."""
-        return self.fault(item)
 
     def nominated(self, item: Item) -> str:
         """See Kind. As under kube-scheduler, the Node in status.nominatedNodeName comes before all scores."""
@@ -109,10 +101,6 @@ class PodKind:
         """See Kind."""
         return blockers(item, view)
 
-    def uncompiled(self, item: Item) -> int:  # noqa: ARG002 -- see Kind
-        """See Kind. A Pod with a term that can't be understood has a fault, and an API server takes no such Pod."""
-        return 0
-
     def is_unclaimed(self, item: Item) -> bool:
         """See Kind. A kubelet claims a Pod by bringing it on from Pending."""
         return item.assigned and item.phase in ("", "Pending")
@@ -128,9 +116,6 @@ class PodKind:
     def end(self, reason: str, message: str) -> StatusPatch:
         """See Kind."""
         return writes.end(reason, message)
-
-    def unassigned(self, reason: str, message: str) -> None:
-        """See Kind. A binding is for good; Kubernetes itself deletes the Pods of a Node that is gone."""
 
     def invalidate(self, sent: int) -> StatusPatch:
         """See Kind."""

@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import ClassVar
 
 from berth_server.framework.eligibility import Ineligibility, IneligibleReason, Settled
-from berth_server.framework.kind import Messages, Seen, Share
+from berth_server.framework.kind import Kind, Messages, Seen
 from berth_server.framework.profile import Factory
 from berth_server.kinds.run import eligibility, writes
 from berth_server.kinds.run.candidate import candidate_of
@@ -23,11 +23,10 @@ from berth_server.objects.quantity import amount, whole_units
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.resources import Node, Pod, Resource
 from berth_server.objects.writes import StatusPatch, Write
-from berth_server.state.view import View
 
 
-class RunKind:
-    """Implements `framework.kind.Kind`."""
+class RunKind(Kind):
+    """Runs on Runtime Pods."""
 
     NAME: ClassVar[str] = RUN
     MESSAGES: ClassVar[Messages] = MESSAGES
@@ -72,14 +71,6 @@ class RunKind:
         """See Kind."""
         return eligibility.is_queued(item)
 
-    def is_ours(self, item: Item) -> bool:  # noqa: ARG002 -- as the Protocol has it
-        """See Kind. Nobody else places Runs while this server does."""
-        return True
-
-    def is_gated(self, item: Item) -> bool:  # noqa: ARG002 -- as the Protocol has it
-        """See Kind. A Run has no gates."""
-        return False
-
     def concerns(self, item: Item) -> object:
         """See Kind."""
         return item.labels, item.group, item.attempt, item.status
@@ -96,24 +87,10 @@ class RunKind:
             return IneligibleReason.NO_RUNTIME.value, "spec.runtime is empty"
         return fault
 
-    def nominated(self, item: Item) -> str:  # noqa: ARG002 -- as the Protocol has it
-        """See Kind. Nobody makes room for a Run."""
-        return ""
-
     def is_independent(self, item: Item) -> bool:
         """See Kind. A later Run can end its right to seed an affinity, or join it where anti-affinity is one-way."""
         spec = parsed(item)
         return not (spec.required_affinity or spec.required_anti)
-
-    def shares(self, item: Item) -> Sequence[Share]:
-        """See Kind. All that it asks for counts."""
-        return [Share(resource, resource, amount) for resource, amount in item.requests]
-
-    def caveats(self, item: Item, view: View) -> Sequence[str]:  # noqa: ARG002 -- as the Protocol has it
-        """See Kind. Berth evaluates every constraint of a Run."""
-        return ()
-
-    blockers = caveats
 
     def uncompiled(self, item: Item) -> int:
         """See Kind."""

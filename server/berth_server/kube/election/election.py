@@ -68,7 +68,7 @@ class Election:
         self.identity = identity
         self.timing = timing or Timing()
         self.candidate = candidate
-        self.standing = LeaderState.WAITING
+        self.state = LeaderState.WAITING
         self.record: LeaseRecord | None = None
         """The newest Lease that was seen. It stays when the Lease is deleted, whose holder may not know yet."""
         self.absent = True
@@ -90,21 +90,21 @@ class Election:
         self.absent = record is None
         if record is not None and record != self.record:
             self.record, self._seen_at = record, now
-        if record is None or self.standing is LeaderState.LOST:
+        if record is None or self.state is LeaderState.LOST:
             return
         if record.holder != self.identity:
-            if self.standing is LeaderState.LEADING:
-                self.standing = LeaderState.LOST
+            if self.state is LeaderState.LEADING:
+                self.state = LeaderState.LOST
             return
         # A renewal whose answer was lost did land. It counts from when it was sent.
         self._renewed_at = max(self._renewed_at, self._sent.get(record.renewed, self._renewed_at))
-        if self.standing is LeaderState.WAITING and now < self._gives_up_at:
-            self.standing = LeaderState.LEADING
+        if self.state is LeaderState.WAITING and now < self._gives_up_at:
+            self.state = LeaderState.LEADING
 
     def passes(self, now: float) -> None:
         """Time goes on: a leader that could not renew in time leads no more."""
-        if self.standing is LeaderState.LEADING and now >= self._gives_up_at:
-            self.standing = LeaderState.LOST
+        if self.state is LeaderState.LEADING and now >= self._gives_up_at:
+            self.state = LeaderState.LOST
 
     # --- what follows ---------------------------------------------------------------------------------------------
 
@@ -112,11 +112,11 @@ class Election:
         """Return the Lease that is to be written now, at the version that was seen; None: it is for others to write."""
         mine = LeaseRecord(self.identity, self.timing.lease, stamp, stamp, 0, address)
         known = self.record
-        if self.standing is LeaderState.LOST or not self.candidate:
+        if self.state is LeaderState.LOST or not self.candidate:
             return None
         if known is None:
             return mine
-        if self.standing is LeaderState.LEADING:
+        if self.state is LeaderState.LEADING:
             return replace(mine, acquired=known.acquired, transitions=known.transitions)
         if not self._is_free(known, now):
             return None
@@ -125,7 +125,7 @@ class Election:
 
     def may_write(self, now: float) -> bool:
         """Whether a write that is sent now is over before anybody else can lead."""
-        if self.standing is not LeaderState.LEADING:
+        if self.state is not LeaderState.LEADING:
             return False
         return now + self.timing.write <= self._renewed_at + self.timing.lease - self.timing.margin
 
@@ -139,7 +139,7 @@ class Election:
     def wait(self, now: float) -> float:
         """Return the seconds until the next look or renewal, if all goes well."""
         timing = self.timing
-        if self.standing is LeaderState.LEADING:
+        if self.state is LeaderState.LEADING:
             return max(0.0, min(self._renewed_at + timing.retry, self._gives_up_at) - now)
         known = self.record
         if known is None or self._is_free(known, now):
@@ -148,7 +148,7 @@ class Election:
 
     def left(self, now: float) -> float:
         """Return how many seconds a request may take now: to the moment at which a leader gives up, at most."""
-        if self.standing is LeaderState.LEADING:
+        if self.state is LeaderState.LEADING:
             return max(0.0, min(self.timing.request, self._gives_up_at - now))
         return self.timing.request
 

@@ -70,7 +70,7 @@ class Elector:
             election.passes(self._clock.monotonic())
             self._tell()
             self.changed()
-            if election.standing is LeaderState.LOST:
+            if election.state is LeaderState.LOST:
                 return
             await self._sleep(pause)
 
@@ -91,13 +91,13 @@ class Elector:
             except KubeError as error:
                 self._log.warning("the lease can't be released: it runs out", lease=str(self._lease), reason=str(error))
                 break
-        election.standing = LeaderState.LOST
+        election.state = LeaderState.LOST
 
     async def _step(self) -> float:
         """Look or propose, whatever is next; return the seconds until the next step."""
         election = self.election
         try:
-            if election.standing is LeaderState.WAITING or not self._looked:
+            if election.state is LeaderState.WAITING or not self._looked:
                 election.sees(await self._in_time(self._lease.read), self._clock.monotonic())
                 self._looked = True
             election.passes(self._clock.monotonic())
@@ -154,7 +154,7 @@ class Elector:
     def _tell(self) -> None:
         leader = self.election.leader(self._clock.monotonic())
         holder = "" if leader is None else leader.holder
-        if holder and holder != self._waits_for and self.election.standing is LeaderState.WAITING:
+        if holder and holder != self._waits_for and self.election.state is LeaderState.WAITING:
             self._log.info("another replica leads", lease=str(self._lease), holder=holder)
         self._waits_for = holder
 

@@ -142,7 +142,7 @@ class Binder:
         why = reader.member_ineligibility(item) if reservation.group else reader.ineligibility(item)
         if why is not None:
             return End.ITEM_CHANGED, not_eligible(item, why)
-        if reservation.judged == reader.state.generation:
+        if reservation.checked_generation == reader.state.generation:
             # Nothing has changed since the filters accepted it.
             return None
         cycle = reader.new_cycle(item, reservation.profile)
@@ -151,7 +151,7 @@ class Binder:
             now = reader.state.candidate_named(item.pool, candidate.name)
             uid = now.uid if now is not None and now.uid != candidate.uid else ""
             return End.CANDIDATE_GONE, stale_target(item, candidate.ref, uid, reader.kind(item))
-        if code := cycle.judge(row, reservation.waived):
+        if code := cycle.filter_one(row, reservation.waived):
             self._telemetry.metrics.reservation_conflicts["bind"].inc()
             return End.REJECTED, conflict(item, candidate.name, rejection_at(cycle, row, code))
         return None

@@ -77,7 +77,7 @@ class GroupBinder:
             await asyncio.wait([each.task for each in self._bindings])
 
     def _begin(self, root: Group, held: Sequence[Reservation]) -> _Binding:
-        if held[0].judged == self._reader.state.generation:
+        if held[0].checked_generation == self._reader.state.generation:
             # Nothing has changed since the decision. By the task's first step something may have, and a check costs.
             self._commit(root)
             binding = _Binding(held[0], asyncio.create_task(self._all(held), name=f"bind {root.title}"))

@@ -54,7 +54,7 @@ class Update(Struct, frozen=True):
 
     before: Item | None
     after: Item | None
-    facts: tuple[StateEvent, ...]
+    events: tuple[StateEvent, ...]
     group: str = ""
 
 
@@ -357,7 +357,7 @@ class Ingest:
         update = Update(before, after, tuple(self.state.take_events()), group)
         self._publishing = True
         try:
-            while update.before or update.after or update.facts or update.group:
+            while update.before or update.after or update.events or update.group:
                 for subscriber in self._subscribers:
                     subscriber(update)
                 update = Update(None, None, tuple(self.state.take_events()))

@@ -82,7 +82,7 @@ class Reserver:
         `diagnosis`: of the cycle that chose the row; None if the caller named it.
         """
         item, clock = cycle.item, self._reader.clock
-        if code := cycle.judge(row):
+        if code := cycle.filter_one(row):
             self._telemetry.metrics.reservation_conflicts["reserve"].inc()
             error = conflict(item, cycle.view.columns.names[row], rejection_at(cycle, row, code))
             return CycleResult(CycleStatus.CONFLICT, error)
@@ -115,7 +115,7 @@ class Reserver:
         if held.state is not State.HELD:
             raise _in_progress(held)
         row = row_of(cycle, request.candidate, self._reader.kind(item))
-        code = cycle.judge(row)
+        code = cycle.filter_one(row)
         if code:
             self._reservations.drop(held, End.REJECTED)
             self._telemetry.metrics.reservation_conflicts["reserve"].inc()

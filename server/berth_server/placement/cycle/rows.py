@@ -11,7 +11,7 @@ def chosen(kind: Kind, cycle: Cycle, best: int) -> int:
     """Return the row that is taken, `best` being that of the best scores: another one if room was made there."""
     name = kind.nominated(cycle.item)
     row = cycle.view.columns.row_of_name.get(name, -1) if name else -1
-    return row if row >= 0 and not cycle.judge(row) else best
+    return row if row >= 0 and not cycle.filter_one(row) else best
 
 
 def candidate_at(cycle: Cycle, row: int) -> CandidateRef:

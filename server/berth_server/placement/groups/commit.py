@@ -32,7 +32,7 @@ class GroupDecision:
     """An evaluated tree. `generation` of the state and `began` (wall, monotonic) are of the evaluation's start."""
 
     request: ReserveGroupRequest
-    whole: ReadyTree
+    ready: ReadyTree
     outcome: Outcome
     generation: int
     began: tuple[int, float]
@@ -51,9 +51,9 @@ class GroupCommitter:
 
     def record(self, decision: GroupDecision) -> str:
         """Add a decision to the history, and return its id."""
-        request, whole = decision.request, decision.whole
+        request, ready = decision.request, decision.ready
         basis = Basis.INTERLEAVED if self._reader.state.journal.changed_since(decision.generation) else Basis.SNAPSHOT
-        root, result = whole.objects[whole.tree.uid], decision_results.of_group(self._reader.state, decision.outcome)
+        root, result = ready.objects[ready.tree.uid], decision_results.of_group(self._reader.state, decision.outcome)
         profile = request.read.profile or next(iter(self._reader.engines))
         return self._decisions.record(root, result, request.owner, profile, basis, decision.began)
 
@@ -87,11 +87,11 @@ class GroupCommitter:
         return None
 
     async def _take(self, decision: GroupDecision, held: list[Reservation]) -> bool:
-        whole, outcome, request = decision.whole, decision.outcome, decision.request
+        ready, outcome, request = decision.ready, decision.outcome, decision.request
         state = self._reader.state
         pause, profile = ShortSteps(self._reader.clock), request.read.profile
         terms = Terms(
-            whole.tree.uid,
+            ready.tree.uid,
             request.owner,
             self._reader.clock.monotonic() + request.hold,
             self._reader.clock.wall(),
@@ -106,15 +106,15 @@ class GroupCommitter:
         for some in first:
             if moved() and not self._fit(some, profile):
                 return False
-            held += self._reservations.hold_some(self._seats(some, request.attempt_id), terms)
+            held += self._reservations.hold_some(self._assignments(some, request.attempt_id), terms)
             await pause()
         if moved() and not (
             all(self._reservations.get(each.id) for each in held)
-            and tree_holds(state, whole.objects, outcome)
+            and tree_holds(state, ready.objects, outcome)
             and self._fit(last, profile)
         ):
             return False
-        held[:] = self._reservations.hold_all(self._seats(last, request.attempt_id), terms, held)
+        held[:] = self._reservations.hold_all(self._assignments(last, request.attempt_id), terms, held)
         return True
 
     def _fit(self, members: Sequence[_Member], profile: str) -> bool:
@@ -129,14 +129,14 @@ class GroupCommitter:
         except PluginError:
             return False  # the next evaluation reports it
 
-    def _seats(self, members: Sequence[_Member], attempt_id: str) -> list[MemberAssignment]:
+    def _assignments(self, members: Sequence[_Member], attempt_id: str) -> list[MemberAssignment]:
         attempt = self._attempts.of(attempt_id)
-        seats = []
+        assignments = []
         for _, each in members:
             part_id = "" if attempt is None else self._attempts.part(attempt, each.item.uid).id
-            seats.append(
+            assignments.append(
                 MemberAssignment(
                     self._reader.state.items[each.item.uid], self._reader.state.candidates[each.candidate], part_id
                 )
             )
-        return seats
+        return assignments

@@ -51,12 +51,12 @@ def verdict_of(outcome: Outcome) -> tuple[GroupOutcome, str]:
 class GroupDescriber:
     """For one answer, in the step in which the evaluation ended."""
 
-    def __init__(self, reader: Reader, whole: ReadyTree, state: ClusterState) -> None:
+    def __init__(self, reader: Reader, ready: ReadyTree, state: ClusterState) -> None:
         """`state`: what the tree was assembled from."""
         self._state = state
         self._misses = NearestMisses(reader.kinds)
         self._reader = reader
-        self._whole = whole
+        self._ready = ready
         self._listed = 0
 
     def describe(self, outcome: Outcome) -> GroupResult:
@@ -65,7 +65,7 @@ class GroupDescriber:
 
     def _group(self, tree: Tree, outcome: Outcome | None) -> GroupResult:
         """Describe one group; None: the evaluation did not come to it."""
-        group, below = self._whole.objects[tree.uid], list(leaves(tree))
+        group, below = self._ready.objects[tree.uid], list(leaves(tree))
         counts = Counts(
             minimum=tree.minimum,
             scheduled=sum(len(leaf.seats) for leaf in below),
@@ -105,7 +105,7 @@ class GroupDescriber:
         """Describe the members: those that are somewhere, then the others as they are tried."""
         group = self._state.groups.get(leaf.uid)
         here = [] if group is None else self._state.groups.members(group)
-        aside = {item.uid: item for item in self._whole.aside}
+        aside = {item.uid: item for item in self._ready.aside}
         # Whoever got a place while this was worked out is told where it would have gone.
         pending = {item.uid for item in leaf.pending}
         found = [each for uid in here if uid not in pending and (each := self._scheduled(uid)) is not None]

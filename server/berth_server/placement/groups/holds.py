@@ -46,15 +46,15 @@ class GroupHolds:
 
         Raises PlacementError RESERVED_BY_OTHER, or BIND_IN_PROGRESS while members wait for their turn to be bound.
         """
-        whole = self._reservations.of_group(root.uid)
-        some = whole or filter(None, map(self._reservations.of_item, members_below(self._reader.state, root)))
+        hold = self._reservations.of_group(root.uid)
+        some = hold or filter(None, map(self._reservations.of_item, members_below(self._reader.state, root)))
         first = next((each for each in some if each.state is State.HELD), None)
         if first is not None and owner not in (None, first.owner):
             raise reserved_by_other(root)
-        if first is not None and not whole:
+        if first is not None and not hold:
             message = f"{root.title} is being bound: call BindGroup to wait for the result."
             raise PlacementError(Reason.BIND_IN_PROGRESS, message, metadata=about(root))
-        return whole
+        return hold
 
     async def release(self, request: ReleaseGroupRequest) -> int:
         """See ports.Service."""
@@ -68,7 +68,7 @@ class GroupHolds:
 
         Raises PlacementError RESERVATION_CONFLICT, counted under `stage`; then the whole hold is given back.
         """
-        if held[0].judged == self._reader.state.generation:
+        if held[0].checked_generation == self._reader.state.generation:
             return
         pause = ShortSteps(self._reader.clock)
         try:
@@ -91,29 +91,29 @@ class GroupHolds:
         row = cycle.view.columns.row_of_uid.get(held.candidate.uid)
         if row is None:
             raise _OutdatedError(f"{held.candidate.name} is gone")
-        if code := cycle.judge(row, held.waived):
+        if code := cycle.filter_one(row, held.waived):
             reason = rejection_at(cycle, row, code).reason
             raise _OutdatedError(f"{item.title} no longer fits on {held.candidate.name} ({reason})")
 
-    def _check_tree(self, whole: ReadyTree | IncompleteTree | InvalidTree, held: Sequence[Reservation]) -> None:
+    def _check_tree(self, ready: ReadyTree | IncompleteTree | InvalidTree, held: Sequence[Reservation]) -> None:
         if not self._is_whole(held[0]):
             raise _OutdatedError("it ended while it was checked")
-        if not isinstance(whole, ReadyTree):
-            raise _OutdatedError(whole.message)
+        if not isinstance(ready, ReadyTree):
+            raise _OutdatedError(ready.message)
         context = self._trees.context(held[0].profile)
         names = {each.item.group or "" for each in held}
-        if self._check_groups(context, whole, whole.tree, names) < len(names):
+        if self._check_groups(context, ready, ready.tree, names) < len(names):
             raise _OutdatedError("one of its PodGroups is gone")
 
-    def _check_groups(self, context: PlacementContext, whole: ReadyTree, tree: Tree, names: AbstractSet[str]) -> int:
+    def _check_groups(self, context: PlacementContext, ready: ReadyTree, tree: Tree, names: AbstractSet[str]) -> int:
         """Check minimum and domain of these PodGroups and their ancestors; return how many of them are in `tree`."""
         if isinstance(tree, Leaf):
             found = int(tree.name in names)
         else:
-            found = sum(self._check_groups(context, whole, child, names) for child in tree.children)
+            found = sum(self._check_groups(context, ready, child, names) for child in tree.children)
         if not found:
             return 0
-        group = whole.objects[tree.uid]
+        group = ready.objects[tree.uid]
         if not headcount(self._reader.state, group, with_succeeded=False).enough_soon:
             raise _OutdatedError(f"{group.title} would stay below its minimum of {group.minimum}")
         try:

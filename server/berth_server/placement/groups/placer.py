@@ -80,10 +80,10 @@ class GroupPlacer:
     async def would_fit(self, root: Group) -> bool:
         """Whether an attempt on the tree would reserve capacity now. Changes nothing."""
         pause = ShortSteps(self._reader.clock)
-        whole = await self._trees.assembled_in_steps(root, pause)
-        if not isinstance(whole, ReadyTree) or self._foreign_member(whole):
+        ready = await self._trees.assembled_in_steps(root, pause)
+        if not isinstance(ready, ReadyTree) or self._foreign_member(ready):
             return False
-        outcome = await evaluate(self._trees.context("", pause), whole.tree)
+        outcome = await evaluate(self._trees.context("", pause), ready.tree)
         return outcome.fits and not await self._blocked(outcome, pause)
 
     async def _cycle(self, found: Group | IncompleteTree, request: ReserveGroupRequest) -> _Result:
@@ -97,21 +97,21 @@ class GroupPlacer:
             return renewed
 
         # 2. Assemble the tree. Stop if it is incomplete or invalid, or if another scheduler owns a member.
-        whole = await self._trees.assembled_in_steps(found, pause)
-        if not isinstance(whole, ReadyTree):
-            plan = self._planner.not_evaluated(whole)
+        ready = await self._trees.assembled_in_steps(found, pause)
+        if not isinstance(ready, ReadyTree):
+            plan = self._planner.not_evaluated(ready)
             return CycleResult(CycleStatus.HELD, ReserveGroupResult(plan), (plan.reason,), plan.message)
-        if error := self._foreign_member(whole):
+        if error := self._foreign_member(ready):
             return CycleResult(CycleStatus.HELD, error, (error.metadata["why"],), error.message)
 
         # 3. Filter and Score the members, on a trial.
         rejections = Rejections(reader.kinds, self._planner.explain if request.explained else None)
-        outcome = await evaluate(self._trees.context(request.read.profile, pause), whole.tree, rejections)
+        outcome = await evaluate(self._trees.context(request.read.profile, pause), ready.tree, rejections)
         if blocked := await self._blocked(outcome, pause):
-            return self._not_judged(whole, blocked)
+            return self._not_judged(ready, blocked)
         self._attempts.of(request.attempt_id)
-        plan = self._planner.evaluated(whole, outcome) if request.explained else self._planner.briefly(outcome)
-        decision = GroupDecision(request, whole, outcome, generation, began)
+        plan = self._planner.evaluated(ready, outcome) if request.explained else self._planner.briefly(outcome)
+        decision = GroupDecision(request, ready, outcome, generation, began)
 
         # 4. Without a placement, the tree waits.
         if not outcome.fits:
@@ -120,10 +120,10 @@ class GroupPlacer:
         # 5. Reserve all placed members, or none if the cluster changed meanwhile.
         held = await self._commit(decision, pause)
         if held is None:
-            return CycleResult(CycleStatus.CONFLICT, ReserveGroupResult(plan), size=_size(whole))
-        self._decided(whole, outcome)
+            return CycleResult(CycleStatus.CONFLICT, ReserveGroupResult(plan), size=_size(ready))
+        self._decided(ready, outcome)
         answer = self._held_by(plan, held, request)
-        return CycleResult(CycleStatus.RESERVED, answer, decision_id=held[0].decision_id, size=_size(whole))
+        return CycleResult(CycleStatus.RESERVED, answer, decision_id=held[0].decision_id, size=_size(ready))
 
     async def _commit(self, decision: GroupDecision, pause: Pause) -> list[Reservation] | None:
         """Reserve as `GroupCommitter.commit` does, and note what the checks before the binds must let pass."""
@@ -167,9 +167,9 @@ class GroupPlacer:
         plan = PlanGroupResult(self._reader.snapshot_of_all(), GroupOutcome.FITS, message=f"{root.title} is reserved")
         return CycleResult(CycleStatus.NOTHING, replace(self._held_by(plan, held, request), renewed=True))
 
-    def _foreign_member(self, whole: ReadyTree) -> PlacementError | None:
+    def _foreign_member(self, ready: ReadyTree) -> PlacementError | None:
         """Return NOT_ELIGIBLE if a waiting member belongs to another scheduler, because its bind would be refused."""
-        for item in (item for leaf in leaves(whole.tree) for item in leaf.pending):
+        for item in (item for leaf in leaves(ready.tree) for item in leaf.pending):
             if not self._reader.kind(item).is_ours(item) and (why := self._reader.member_ineligibility(item)):
                 return not_eligible(item, why)
         return None
@@ -186,25 +186,25 @@ class GroupPlacer:
                     return f"{item.title} is not judged: {', '.join(blockers)}"
         return ""
 
-    def _not_judged(self, whole: ReadyTree, message: str) -> _Result:
-        self._decided(whole, Outcome(whole.tree, Verdict.UNSCHEDULABLE, message=message))
+    def _not_judged(self, ready: ReadyTree, message: str) -> _Result:
+        self._decided(ready, Outcome(ready.tree, Verdict.UNSCHEDULABLE, message=message))
         why = IneligibleReason.NOT_JUDGED.value
         error = PlacementError(Reason.NOT_ELIGIBLE, f"{message}. Its group is not placed.", metadata={"why": why})
-        return CycleResult(CycleStatus.NOT_JUDGED, error, (why,), message, size=_size(whole))
+        return CycleResult(CycleStatus.NOT_JUDGED, error, (why,), message, size=_size(ready))
 
     def _failed(self, decision: GroupDecision, plan: PlanGroupResult, rejections: Rejections) -> _Result:
-        whole, outcome, decision_id = decision.whole, decision.outcome, ""
+        ready, outcome, decision_id = decision.ready, decision.outcome, ""
         if plan.outcome is not GroupOutcome.SCHEDULED:
-            self._decided(whole, outcome)
+            self._decided(ready, outcome)
             decision_id = self._committer.record(decision)
         status, reasons, message = CycleStatus.SELECTION_ERROR, tuple[str, ...](), outcome.message
         if outcome.verdict is Verdict.UNSCHEDULABLE:
-            status, reasons, message = CycleStatus.UNSCHEDULABLE, rejections.reasons(whole), rejections.told(message)
+            status, reasons, message = CycleStatus.UNSCHEDULABLE, rejections.reasons(ready), rejections.told(message)
         elif outcome.verdict is Verdict.UNRESOLVABLE:
             # Only a change of the members can help, and every such change activates the key.
             status, reasons = CycleStatus.HELD, (GroupOutcome.UNRESOLVABLE.value,)
         return CycleResult(
-            status, ReserveGroupResult(plan), reasons, message, decision_id=decision_id, size=_size(whole)
+            status, ReserveGroupResult(plan), reasons, message, decision_id=decision_id, size=_size(ready)
         )
 
     def _held_by(
@@ -214,8 +214,8 @@ class GroupPlacer:
         return ReserveGroupResult(plan, len(held), [reservation_info(self._reader.clock, each) for each in listed])
 
 
-def _size(whole: ReadyTree) -> int:
-    return sum(len(leaf.pending) for leaf in leaves(whole.tree))
+def _size(ready: ReadyTree) -> int:
+    return sum(len(leaf.pending) for leaf in leaves(ready.tree))
 
 
 def _kept_changing(found: Group | IncompleteTree, size: int) -> _Result:

@@ -35,20 +35,20 @@ class GroupPlanner:
         read = request.read
         self._reader.engines_of(read.profile)
         if isinstance(request.what, InlineGroup):
-            whole, state = await self._trees.drafted(request.what, read)
+            ready, state = await self._trees.drafted(request.what, read)
         else:
             found = await self._trees.find(request.what, read)
-            whole, state = (
+            ready, state = (
                 await self._trees.assembled_in_steps(found, ShortSteps(self._reader.clock)),
                 self._reader.state,
             )
-        if not isinstance(whole, ReadyTree):
-            return self.not_evaluated(whole)
+        if not isinstance(ready, ReadyTree):
+            return self.not_evaluated(ready)
         context = self._trees.context(read.profile, ShortSteps(self._reader.clock))
         if isinstance(request.what, InlineGroup):
-            await check_size(context, whole.tree, "inline_group")
-        outcome = await evaluate(context, whole.tree, self.explain)
-        return self.evaluated(whole, outcome, state)
+            await check_size(context, ready.tree, "inline_group")
+        outcome = await evaluate(context, ready.tree, self.explain)
+        return self.evaluated(ready, outcome, state)
 
     def not_evaluated(self, why: IncompleteTree | InvalidTree) -> PlanGroupResult:
         """Answer for a tree that is none yet, or never will be as it is."""
@@ -58,10 +58,10 @@ class GroupPlanner:
             return PlanGroupResult(snapshot, outcome, outcome.value, why.message)
         return PlanGroupResult(snapshot, GroupOutcome.HELD, why.why.value, why.message)
 
-    def evaluated(self, whole: ReadyTree, outcome: Outcome, state: ClusterState | None = None) -> PlanGroupResult:
+    def evaluated(self, ready: ReadyTree, outcome: Outcome, state: ClusterState | None = None) -> PlanGroupResult:
         """Describe what was decided with `explain`, in the step in which that ended. `state`: of an inline group."""
-        root = GroupDescriber(self._reader, whole, state or self._reader.state).describe(outcome)
-        pools = sorted({item.pool for leaf in leaves(whole.tree) for item in leaf.pending})
+        root = GroupDescriber(self._reader, ready, state or self._reader.state).describe(outcome)
+        pools = sorted({item.pool for leaf in leaves(ready.tree) for item in leaf.pending})
         return replace(self.briefly(outcome), root=root, pools=pools)
 
     def briefly(self, outcome: Outcome) -> PlanGroupResult:

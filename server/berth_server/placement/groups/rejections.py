@@ -47,10 +47,10 @@ class Rejections:
             self._first = summarize(cycle, np.bincount(codes).tolist(), self._kinds.of(cycle.item)).message
         return None if self._explain is None else self._explain(cycle, rows, codes, first)
 
-    def reasons(self, whole: ReadyTree) -> tuple[str, ...]:
+    def reasons(self, ready: ReadyTree) -> tuple[str, ...]:
         """Return all reasons, the empty pool among them if that is one."""
         found = list(self._reasons)
-        if any(group.key for group in whole.objects.values()):
+        if any(group.key for group in ready.objects.values()):
             found.append(TOPOLOGY)
         return tuple(found) or tuple(sorted({kind.MESSAGES.none for kind in self._kinds}))
 

@@ -87,8 +87,8 @@ class EventHandlers:
                 self._reservations.drop_group(change.group, End.ITEM_GONE)
             for item in self._groups.group_changed(change.group):
                 self._enqueue(item)
-        for fact in change.facts if len(change.facts) < MANY_EVENTS else _merged(change.facts):
-            self._happened(fact)
+        for event in change.events if len(change.events) < MANY_EVENTS else _merged(change.events):
+            self._happened(event)
 
     def rewound(self) -> None:
         """The store was restored to an older version: forget all versions seen so far."""
@@ -108,17 +108,17 @@ class EventHandlers:
             self._enqueue(after, reset=reset)
             self._metrics.queue_activations["run_eligible" if before is None else "run_changed"].inc()
 
-    def _happened(self, fact: StateEvent) -> None:
-        if fact.change is ChangeKind.CANDIDATE_REMOVED:
-            self._reservations.candidate_gone(fact.subject)
-        woken = self._queue.happened(ClusterEvent(fact.change, fact.pool), self._reader.clock.monotonic())
+    def _happened(self, event: StateEvent) -> None:
+        if event.change is ChangeKind.CANDIDATE_REMOVED:
+            self._reservations.candidate_gone(event.subject)
+        woken = self._queue.happened(ClusterEvent(event.change, event.pool), self._reader.clock.monotonic())
         if woken:
             self._notifier.notify()
-            words = self._reader.kinds[fact.pool.kind].MESSAGES
-            if fact.change in words.wakeups:
-                self._metrics.pending_run_wakeups[words.wakeups[fact.change]].inc(woken)
+            words = self._reader.kinds[event.pool.kind].MESSAGES
+            if event.change in words.wakeups:
+                self._metrics.pending_run_wakeups[words.wakeups[event.change]].inc(woken)
             else:
-                self._metrics.queue_activations[words.causes[fact.change]].inc(woken)
+                self._metrics.queue_activations[words.causes[event.change]].inc(woken)
 
     def _wake(self, item: Item) -> None:
         """Activate the key that an item waits under: its own, or that of its group."""
@@ -147,9 +147,9 @@ class EventHandlers:
         return self._reader.kind(item).is_queued(item)
 
 
-def _merged(facts: Iterable[StateEvent]) -> Iterable[StateEvent]:
+def _merged(events: Iterable[StateEvent]) -> Iterable[StateEvent]:
     """Return one of all that say the same to those who wait: a gang that got room makes thousands in one step."""
     return {
-        (fact.change, fact.pool, fact.subject if fact.change is ChangeKind.CANDIDATE_REMOVED else ""): fact
-        for fact in facts
+        (event.change, event.pool, event.subject if event.change is ChangeKind.CANDIDATE_REMOVED else ""): event
+        for event in events
     }.values()

@@ -54,6 +54,7 @@ class PartialGroups:
     def look(self) -> None:
         """See which groups are partly bound, and let one go that has been so for too long, if there is any."""
         now = self._reader.clock.monotonic()
+        self._groups.pass_time(now)  # brings `news` up to date
         looked, self._groups.news = {*self._since, *self._groups.news}, set()
         found = [group for uid in looked if (group := self._partly_bound(uid)) is not None]
         self._since = {group.uid: self._since.get(group.uid, now) for group in found}

@@ -65,10 +65,10 @@ class GroupReporter:
 
     # --- what is told ---------------------------------------------------------------------------------------------
 
-    def decided(self, whole: ReadyTree, outcome: Outcome) -> None:
+    def decided(self, ready: ReadyTree, outcome: Outcome) -> None:
         """An attempt on a tree has ended like this. Never waits, and never fails."""
         found = failures(outcome)
-        for uid, group in whole.objects.items():
+        for uid, group in ready.objects.items():
             failure = found.get(uid)
             if failure is None:
                 self._failures.pop(uid, None)

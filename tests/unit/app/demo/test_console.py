@@ -25,7 +25,7 @@ from berth_server.objects.candidate import CandidateRef, PoolKey
 from tests.fakes.log import NullLog
 from tests.pods import node_json, pod_json
 
-QUICKSTART = Path(__file__).parents[3] / "examples" / "quickstart.yaml"
+QUICKSTART = Path(__file__).parents[4] / "examples" / "quickstart.yaml"
 PORT = TcpAddress("127.0.0.1", 50051)
 
 

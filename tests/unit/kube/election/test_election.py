@@ -26,7 +26,7 @@ def won(election: Election, stamp: str, at: float, *, answered: float = 0.1) -> 
 
 def standing_of(election: Election) -> LeaderState:
     """Return where it stands now."""
-    return election.standing
+    return election.state
 
 
 def test_a_lease_that_is_not_there_is_taken_at_once() -> None:

@@ -27,7 +27,7 @@ class Replica:
     @property
     def leads(self) -> bool:
         """Whether it leads as far as it knows."""
-        return self.election.standing is LeaderState.LEADING
+        return self.election.state is LeaderState.LEADING
 
     async def kill(self) -> None:
         """End it at once; nothing is released."""
@@ -83,7 +83,7 @@ async def test_requests_that_hang_do_not_keep_a_leader_from_giving_up() -> None:
     await clock.run_for(10)
     await rest()
     assert first.task.done()
-    assert first.election.standing is LeaderState.LOST
+    assert first.election.state is LeaderState.LOST
     assert not second.leads
     await clock.run_for(10)
     assert second.leads

@@ -134,11 +134,11 @@ class Attempt:
             patch.setattr(self.harness.service.reader.replica, "leader", False)
             return await self.bind()
 
-    async def bug(self, part: str, method: str) -> str:
+    async def bug(self, part: object, method: str) -> str:
         """A method of the server raises."""
         self.harness.service.state.generation += 1
         with self.patch.context() as patch:
-            patch.setattr(getattr(self.harness.service, part), method, None)
+            patch.setattr(part, method, None)
             try:
                 return await self.bind()
             except TypeError:
@@ -200,8 +200,11 @@ EXITS: Mapping[str, tuple[Exit, After]] = {
         lambda a: a.lost(landed=False, settled_by="fence"),
         After("BIND_IN_PROGRESS", "", FIRST, status="it is decided again"),
     ),
-    "bug in the second look": (lambda a: a.bug("reader", "look"), After("raised", "", "BACKOFF, 1 s", ERROR)),
-    "bug before the write": (lambda a: a.bug("writer", "write"), After("INTERNAL", "", "BACKOFF, 1 s", ERROR)),
+    "bug in the second look": (
+        lambda a: a.bug(a.harness.service.reader, "new_cycle"),
+        After("raised", "", "BACKOFF, 1 s", ERROR),
+    ),
+    "bug before the write": (lambda a: a.bug(a.harness.writer, "write"), After("INTERNAL", "", "BACKOFF, 1 s", ERROR)),
     "bug during the write": (lambda a: a.bind(TypeError("bug")), UNKNOWN),
 }
 

@@ -185,7 +185,7 @@ def test_delete_and_create_that_arrive_as_one() -> None:
     feed.told()
     feed.sees(run(uid="u2", version=7, on=P2))
     released = [
-        fact.subject for change in feed.changes for fact in change.facts if fact.change is ChangeKind.CAPACITY_RELEASED
+        fact.subject for change in feed.changes for fact in change.events if fact.change is ChangeKind.CAPACITY_RELEASED
     ]
     assert released == ["ns/p1"]
     assert feed.told() == [("u1", None), (None, "u2")]
@@ -214,7 +214,7 @@ def test_a_recreated_object_in_a_list() -> None:
     feed.lists(P1, kind="Pod")
     feed.lists(pod("p1", uid="new", version=4), kind="Pod", version=5)
     assert list(feed.state.candidates) == ["new"]
-    kinds = [fact.change for change in feed.changes for fact in change.facts]
+    kinds = [fact.change for change in feed.changes for fact in change.events]
     assert kinds == [ChangeKind.CANDIDATE_ADDED, ChangeKind.CANDIDATE_REMOVED, ChangeKind.CANDIDATE_ADDED]
 
 
@@ -265,14 +265,14 @@ def test_an_observation_of_a_run_is_always_told() -> None:
     feed.sees(run(version=2, status={"message": "m"}))
     (_, change) = feed.changes
     assert (change.before, change.after) == (feed.changes[0].after, feed.state.items["ns/a"])
-    assert change.facts == ()
+    assert change.events == ()
 
 
 def test_a_heartbeat_that_changes_nothing_is_told_to_nobody() -> None:
     """A Pod is heard from every few seconds."""
     feed = Feed()
     feed.sees(P1)
-    assert [fact.change for fact in feed.changes[0].facts] == [ChangeKind.CANDIDATE_ADDED]
+    assert [fact.change for fact in feed.changes[0].events] == [ChangeKind.CANDIDATE_ADDED]
     feed.changes.clear()
     feed.sees(pod("p1", version=2, stamp="2026-01-01T00:00:00Z"))
     feed.ingest.flush_events()
@@ -288,7 +288,7 @@ def test_facts_without_an_observation() -> None:
     feed.state.hold(feed.state.items["ns/a"], "ns/p1")
     feed.ingest.flush_events()
     assert [(change.before, change.after) for change in feed.changes] == [(None, None)]
-    assert [fact.change for fact in feed.changes[0].facts] == [ChangeKind.TARGET_ADDED]
+    assert [fact.change for fact in feed.changes[0].events] == [ChangeKind.TARGET_ADDED]
 
 
 def test_a_wait_for_a_retry_is_dated_from_its_first_sight() -> None:

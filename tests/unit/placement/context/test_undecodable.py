@@ -188,7 +188,7 @@ def test_what_is_told_of_a_recreated_object() -> None:
     (change,) = told.changes
     assert change.before is not None
     assert (change.before.uid, change.after) == ("u1", None)
-    assert ChangeKind.CAPACITY_RELEASED in [fact.change for fact in change.facts]
+    assert ChangeKind.CAPACITY_RELEASED in [fact.change for fact in change.events]
 
 
 def test_the_log_says_which_object() -> None:

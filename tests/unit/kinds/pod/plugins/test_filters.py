@@ -50,7 +50,7 @@ def test_a_reason_is_a_closed_word_and_what_people_search_for(
     state = state_of(node("n1", **there))  # type: ignore[arg-type]  # a Node's own fields
     item = pod()
     cycle = cycle_of(state, item)
-    code = cycle.judge(0)
+    code = cycle.filter_one(0)
 
     assert reasons(state, item) == {"n1": want_word}
     assert cycle.detail(0, code).startswith(want_text)
@@ -166,5 +166,5 @@ def test_terms_that_a_trial_adds_count_once() -> None:
     taken = Engine(PROFILE).cycle(pod(containers=ports), trial.view(pod(containers=ports)))
 
     assert [PROFILE.reasons[code - 1][1] for code in repelled] == ["ExistingPodAntiAffinity"] * 2
-    assert PROFILE.reasons[taken.judge(0) - 1][1] == "PortsTaken"
+    assert PROFILE.reasons[taken.filter_one(0) - 1][1] == "PortsTaken"
     assert set(reasons(state, pod()).values()) == {"ExistingPodAntiAffinity", ""}
