@@ -25,7 +25,7 @@ pytestmark = pytest.mark.cluster
 
 RBAC = "/apis/rbac.authorization.k8s.io/v1"
 PODS = "/api/v1/namespaces/{}/pods"
-NO_FIT = "1  InsufficientCPU  Insufficient cpu: cpu needs 2, free 1 (n1)"
+NO_FIT = "1  InsufficientCPU  cpu: needs 2, free 1 (n1)"
 EVERYTHING = ["*"]
 
 

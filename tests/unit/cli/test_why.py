@@ -171,7 +171,7 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             [
                 waiting(),
                 "No node fits: 1 considered",
-                "  1  InsufficientCPU  Insufficient cpu: cpu needs 9, free 2 (n1)",
+                "  1  InsufficientCPU  cpu: needs 9, free 2 (n1)",
                 "Would fit if: there is 1 more Node with cpu=9",
                 NOT_DONE,
             ],
