@@ -13,4 +13,4 @@ class NullLog:
         """See Log."""
         self.lines.append((event, values))
 
-    info = exception = warning
+    info = error = exception = warning

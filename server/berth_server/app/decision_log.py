@@ -1,14 +1,13 @@
 """`--log-decisions on`: one log line for each decision. It reads the ring like any watcher, outside the cycle."""
 
-from typing import Any
-
 from berth_server.api.decisions import DecisionsRequest
 from berth_server.inspection.watch import HEARTBEAT_SECONDS
+from berth_server.observability.logging import Log
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.service import PlacementService
 
 
-async def log_decisions(service: PlacementService, log: Any) -> None:
+async def log_decisions(service: PlacementService, log: Log) -> None:
     """Log decisions until cancelled."""
     since_id, pause = "", ShortSteps(service.clock)
     while True:

@@ -4,7 +4,7 @@ import asyncio
 import secrets
 import sys
 from contextlib import suppress
-from typing import Any, Final
+from typing import Final
 
 import grpc
 import structlog
@@ -16,7 +16,7 @@ from berth_server.app.stopping import listen_for_signals
 from berth_server.config.drive import DriveSettings
 from berth_server.driver.loop import Driver
 from berth_server.objects.clock import SystemClock
-from berth_server.observability.logging import configure_logging
+from berth_server.observability.logging import Log, configure_logging
 from berth_server.rpc.remote import RemotePlacing
 
 SETTLE_SECONDS: Final = 25.0
@@ -30,7 +30,7 @@ def drive(settings: DriveSettings) -> None:
         sys.exit(1)
 
 
-async def _drive(settings: DriveSettings, log: Any) -> bool:
+async def _drive(settings: DriveSettings, log: Log) -> bool:
     stopping = listen_for_signals()
     async with berth.StreamClient(settings.target, credentials=_credentials(settings)) as client:
         placing = RemotePlacing(client, SystemClock(), log, lease=settings.lease)

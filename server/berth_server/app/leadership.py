@@ -7,7 +7,7 @@ server how far it is, and decides nothing before the view is as far.
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Any, Final
+from typing import Final
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.ports import KubeError
@@ -16,6 +16,7 @@ from berth_server.kube.election.election import LeaderState
 from berth_server.kube.election.elector import Elector
 from berth_server.objects.clock import Clock
 from berth_server.objects.followed import Role
+from berth_server.observability.logging import Log
 from berth_server.placement.context.reader import Replica
 from berth_server.placement.service import PlacementService
 from berth_server.state.reservations import State
@@ -35,7 +36,7 @@ Lead = Callable[[], Awaitable[None]]
 class Candidacy:
     """One replica's way to lead. `address` is where others call it, empty if they can't."""
 
-    def __init__(self, elector: Elector, replica: Replica, newest: Newest, clock: Clock, log: Any) -> None:
+    def __init__(self, elector: Elector, replica: Replica, newest: Newest, clock: Clock, log: Log) -> None:
         self._elector = elector
         self._replica = replica
         self._newest = newest

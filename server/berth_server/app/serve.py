@@ -28,7 +28,7 @@ from berth_server.kube.client.credentials import CredentialsError
 from berth_server.kube.memory.documents import ManifestError
 from berth_server.observability.collector import Collector, reading_much
 from berth_server.observability.exposition import Exposition, ExpositionError, Pair, serve_metrics
-from berth_server.observability.logging import configure_logging
+from berth_server.observability.logging import Log, configure_logging
 from berth_server.placement.service import PlacementService
 from berth_server.rpc.listeners import ListenError
 from berth_server.rpc.server import RpcServer, build_server
@@ -63,7 +63,7 @@ def _raise_file_limit() -> None:
             resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
 
 
-async def _serve(settings: Settings, config: Config, log: Any) -> Stopping:
+async def _serve(settings: Settings, config: Config, log: Log) -> Stopping:
     async with AsyncExitStack() as stack:
         reading = stack.enter_context(ExitStack())
         reading.enter_context(reading_much())
@@ -113,7 +113,7 @@ def _serve_metrics(parts: Parts, settings: Settings, address: TcpAddress) -> Exp
     )
 
 
-async def _run_until(stopping: Stopping, settings: Settings, parts: Parts, server: RpcServer, log: Any) -> None:
+async def _run_until(stopping: Stopping, settings: Settings, parts: Parts, server: RpcServer, log: Log) -> None:
     def supervised(name: str, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         return _supervised(name, work, stopping, log)
 
@@ -182,7 +182,7 @@ async def _done_before(stopping: asyncio.Event, work: Coroutine[Any, Any, None])
     return False
 
 
-def _supervised(name: str, work: Coroutine[Any, Any, None], stopping: Stopping, log: Any) -> asyncio.Task[None]:
+def _supervised(name: str, work: Coroutine[Any, Any, None], stopping: Stopping, log: Log) -> asyncio.Task[None]:
     """Run for ever; if that ends by a bug, say so and end the process in order rather than live on half."""
 
     def over(task: asyncio.Task[None]) -> None:

@@ -49,6 +49,7 @@ from berth_server.objects.access import User
 from berth_server.objects.clock import Clock, SinceBoot, SystemClock
 from berth_server.objects.followed import Followed
 from berth_server.objects.timestamps import format_time, micros
+from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 from berth_server.observability.tracing import NoTracer, OtelTracer, Tracer, TracingError, otlp_tracer
 from berth_server.placement.context.reader import Replica
@@ -143,7 +144,7 @@ def metrics_of(registry: CollectorRegistry, kinds: Kinds, engines: Engines) -> M
 
 
 def build_parts(
-    settings: Settings, config: Config, log: Any, clock: Clock | None = None, *, cluster: Cluster | None = None
+    settings: Settings, config: Config, log: Log, clock: Clock | None = None, *, cluster: Cluster | None = None
 ) -> Parts:
     """Build everything but the gRPC server. Raises StartError, and ManifestError for a cluster that can't be read.
 
@@ -203,7 +204,7 @@ def build_parts(
 
 
 def _doorman(
-    settings: Settings, config: Config, connection: Connection | None, clock: Clock, log: Any
+    settings: Settings, config: Config, connection: Connection | None, clock: Clock, log: Log
 ) -> Doorman | None:
     if connection is None or not settings.reviews_callers:
         return None
@@ -217,7 +218,7 @@ def _kubernetes(
     metrics: Metrics,
     clock: Clock,
     replica: Replica,
-    log: Any,
+    log: Log,
     tracer: OtelTracer | None,
 ) -> Cluster:
     source = Source(settings.kubeconfig, settings.context)
@@ -260,7 +261,7 @@ def _from_files(
     _metrics: Metrics,
     clock: Clock,
     _replica: Replica,
-    _log: Any,
+    _log: Log,
     _tracer: OtelTracer | None,
 ) -> Cluster:
     loaded = _load(settings, scheme)

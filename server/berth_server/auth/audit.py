@@ -5,11 +5,12 @@ and no line has a token, a label or a request.
 """
 
 from collections.abc import Awaitable, Sequence
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from berth_server.api import group_results, requests, results
 from berth_server.api.errors import PlacementError
 from berth_server.api.ports import LEASE_SECONDS, Service
+from berth_server.observability.logging import Log
 from berth_server.rpc.callers import calling
 
 Answer = TypeVar("Answer")
@@ -18,7 +19,7 @@ Answer = TypeVar("Answer")
 class AuditedService:
     """Implements `ports.Service` over another one."""
 
-    def __init__(self, service: Service, log: Any) -> None:
+    def __init__(self, service: Service, log: Log) -> None:
         self._service = service
         self._log = log
 

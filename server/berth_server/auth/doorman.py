@@ -15,6 +15,7 @@ from berth_server.api.ports import KubeError
 from berth_server.auth.review_cache import ReviewCache
 from berth_server.objects.access import API_GROUP, Right, User
 from berth_server.objects.clock import Clock
+from berth_server.observability.logging import Log
 from berth_server.rpc.callers import CERTIFICATE, UNIX_IDENTITY, Caller, calling, identity_of
 
 TOKEN_SECONDS: Final = 60.0
@@ -43,7 +44,7 @@ class Doorman:
     """Knows callers. `certificates`: which user the name in a certificate stands for."""
 
     def __init__(
-        self, reviewer: Reviewer, clock: Clock, log: Any, certificates: Mapping[str, User] | None = None
+        self, reviewer: Reviewer, clock: Clock, log: Log, certificates: Mapping[str, User] | None = None
     ) -> None:
         self._reviewer = reviewer
         self._log = log

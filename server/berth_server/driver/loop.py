@@ -14,7 +14,7 @@ from berth_server.api.ports import Placing
 from berth_server.api.requests import BindGroupRequest, BindRequest, GroupRef, PlanRequest, ReserveGroupRequest
 from berth_server.api.results import PoppedItem
 from berth_server.driver.order import PlanOrder
-from berth_server.placement.context.ingest import Log
+from berth_server.observability.logging import Log
 
 OWNER: Final = "driver"
 BATCH: Final = 32

@@ -14,10 +14,11 @@ import msgspec
 from berth_server.api.ports import Listing, ObjectRef, OutcomeUnknownError, ThrottledError, WatchEvent
 from berth_server.kube.client.api_errors import UnavailableError, read_failure, write_failure
 from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH, STRATEGIC_PATCH, Connection, Response
-from berth_server.kube.informer.informer import SILENCE_SECONDS, Informer, Log
+from berth_server.kube.informer.informer import SILENCE_SECONDS, Informer
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.decode import DecodeError
 from berth_server.objects.resources import Resource
+from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 
 SERVER_TIMEOUT_SECONDS: Final = 5

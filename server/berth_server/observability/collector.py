@@ -12,7 +12,9 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, Final
+from typing import Final
+
+from berth_server.observability.logging import Log
 
 YOUNG: Final = 10_000
 """Containers made before the youngest are looked at. By default it is 700, which a few placements make."""
@@ -41,7 +43,7 @@ def reading_much() -> Iterator[None]:
 class Collector:
     """Collects by time. Python's own trigger counts net allocations, so it misses a state that is being replaced."""
 
-    def __init__(self, monotonic: Callable[[], float], log: Any, cpu: Callable[[], float] = time.thread_time) -> None:
+    def __init__(self, monotonic: Callable[[], float], log: Log, cpu: Callable[[], float] = time.thread_time) -> None:
         """`cpu`: the CPU seconds of this thread."""
         self._monotonic = monotonic
         self._log = log

@@ -9,13 +9,29 @@ import os
 import sys
 from collections.abc import Callable
 from datetime import UTC, datetime
-from typing import Literal, TextIO
+from typing import Any, Literal, Protocol, TextIO
 
 import msgspec
 import structlog
 from structlog.typing import EventDict, Processor, WrappedLogger
 
 LogFormat = Literal["json", "text"]
+
+
+class Log(Protocol):
+    """A structured logger: the methods of structlog's that the server uses."""
+
+    def info(self, event: str, **values: Any) -> Any:
+        """Log normal operation."""
+
+    def warning(self, event: str, **values: Any) -> Any:
+        """Log a problem that is temporary, or that an operator can fix."""
+
+    def error(self, event: str, **values: Any) -> Any:
+        """Log a failure."""
+
+    def exception(self, event: str, **values: Any) -> Any:
+        """Log a bug, with the exception that is being handled."""
 
 
 def configure_logging(

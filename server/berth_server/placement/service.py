@@ -24,6 +24,7 @@ from berth_server.framework.engine import Engines
 from berth_server.framework.kinds import Kinds
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import Clock
+from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 from berth_server.observability.tracing import NoTracer, Tracer
 from berth_server.placement.binding.binder import Binder
@@ -33,7 +34,7 @@ from berth_server.placement.context.api_client import ApiClient
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.breaker import CircuitBreaker
 from berth_server.placement.context.decision_ring import DecisionRing
-from berth_server.placement.context.ingest import Ingest, Log
+from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.notifier import Notifier
 from berth_server.placement.context.reader import Reader, Replica
 from berth_server.placement.context.telemetry import Telemetry

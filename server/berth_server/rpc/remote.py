@@ -29,7 +29,7 @@ from berth_server.api.requests import (
 from berth_server.api.results import PoppedItem
 from berth_server.objects.clock import Clock
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
-from berth_server.placement.context.ingest import Log
+from berth_server.observability.logging import Log
 from berth_server.rpc.codec.manifest import POD, RUN
 
 PAUSES: Final = (1.0, 2.0, 5.0, 10.0)

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Any, Final, cast
+from typing import Final, cast
 
 import grpc
 import grpc.aio
@@ -20,6 +20,7 @@ from berth_server.auth.audit import AuditedService
 from berth_server.auth.authorizing import AuthorizingInspection, AuthorizingService
 from berth_server.auth.doorman import Doorman
 from berth_server.config.addresses import ListenAddress, TcpAddress
+from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 from berth_server.observability.tracing import OtelTracer
 from berth_server.rpc.admission import DEFAULT_LIMIT, Admission
@@ -151,7 +152,7 @@ def build_server(
     certificates: Certificates | None = None,
     health_address: TcpAddress | None = None,
     doorman: Doorman | None = None,
-    audit: Any = None,
+    audit: Log | None = None,
 ) -> RpcServer:
     """Return a server that listens on `addresses` and is not started yet. Needs a running event loop.
 

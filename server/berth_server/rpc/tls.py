@@ -8,29 +8,17 @@ import ssl
 import threading
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Protocol
 
 import grpc
 
 from berth_server.config.settings import TlsFiles
+from berth_server.observability.logging import Log
 
 _Stamp = tuple[tuple[int, int, int], ...]
 
 
 class TlsError(Exception):
     """The files can't be used. The message is one sentence for the operator."""
-
-
-class Log(Protocol):
-    """Where lines for people go."""
-
-    def info(self, event: str, **values: Any) -> Any:
-        """Write one line about what goes on."""
-        ...
-
-    def warning(self, event: str, **values: Any) -> Any:
-        """Write one line about what passes or can be mended."""
-        ...
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,6 +32,7 @@ from berth_server.kube.scheme import Scheme
 from berth_server.kube.writer import StatusWriter
 from berth_server.objects.clock import StoppedClock
 from berth_server.objects.timestamps import instant
+from berth_server.observability.logging import Log
 from berth_server.placement.context.reader import Replica
 from berth_server.placement.service import Dependencies, PlacementService
 
@@ -58,7 +59,7 @@ def is_dump(source: str) -> bool:
     return _START.match(start) is not None
 
 
-def restored_parts(source: str, log: Any) -> Parts:
+def restored_parts(source: str, log: Log) -> Parts:
     """Build a service that answers reads as the dumped one did. Its clock stands still. Raises StartError."""
     with _reading(source):
         dump = _load(source)
@@ -109,7 +110,7 @@ def _reading(source: str) -> Iterator[None]:
         raise StartError(f"{name}: the dump is inconsistent ({error!r}); was it edited?") from error
 
 
-def _parts(header: Header, config: Config, clock: StoppedClock, log: Any) -> Parts:
+def _parts(header: Header, config: Config, clock: StoppedClock, log: Log) -> Parts:
     settings = Settings(cluster="-")
     kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
     engines, registry = engines_of(config, kinds), CollectorRegistry()

@@ -11,7 +11,7 @@ from typing import Final
 
 from berth_server.api.ports import KubeError, RefusedError
 from berth_server.app.embedded.gaps import GapError, Gaps
-from berth_server.app.embedded.server import Log, listening
+from berth_server.app.embedded.server import StdlibLog, listening
 from berth_server.app.wiring import Cluster, StartError, build_parts, groups_of, kinds_of
 from berth_server.config.file import Config
 from berth_server.config.groups import OFF, VERSIONS, GroupsConfig
@@ -77,7 +77,7 @@ async def serving(
     progress(f"evaluating {total:,} objects")
     # Heartbeats must not expire while a large cluster is listed, or because this machine's clock is wrong.
     as_of = datetime.now(UTC) if server_time is None else instant(server_time)
-    parts = build_parts(_SETTINGS, config, Log(), cluster=Cluster(store, f"a snapshot of {source}", as_of))
+    parts = build_parts(_SETTINGS, config, StdlibLog(), cluster=Cluster(store, f"a snapshot of {source}", as_of))
     try:
         async with listening(parts, grace=1.0) as server:
             await server.set_synced(synced=True)

@@ -26,22 +26,22 @@ from berth_server.rpc.server import RpcServer, build_server
 _logger: Final = logging.getLogger(__name__)
 
 
-class Log:
-    """Passes failures on to the logging of the program around."""
+class StdlibLog:
+    """A `Log` that forwards problems to the `logging` module of the host program."""
 
     def info(self, event: str, **values: Any) -> None:
-        """Say nothing."""
+        """Drop the line."""
 
     def warning(self, event: str, **values: Any) -> None:
-        """Pass it on, as something that the program around may well not care for."""
+        """Log at level INFO: the host program rarely needs the server's warnings."""
         _logger.info("%s %s", event, values)
 
     def error(self, event: str, **values: Any) -> None:
-        """Pass it on."""
+        """Log at level ERROR."""
         _logger.error("%s %s", event, values)
 
     def exception(self, event: str, **values: Any) -> None:
-        """Pass it on, with what is raised just now."""
+        """Log at level ERROR, with the exception that is being handled."""
         _logger.exception("%s %s", event, values)  # noqa: LOG004 - it is called from handlers
 
 
@@ -54,7 +54,7 @@ async def serving(cluster: str, *, driver: bool = False) -> AsyncIterator[Embedd
     """
     parts = _build(cluster, driver=driver)
     tasks: list[asyncio.Task[None]] = []
-    placing = Driver(parts.service, Log()) if driver else None
+    placing = Driver(parts.service, StdlibLog()) if driver else None
     driving = None
     try:
         async with listening(parts) as server:
@@ -89,7 +89,7 @@ async def listening(parts: Parts, *, grace: float = 0.0) -> AsyncIterator[RpcSer
             parts.inspector,
             parts.metrics,
             deadlines=Deadlines(clock=parts.service.clock),
-            audit=Log(),
+            audit=StdlibLog(),
         )
         await server.start()
         try:
@@ -105,8 +105,8 @@ def _build(cluster: str, *, driver: bool) -> Parts:
     if is_dump(cluster):
         if driver:
             raise StartError(f"{cluster}: a dump is read-only; serve it without a driver")
-        return restored_parts(cluster, Log())
+        return restored_parts(cluster, StdlibLog())
     try:
-        return build_parts(Settings(cluster=cluster, metrics_listen=None, driver="off"), Config(), Log())
+        return build_parts(Settings(cluster=cluster, metrics_listen=None, driver="off"), Config(), StdlibLog())
     except ManifestError as error:
         raise StartError(str(error)) from None

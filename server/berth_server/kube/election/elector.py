@@ -13,9 +13,9 @@ from typing import Final, Protocol, TypeVar
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError
 from berth_server.kube.client.api_errors import UnavailableError
 from berth_server.kube.election.election import Election, LeaderState, LeaseRecord
-from berth_server.kube.informer.informer import Log
 from berth_server.objects.clock import Clock
 from berth_server.objects.timestamps import instant
+from berth_server.observability.logging import Log
 
 RELEASED_SECONDS: Final = 1.0
 """The API server wants a duration of at least that in any Lease."""

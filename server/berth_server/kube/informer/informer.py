@@ -7,7 +7,7 @@ to the caller, who lists again and compares. It must not keep objects or interpr
 import asyncio
 import random
 from collections.abc import AsyncIterator, Callable, Iterator
-from typing import Any, Final, Protocol
+from typing import Final
 
 import aiohttp
 
@@ -20,6 +20,7 @@ from berth_server.kube.informer.reconnect import Reconnect
 from berth_server.kube.informer.watchlines import LineSplitter, event_of
 from berth_server.objects.decode import Decoder
 from berth_server.objects.followed import Absence, Followed
+from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 
 PAGE: Final = 500
@@ -38,18 +39,6 @@ SAY_AGAIN_SECONDS: Final = 60.0
 _FULL_SECONDS: Final = WATCH_SECONDS * 5 / 6 - 1
 """A watch that lived as long was ended by the server because its time was over."""
 _OK: Final = 200
-
-
-class Log(Protocol):
-    """Where lines for people go."""
-
-    def info(self, event: str, **values: Any) -> Any:
-        """Write one line about what goes on."""
-        ...
-
-    def warning(self, event: str, **values: Any) -> Any:
-        """Write one line about what passes or can be mended."""
-        ...
 
 
 def listings_of(page: Page, kind: str, decoder: Decoder, *, first: bool) -> Iterator[Listing]:

@@ -9,7 +9,7 @@ stream; applying an event is synchronous.
 import asyncio
 import contextlib
 from collections.abc import Callable
-from typing import Any, Final, Protocol
+from typing import Final
 
 from msgspec import Struct
 
@@ -24,22 +24,10 @@ from berth_server.objects.followed import Absence, Role
 from berth_server.objects.item import Item
 from berth_server.objects.related import FORBIDDEN, Related
 from berth_server.objects.resources import Identity, Resource
+from berth_server.observability.logging import Log
 from berth_server.placement.context.listings import KindView, Named, assigned_first, key_of
 from berth_server.state.cluster import ClusterState
 from berth_server.state.events import StateEvent
-
-
-class Log(Protocol):
-    """Where lines for people go."""
-
-    def warning(self, event: str, **values: Any) -> None:
-        """Write one line about what passes or can be mended."""
-        ...
-
-    def exception(self, event: str, **values: Any) -> None:
-        """Write one line about a bug, with the exception that is being handled."""
-        ...
-
 
 RELIST_PAUSE_SECONDS: Final = 1.0
 RESTORED_LISTS: Final = 10

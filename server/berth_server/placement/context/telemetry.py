@@ -3,9 +3,9 @@
 from dataclasses import dataclass
 
 from berth_server.api.ports import Recorder
+from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 from berth_server.observability.tracing import Tracer
-from berth_server.placement.context.ingest import Log
 
 
 @dataclass(frozen=True, slots=True)
