@@ -12,12 +12,12 @@ from prometheus_client import CollectorRegistry, generate_latest
 from berth_server.app.doctor import KRUNTIMES_LEASE
 from berth_server.app.needs import needed_rights
 from berth_server.app.wiring import engines_of, groups_of, kinds_of, metrics_of
-from berth_server.auth.rights import READS, RIGHTS
 from berth_server.config.addresses import TcpAddress
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings, resolve
 from berth_server.framework.kinds import Kinds
 from berth_server.objects.access import API_GROUP
+from berth_server.rpc.method_rights import READS, RIGHTS
 from tests.chart.reference import README, readme
 from tests.chart.rendering import CHART, Chart, Json, Rendered
 

@@ -15,7 +15,7 @@ from berth.v1.group_service_pb2_grpc import GroupServiceStub
 from berth.v1.inspection_service_pb2_grpc import InspectionServiceStub
 from berth.v1.placement_service_pb2_grpc import PlacementServiceStub
 from berth_server.auth import rights as named
-from berth_server.auth.doorman import RIGHT_SECONDS, TOKEN_SECONDS
+from berth_server.auth.access import RIGHT_SECONDS, TOKEN_SECONDS
 from berth_server.objects.access import Right
 from tests.cluster.api import Api, admin
 from tests.cluster.identities import add_account, grant, signed, token_of

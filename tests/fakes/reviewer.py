@@ -3,12 +3,15 @@
 from dataclasses import dataclass, field
 
 from berth_server.api.ports import KubeError
+from berth_server.auth.access import AccessControl, Authenticator, Authorizer
 from berth_server.objects.access import Right, User
+from berth_server.objects.clock import Clock
+from berth_server.observability.logging import Log
 
 
 @dataclass
 class FakeReviewer:
-    """Implements rpc.access.doorman.Reviewer. `users` by token, `rights` of everybody; `away`: it can't be asked.
+    """Implements auth.access.Reviewer. `users` by token, `rights` of everybody; `away`: it can't be asked.
 
     `asked`: every token and right, in order.
     """
@@ -32,3 +35,10 @@ class FakeReviewer:
         self.asked.append(asked)
         if self.away:
             raise KubeError("the API server is away")
+
+
+def access_control(
+    reviewer: FakeReviewer, clock: Clock, log: Log, certificates: dict[str, User] | None = None
+) -> AccessControl:
+    """Return an authenticator and an authorizer that share the reviewer."""
+    return AccessControl(Authenticator(reviewer, clock, log, certificates or {}), Authorizer(reviewer, clock, log))

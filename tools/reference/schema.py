@@ -10,7 +10,7 @@ from typing import Final
 
 from google.protobuf import descriptor_pb2 as pb
 
-from berth_server.auth.rights import RIGHTS
+from berth_server.rpc.method_rights import RIGHTS
 from tools.reference.markdown import code, table
 
 ROOT: Final = Path(__file__).parents[2]

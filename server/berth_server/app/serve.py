@@ -80,7 +80,7 @@ async def _serve(settings: Settings, config: Config, log: Log) -> Stopping:
             tracer=parts.tracer,
             certificates=None if settings.tls is None else Certificates(settings.tls, log),
             health_address=settings.health_listen,
-            doorman=parts.doorman,
+            access=parts.access,
         )
         if settings.metrics_listen is not None:
             stack.callback(_serve_metrics(parts, settings, settings.metrics_listen).close)

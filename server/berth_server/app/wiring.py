@@ -19,7 +19,7 @@ from berth_server.app.dump_records import RECORDS
 from berth_server.app.leadership import Candidacy
 from berth_server.app.traced import TracedEngine
 from berth_server.app.upkeep import upkeep
-from berth_server.auth.doorman import Doorman
+from berth_server.auth.access import AccessControl, Authenticator, Authorizer
 from berth_server.config.file import Config
 from berth_server.config.groups import NEWEST, OFF
 from berth_server.config.settings import KUBERNETES, Settings
@@ -71,7 +71,7 @@ class Parts:
     """What was built. `connection` is to be entered before anything is started, `background` runs while it serves.
 
     `origin`: one line that says what cluster this is, and where its clock stands. `candidacy`: how this replica comes
-    to lead; None: it does from the start, or never. `doorman`: asks who calls; None: nobody is asked.
+    to lead; None: it does from the start, or never. `access`: None if authentication is off.
     """
 
     service: PlacementService
@@ -84,7 +84,7 @@ class Parts:
     connection: Connection | None = None
     tracer: OtelTracer | None = None
     candidacy: Candidacy | None = None
-    doorman: Doorman | None = None
+    access: AccessControl | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -199,17 +199,18 @@ def build_parts(
         cluster.connection,
         tracer,
         cluster.candidacy,
-        _doorman(settings, config, cluster.connection, clock, log),
+        _access_control(settings, config, cluster.connection, clock, log),
     )
 
 
-def _doorman(
+def _access_control(
     settings: Settings, config: Config, connection: Connection | None, clock: Clock, log: Log
-) -> Doorman | None:
+) -> AccessControl | None:
     if connection is None or not settings.reviews_callers:
         return None
     users = {name: User(each.user, groups=each.groups) for name, each in config.certificates.items()}
-    return Doorman(Reviews(connection), clock, log, users)
+    reviews = Reviews(connection)
+    return AccessControl(Authenticator(reviews, clock, log, users), Authorizer(reviews, clock, log))
 
 
 def _kubernetes(

@@ -10,8 +10,8 @@ from typing import TypeVar
 from berth_server.api import group_results, requests, results
 from berth_server.api.errors import PlacementError
 from berth_server.api.ports import LEASE_SECONDS, Service
+from berth_server.auth.callers import calling
 from berth_server.observability.logging import Log
-from berth_server.rpc.callers import calling
 
 Answer = TypeVar("Answer")
 

@@ -1,7 +1,7 @@
-"""Placement as outside callers get it: each question is asked only if its caller may, and tells only what it may know.
+"""Wrappers that authorize each external call and redact what the caller may not see.
 
-It stands between the servicers and placement, behind the decoding, so the namespace that is judged is the one that is
-then used. The driver of this process does not pass through here.
+They run after decoding, so the namespace that is authorized is the one that is used. The in-process driver bypasses
+them.
 """
 
 from collections.abc import AsyncGenerator, Sequence
@@ -11,7 +11,7 @@ from berth_server.api import explanation, group_results, requests, results, simu
 from berth_server.api.decisions import DecisionsRequest, DecisionsResult
 from berth_server.api.ports import LEASE_SECONDS, Inspection, Service
 from berth_server.auth import rights
-from berth_server.auth.doorman import Doorman
+from berth_server.auth.access import Authorizer
 from berth_server.auth.redaction import counts, decided, simulated
 from berth_server.objects.access import Right
 from berth_server.objects.candidate import PoolKey
@@ -21,9 +21,9 @@ from berth_server.objects.selectors import EVERYTHING, Selector
 class AuthorizingService:
     """Implements `ports.Service` over another one. Raises PERMISSION_DENIED before anything is done."""
 
-    def __init__(self, service: Service, doorman: Doorman) -> None:
+    def __init__(self, service: Service, authorizer: Authorizer) -> None:
         self._service = service
-        self._doorman = doorman
+        self._authorizer = authorizer
 
     async def filter(self, request: requests.FilterRequest) -> results.FilterResult:
         """See ports.Service. Without the right to list candidates no rows: counts alone."""
@@ -53,7 +53,7 @@ class AuthorizingService:
         """See ports.Service. The whole batch is refused if one of it would be."""
         plans = [each for each in batch if isinstance(each, requests.PlanRequest)]
         for right in dict.fromkeys(_planning(each).within(each.item.namespace) for each in plans):
-            await self._doorman.check(right)
+            await self._authorizer.check(right)
         outcomes = await self._service.plan_batch(batch, independent=independent)
         return [each if isinstance(each, results.Failure) else await self._known(each) for each in outcomes]
 
@@ -83,7 +83,7 @@ class AuthorizingService:
     async def release_group(self, request: requests.ReleaseGroupRequest) -> int:
         """See ports.Service. Unlike the id of a reservation a name can be guessed, so one's own takes a right too."""
         await self._check(rights.RESERVE, request.what.namespace)
-        of_others = await self._doorman.allows(rights.DELETE.within(request.what.namespace))
+        of_others = await self._authorizer.allows(rights.DELETE.within(request.what.namespace))
         return await self._service.release_group(replace(request, of_others=of_others))
 
     async def reserve(self, request: requests.ReserveRequest) -> results.ReserveResult:
@@ -117,12 +117,12 @@ class AuthorizingService:
 
     async def pop(self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS) -> Sequence[results.PoppedItem]:
         """See ports.Service. The queue is the whole cluster's."""
-        await self._doorman.check(rights.QUEUE)
+        await self._authorizer.check(rights.QUEUE)
         return await self._service.pop(max_items=max_items, wait=wait, lease=lease)
 
     async def done(self, attempt_id: str) -> None:
         """See ports.Service."""
-        await self._doorman.check(rights.QUEUE)
+        await self._authorizer.check(rights.QUEUE)
         await self._service.done(attempt_id)
 
     def abandon(self, attempt_ids: Sequence[str]) -> None:
@@ -130,7 +130,7 @@ class AuthorizingService:
         self._service.abandon(attempt_ids)
 
     async def _check(self, right: Right, namespace: str) -> None:
-        await self._doorman.check(right.within(namespace))
+        await self._authorizer.check(right.within(namespace))
 
     async def _known(self, answer: results.PlanResult) -> results.PlanResult:
         """What was decided is the caller's to know; what else there is, whoever may list candidates."""
@@ -139,21 +139,21 @@ class AuthorizingService:
         return replace(answer, diagnosis=counts(answer.diagnosis), best=())
 
     async def _shows(self, pool: PoolKey) -> bool:
-        return await self._doorman.allows(rights.CANDIDATES.within(pool.namespace))
+        return await self._authorizer.allows(rights.CANDIDATES.within(pool.namespace))
 
 
 class AuthorizingInspection:
     """Implements `ports.Inspection` over another one. A list of all namespaces takes the right in the whole cluster."""
 
-    def __init__(self, inspection: Inspection, doorman: Doorman) -> None:
+    def __init__(self, inspection: Inspection, authorizer: Authorizer) -> None:
         self._inspection = inspection
-        self._doorman = doorman
+        self._authorizer = authorizer
 
     async def explain(self, request: explanation.ExplainRequest) -> explanation.ExplainResult:
         """See ports.Inspection. Without the right to list candidates the reason alone, with counts."""
-        await self._doorman.check(rights.READ.within(request.item.namespace))
+        await self._authorizer.check(rights.READ.within(request.item.namespace))
         answer = await self._inspection.explain(request)
-        if await self._doorman.allows(rights.CANDIDATES.within(answer.plan.pool.namespace)):
+        if await self._authorizer.allows(rights.CANDIDATES.within(answer.plan.pool.namespace)):
             return answer
         plan = replace(answer.plan, diagnosis=counts(answer.plan.diagnosis), best=())
         return replace(answer, plan=plan, would_fit_if=(), matrix=None)
@@ -165,11 +165,11 @@ class AuthorizingInspection:
             (rights.CANDIDATES if isinstance(what, simulation.CandidateKey) else rights.READ).within(what.namespace)
             for what in named
         ):
-            await self._doorman.check(right)
+            await self._authorizer.check(right)
         answer = await self._inspection.simulate(request)
         outcomes = []
         for each in answer.results:
-            shown = [await self._doorman.allows(rights.CANDIDATES.within(pool.namespace)) for pool in each.pools]
+            shown = [await self._authorizer.allows(rights.CANDIDATES.within(pool.namespace)) for pool in each.pools]
             outcomes.append(each if all(shown) else simulated(each))
         return replace(answer, results=outcomes)
 
@@ -185,7 +185,7 @@ class AuthorizingInspection:
         page_token: str,
     ) -> results.Page[results.ItemSummary]:
         """See ports.Inspection."""
-        await self._doorman.check(rights.ITEMS.within(namespace))
+        await self._authorizer.check(rights.ITEMS.within(namespace))
         return await self._inspection.list_items(
             kind=kind,
             namespace=namespace,
@@ -206,7 +206,7 @@ class AuthorizingInspection:
         page_token: str,
     ) -> results.Page[group_results.GroupSummary]:
         """See ports.Inspection."""
-        await self._doorman.check(rights.ITEMS.within(namespace))
+        await self._authorizer.check(rights.ITEMS.within(namespace))
         return await self._inspection.list_groups(
             namespace=namespace, names=names, selector=selector, page_size=page_size, page_token=page_token
         )
@@ -223,7 +223,7 @@ class AuthorizingInspection:
         page_token: str,
     ) -> results.Page[results.CandidateSummary]:
         """See ports.Inspection."""
-        await self._doorman.check(rights.CANDIDATES.within(namespace))
+        await self._authorizer.check(rights.CANDIDATES.within(namespace))
         return await self._inspection.list_candidates(
             kind=kind,
             namespace=namespace,
@@ -238,7 +238,7 @@ class AuthorizingInspection:
         self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
     ) -> results.Page[results.ReservationInfo]:
         """See ports.Inspection."""
-        await self._doorman.check(rights.RESERVATIONS.within(namespace))
+        await self._authorizer.check(rights.RESERVATIONS.within(namespace))
         return await self._inspection.list_reservations(
             namespace=namespace, selector=selector, page_size=page_size, page_token=page_token
         )
@@ -247,24 +247,24 @@ class AuthorizingInspection:
         self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
     ) -> results.Page[results.PendingItem]:
         """See ports.Inspection."""
-        await self._doorman.check(rights.PENDING.within(namespace))
+        await self._authorizer.check(rights.PENDING.within(namespace))
         return await self._inspection.list_pending(
             namespace=namespace, selector=selector, page_size=page_size, page_token=page_token
         )
 
     async def queue_stats(self) -> results.QueueStats:
         """See ports.Inspection. It is of the whole cluster."""
-        await self._doorman.check(rights.PENDING)
+        await self._authorizer.check(rights.PENDING)
         return await self._inspection.queue_stats()
 
     async def decisions(self, request: DecisionsRequest) -> DecisionsResult:
         """See ports.Inspection. A decision has counts, and names no candidate but those that were chosen."""
-        await self._doorman.check(rights.DECISIONS.within(request.namespace))
+        await self._authorizer.check(rights.DECISIONS.within(request.namespace))
         return await self._inspection.decisions(request)
 
     async def dump(self, *, redact: bool) -> AsyncGenerator[str, None]:
         """See ports.Inspection. It shows every tenant, so the right is cluster-wide."""
-        await self._doorman.check(rights.DUMPS)
+        await self._authorizer.check(rights.DUMPS)
         return await self._inspection.dump(redact=redact)
 
     async def server_info(self) -> results.ServerInfo:

@@ -1,4 +1,4 @@
-"""Remembers verdicts for some seconds, and asks for each one once at a time. What they mean it does not know."""
+"""TTL cache of access reviews. Concurrent lookups share one request."""
 
 import asyncio
 from collections import OrderedDict
@@ -6,57 +6,67 @@ from collections.abc import Awaitable, Callable, Hashable
 from dataclasses import dataclass
 from typing import Final, Generic, TypeVar
 
+from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.ports import KubeError
 from berth_server.objects.clock import Clock
+from berth_server.observability.logging import Log
 
 MOST: Final = 4096
-"""Verdicts that are kept; of more the least recently used is asked for anew."""
+"""Size of the cache. The least recently used review is evicted first."""
 AT_ONCE: Final = 32
 IN_LINE: Final = 256
 AGAIN_SECONDS: Final = 1.0
-"""After a failure nobody is asked for so long: an API server that is away must not be waited for by every call."""
+"""Pause after a failed request, so that not every call waits for an unavailable API server."""
 Key = TypeVar("Key", bound=Hashable)
 Value = TypeVar("Value")
 
 
 @dataclass(frozen=True, slots=True)
 class Known(Generic[Value]):
-    """A verdict, and since when it is one."""
+    """The result of a review, and the time at which it was requested."""
 
     verdict: Value
     since: float
 
 
 class ReviewCache(Generic[Key, Value]):
-    """Verdicts by what was asked. `fresh`: seconds for which one holds."""
+    """Caches each review for `fresh` seconds."""
 
-    def __init__(self, fresh: float, clock: Clock) -> None:
+    def __init__(self, fresh: float, clock: Clock, log: Log) -> None:
         self._fresh = fresh
         self._clock = clock
+        self._log = log
+        self._logged_error = ""
         self._known: OrderedDict[Key, Known[Value]] = OrderedDict()
         self._asking: dict[Key, asyncio.Task[Value]] = {}
         self._room = asyncio.Semaphore(AT_ONCE)
         self._failure: tuple[float, KubeError] | None = None
 
-    def fresh(self, key: Key) -> Known[Value] | None:
-        """Return the verdict if it is known and holds."""
-        return self._younger(key, self._fresh)
-
     async def ask(self, key: Key, ask: Callable[[], Awaitable[Value]], *, stale: float = 0.0) -> Value:
-        """Return the verdict, asking for it if it is not known, or too old.
+        """Return the cached review, or call `ask` if it is missing or has expired.
 
-        `stale`: seconds up to which an older one does when it can't be had anew. Raises the KubeError otherwise.
+        If `ask` fails, return a review up to `stale` seconds old, or raise PlacementError ACCESS_UNKNOWN.
         """
-        known = self.fresh(key)
+        known = self._younger(key, self._fresh)
         if known is not None:
             return known.verdict
         try:
             return await self._anew(key, ask)
-        except KubeError:
+        except KubeError as error:
             old = self._younger(key, stale)
             if old is None:
-                raise
+                raise self._unavailable(error) from None
             return old.verdict
+
+    def _unavailable(self, error: KubeError) -> PlacementError:
+        if str(error) != self._logged_error:
+            self._logged_error = str(error)
+            self._log.warning(
+                "cannot review callers: check that Berth has the ClusterRole system:auth-delegator", reason=str(error)
+            )
+        return PlacementError(
+            Reason.ACCESS_UNKNOWN, "Cannot authorize the call: the API server is unavailable. Try again."
+        )
 
     async def _anew(self, key: Key, ask: Callable[[], Awaitable[Value]]) -> Value:
         asking = self._asking.get(key)
@@ -67,12 +77,12 @@ class ReviewCache(Generic[Key, Value]):
                 raise KubeError(f"{IN_LINE} reviews wait for their answers")
             asking = self._asking[key] = asyncio.create_task(self._remember(key, ask))
             asking.add_done_callback(lambda task: self._over(key, task))
-        # Whoever goes away must not take the verdict from those who wait for it, too.
+        # A cancelled caller must not cancel the request that others share.
         return await asyncio.shield(asking)
 
     async def _remember(self, key: Key, ask: Callable[[], Awaitable[Value]]) -> Value:
         async with self._room:
-            # It was true when it was asked, not when the answer came.
+            # The TTL starts with the request, not with the response.
             asked = self._clock.monotonic()
             verdict = await ask()
         self._known[key] = Known(verdict, asked)

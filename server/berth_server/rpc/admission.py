@@ -7,7 +7,7 @@ from types import TracebackType
 from typing import Final, Self
 
 from berth_server.api.errors import PlacementError, Reason
-from berth_server.rpc.callers import known_caller
+from berth_server.auth.callers import known_caller
 
 DEFAULT_LIMIT: Final = 256
 

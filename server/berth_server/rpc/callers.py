@@ -1,53 +1,34 @@
-"""Who calls, as far as the transport knows it. Whether a caller may do what it asks is not decided here."""
+"""Reads the caller's credentials from a gRPC call. `auth` validates them."""
 
-from contextvars import ContextVar
-from dataclasses import dataclass
 from typing import Any, Final
 
 import grpc.aio
 
-from berth_server.objects.access import User
+from berth_server.auth.callers import CERTIFICATE, LOCAL_IDENTITY, UNIX_IDENTITY, calling
 
-UNIX_IDENTITY: Final = "unix"
-LOCAL_IDENTITY: Final = "local"
-CERTIFICATE: Final = "cert:"
-_COMMON_NAME: Final = "x509_common_name"
-_ALTERNATIVE_NAME: Final = "x509_subject_alternative_name"
-
-
-@dataclass(frozen=True, slots=True)
-class Caller:
-    """Who calls. `user` None: the way in is trusted, and no right is asked for."""
-
-    identity: str
-    user: User | None = None
-
-
-calling: Final[ContextVar[Caller | None]] = ContextVar("calling", default=None)
-"""Who calls, for the rest of a call and whatever it starts. None: nobody was asked."""
-
-
-def known_caller() -> str:
-    """Return the identity of the current caller if quotas apply to it, else the empty string."""
-    caller = calling.get()
-    return "" if caller is None or caller.user is None else caller.identity
+_SCHEME: Final = "bearer "
 
 
 def caller_of(context: grpc.aio.ServicerContext[Any, Any]) -> str:
-    """Return the identity of a caller: whom a doorman admitted, else what the transport knows."""
+    """Return the identity of the authenticated caller, or that of the connection if authentication is off."""
     caller = calling.get()
     return identity_of(context) if caller is None else caller.identity
 
 
 def identity_of(context: grpc.aio.ServicerContext[Any, Any]) -> str:
-    """Return what the transport knows: `cert:` and the name in a certificate, or the kind of socket that let it in.
-
-    The name is the subject's common name, else its first alternative name.
-    """
+    """Return the identity of the connection: `cert:` and the name in the client certificate, or the kind of socket."""
     if context.peer().startswith("unix:"):
         return UNIX_IDENTITY
     known = context.auth_context()
-    for key in (_COMMON_NAME, _ALTERNATIVE_NAME):
+    for key in ("x509_common_name", "x509_subject_alternative_name"):
         for name in known.get(key) or ():
             return CERTIFICATE + name.decode(errors="replace")
     return LOCAL_IDENTITY
+
+
+def token_of(context: grpc.aio.ServicerContext[Any, Any]) -> str:
+    """Return the bearer token of the call, or the empty string unless it has exactly one."""
+    given = [value for key, value in context.invocation_metadata() or () if key == "authorization"]
+    if len(given) != 1 or not isinstance(given[0], str) or not given[0].lower().startswith(_SCHEME):
+        return ""
+    return given[0][len(_SCHEME) :].strip()

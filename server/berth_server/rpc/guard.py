@@ -17,15 +17,16 @@ from google.protobuf.message import DecodeError
 from grpc import StatusCode
 
 from berth_server.api.errors import PlacementError, Reason
-from berth_server.auth.doorman import Doorman
+from berth_server.auth.access import Authenticator
 from berth_server.auth.rate_limiter import RateLimiter
-from berth_server.auth.rights import READS, RIGHTS
 from berth_server.observability.metrics import Metrics, ObserveCall
 from berth_server.observability.tracing import OtelTracer
 from berth_server.rpc import errors
 from berth_server.rpc.admission import Admission, shutting_down
+from berth_server.rpc.callers import identity_of, token_of
 from berth_server.rpc.deadlines import Deadlines, time_remaining
 from berth_server.rpc.long_calls import LONG_CALLS, one_at_a_time
+from berth_server.rpc.method_rights import READS, RIGHTS
 from berth_server.rpc.read_throttle import ReadThrottle
 
 DEADLINE_KEY: Final = "berth-deadline-seconds"
@@ -53,16 +54,16 @@ class CallGuard:
         metrics: Metrics,
         deadlines: Deadlines,
         tracer: OtelTracer | None = None,
-        doorman: Doorman | None = None,
+        authenticator: Authenticator | None = None,
         open_to_all: Container[str] = (),
     ) -> None:
-        """`doorman` admits the caller of every call but those of services that are `open_to_all`."""
+        """`authenticator` checks every call, except calls to the services in `open_to_all`."""
         self._server = server
         self._admission = admission
         self._metrics = metrics
         self._deadlines = deadlines
         self._tracer = tracer
-        self._doorman = doorman
+        self._authenticator = authenticator
         self._open_to_all = open_to_all
         self.pace = RateLimiter(deadlines.clock)
         """What calls are counted by, also those within a stream."""
@@ -95,10 +96,10 @@ class CallGuard:
 
     def _wrap(self, method: str, handler: Handler) -> Handler:
         _, service, name = method.split("/")
-        assert not method.startswith(_OURS) or method in RIGHTS, f"rpc.access.rights does not say what {method} needs"
-        doorman = None if service in self._open_to_all else self._doorman
+        assert not method.startswith(_OURS) or method in RIGHTS, f"rpc.method_rights does not list {method}"
+        authenticator = None if service in self._open_to_all else self._authenticator
         observe = self._metrics.call_observer(service, name)
-        work = (self._streaming if handler.response_streaming else self._unary)(method, handler, doorman)
+        work = (self._streaming if handler.response_streaming else self._unary)(method, handler, authenticator)
 
         # grpc.aio asks whether this is a coroutine function, so it can be no partial and no callable object.
         async def answer(request: Any, context: Context) -> Any:
@@ -116,7 +117,7 @@ class CallGuard:
         wrapped: Handler = make(behaviour, None, handler.response_serializer)  # see _decoded
         return wrapped
 
-    def _unary(self, method: str, handler: Handler, doorman: Doorman | None) -> Behaviour:
+    def _unary(self, method: str, handler: Handler, authenticator: Authenticator | None) -> Behaviour:
         gate = self._admission if method.startswith(_OURS) else _OPEN
         turns = self.turns if method in READS else None
         behaviour: Behaviour = handler.unary_unary or handler.stream_unary  # type: ignore[assignment]
@@ -125,8 +126,8 @@ class CallGuard:
 
         async def admitted(request: Any, context: Context) -> Any:
             # Before anything else: of a stranger not even the message is read, and none takes the place of a caller.
-            if doorman is not None:
-                await self._admit(doorman, context, request)
+            if authenticator is not None:
+                await self._admit(authenticator, context, request)
             with gate:
                 if turns is not None:
                     await turns.take()
@@ -137,13 +138,13 @@ class CallGuard:
 
         return work
 
-    def _streaming(self, method: str, handler: Handler, doorman: Doorman | None) -> Behaviour:
+    def _streaming(self, method: str, handler: Handler, authenticator: Authenticator | None) -> Behaviour:
         gate = self._open_streams if method.startswith(_OURS) else _OPEN
         behaviour: Behaviour = handler.unary_stream or handler.stream_stream  # type: ignore[assignment]
 
         async def work(request: Any, context: Context) -> None:
-            if doorman is not None:
-                await self._admit(doorman, context, request)
+            if authenticator is not None:
+                await self._admit(authenticator, context, request)
             with gate:
                 answer: Any = behaviour(_decoded(handler, request), context)
                 if isasyncgen(answer):
@@ -152,8 +153,8 @@ class CallGuard:
 
         return work
 
-    async def _admit(self, doorman: Doorman, context: Context, request: object) -> None:
-        caller = await doorman.admit(context)
+    async def _admit(self, authenticator: Authenticator, context: Context, request: object) -> None:
+        caller = await authenticator.authenticate(identity_of(context), token_of(context))
         if caller.user is not None:
             self.pace.take(caller.identity)
             if isinstance(request, bytes):

@@ -14,6 +14,7 @@ from berth_server.api.errors import PlacementError
 from berth_server.api.ports import Inspection
 from berth_server.auth.audit import audited_caller
 from berth_server.inspection.watch import watch
+from berth_server.observability.logging import Log
 from berth_server.rpc.admission import Admission
 from berth_server.rpc.codec import (
     decode_inspection,
@@ -33,7 +34,7 @@ MAX_DUMPS: Final = 2
 class InspectionServicer(InspectionServiceServicer):
     """Answers over the inspection that it is given. Raises what that raises; the guard maps it."""
 
-    def __init__(self, inspection: Inspection, deadlines: Deadlines, audit: Any) -> None:
+    def __init__(self, inspection: Inspection, deadlines: Deadlines, audit: Log) -> None:
         self._inspection = inspection
         self._deadlines = deadlines
         self._audit = audit

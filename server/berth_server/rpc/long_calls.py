@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final
 from weakref import WeakValueDictionary
 
-from berth_server.rpc.callers import known_caller
+from berth_server.auth.callers import known_caller
 
 LONG_CALLS: Final = frozenset({"PlanBatch", "PlanGroup", "Explain", "Simulate", "GetServerInfo"})
 

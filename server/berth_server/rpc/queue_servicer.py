@@ -9,7 +9,8 @@ import grpc.aio
 from berth.v1 import queue_service_pb2 as pb
 from berth.v1.queue_service_pb2_grpc import QueueServiceServicer
 from berth_server.api.ports import Inspection, Service
-from berth_server.rpc.callers import caller_of, known_caller
+from berth_server.auth.callers import known_caller
+from berth_server.rpc.callers import caller_of
 from berth_server.rpc.codec import queue
 from berth_server.rpc.deadlines import Deadlines
 from berth_server.rpc.stream.session import Rules, StreamSession

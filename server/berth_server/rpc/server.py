@@ -16,9 +16,9 @@ from berth.v1.inspection_service_pb2_grpc import add_InspectionServiceServicer_t
 from berth.v1.placement_service_pb2_grpc import add_PlacementServiceServicer_to_server
 from berth.v1.queue_service_pb2_grpc import add_QueueServiceServicer_to_server
 from berth_server.api.ports import Inspection, Service
+from berth_server.auth.access import AccessControl
 from berth_server.auth.audit import AuditedService
 from berth_server.auth.authorizing import AuthorizingInspection, AuthorizingService
-from berth_server.auth.doorman import Doorman
 from berth_server.config.addresses import ListenAddress, TcpAddress
 from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
@@ -151,18 +151,19 @@ def build_server(
     tracer: OtelTracer | None = None,
     certificates: Certificates | None = None,
     health_address: TcpAddress | None = None,
-    doorman: Doorman | None = None,
+    access: AccessControl | None = None,
     audit: Log | None = None,
 ) -> RpcServer:
     """Return a server that listens on `addresses` and is not started yet. Needs a running event loop.
 
-    `certificates`: what its ports are encrypted with. `health_address`: a port without TLS for health alone; then
-    health is guarded elsewhere, like everything. `doorman`: asks who calls, and what they may do; None: whoever is let
-    in may do everything. `audit`: the log that gets a line for each write; None: the server's own. Raises ListenError,
-    before anything is opened where that is possible.
+    `certificates`: the TLS certificates of the ports.
+    `health_address`: a plaintext port for health checks; with it, health checks on other ports are authenticated.
+    `access`: authenticates and authorizes calls; if None, every caller has every right.
+    `audit`: gets a line for each write; by default the server's log.
+    Raises ListenError, if possible before a port is opened.
     """
     check_addresses(
-        addresses, authenticated=certificates is not None and (certificates.authenticates or doorman is not None)
+        addresses, authenticated=certificates is not None and (certificates.authenticates or access is not None)
     )
     if health_address is not None:
         check_addresses([health_address], authenticated=True)  # nothing of the cluster is told there
@@ -170,9 +171,12 @@ def build_server(
     server = grpc.aio.server(options=OPTIONS)
     open_to_all = () if health_address is not None else (health.SERVICE_NAME,)
     admission = Admission(call_limit)
-    guard = CallGuard(server, admission, metrics, deadlines, tracer, doorman, open_to_all)
-    if doorman is not None:
-        service, inspection = AuthorizingService(service, doorman), AuthorizingInspection(inspection, doorman)
+    guard = CallGuard(
+        server, admission, metrics, deadlines, tracer, access.authenticator if access else None, open_to_all
+    )
+    if access is not None:
+        service = AuthorizingService(service, access.authorizer)
+        inspection = AuthorizingInspection(inspection, access.authorizer)
     audit = audit or structlog.get_logger(__name__).bind()  # bound: a lazy logger is built anew for each line
     service = AuditedService(service, audit)
     rules = Rules(admission, guard.pace, guard.turns, metrics, deadlines)

@@ -17,13 +17,12 @@ import berth.v1
 from berth.stream import VERBS
 from berth.v1.queue_service_pb2 import DriveRequest
 from berth_server.api.requests import ReleaseGroupRequest
-from berth_server.auth.doorman import Doorman
-from berth_server.auth.rights import RIGHTS
 from berth_server.objects.access import Right, User
+from berth_server.rpc.method_rights import RIGHTS
 from tests.fakes.clock import FakeClock
 from tests.fakes.log import NullLog
 from tests.fakes.placement_service import make_reservation
-from tests.fakes.reviewer import FakeReviewer
+from tests.fakes.reviewer import FakeReviewer, access_control
 from tests.unit.rpc.rig import ANY_PORT, Rig, details_of, serving, socket_in
 
 ITEM = {"run": {"namespace": "a", "name": "train", "uid": "u"}}
@@ -113,8 +112,8 @@ class Guarded:
 async def guarded(**options: Any) -> AsyncIterator[Guarded]:
     """Run one, on loopback without TLS, which takes tokens."""
     reviewer = FakeReviewer({"me": User("me")})
-    doorman = Doorman(reviewer, _Forgetful(), NullLog())
-    async with serving(options.pop("address", ANY_PORT), doorman=doorman, **options) as rig:
+    access = access_control(reviewer, _Forgetful(), NullLog())
+    async with serving(options.pop("address", ANY_PORT), access=access, **options) as rig:
         rig.service.reservations = {"own": OWN, "others": OTHERS}
         yield Guarded(rig, reviewer)
 
@@ -145,7 +144,7 @@ def method_of(rpc: str) -> Any:
 
 
 def test_every_rpc_says_which_right_it_takes() -> None:
-    """Whoever adds an RPC must add its row to auth/rights.py, and a call of it above."""
+    """Whoever adds an RPC must add its row to rpc/method_rights.py, and a call of it above."""
     assert set(RIGHTS) == set(methods())
     assert {path.rpartition("/")[2] for path in RIGHTS} == {DRIVE, *(rpc for rpc, *_ in CALLS)}
 

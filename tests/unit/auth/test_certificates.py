@@ -6,12 +6,11 @@ import grpc
 import pytest
 
 import berth
-from berth_server.auth.doorman import Doorman
 from berth_server.config.addresses import TcpAddress
 from berth_server.objects.access import Right, User
 from tests.fakes.clock import FakeClock
 from tests.fakes.log import NullLog
-from tests.fakes.reviewer import FakeReviewer
+from tests.fakes.reviewer import FakeReviewer, access_control
 from tests.unit.rpc.rig import build
 from tests.unit.rpc.test_tls import EVERYWHERE, Files
 
@@ -31,8 +30,8 @@ async def test_who_a_certificate_is(tmp_path: Path, certificate: str, token: str
     files.write()
     everybody = {(name, Right("list", "items")) for name in ("planner", "account")}
     reviewer = FakeReviewer({"good": User("account")}, everybody)
-    doorman = Doorman(reviewer, FakeClock(), NullLog(), {"planner.example": User("planner")})
-    server = build([EVERYWHERE], certificates=files.certificates(mutual=True), doorman=doorman)
+    access = access_control(reviewer, FakeClock(), NullLog(), {"planner.example": User("planner")})
+    server = build([EVERYWHERE], certificates=files.certificates(mutual=True), access=access)
     await server.start()
     address = server.addresses[0]
     assert isinstance(address, TcpAddress)
@@ -55,7 +54,7 @@ async def test_tokens_alone_open_any_address(tmp_path: Path) -> None:
     """With TLS the callers need no certificates of their own, because each of them is asked for a token."""
     files = Files(tmp_path)
     files.write()
-    doorman = Doorman(FakeReviewer(), FakeClock(), NullLog())
-    server = build([EVERYWHERE], certificates=files.certificates(mutual=False), doorman=doorman)
+    access = access_control(FakeReviewer(), FakeClock(), NullLog())
+    server = build([EVERYWHERE], certificates=files.certificates(mutual=False), access=access)
     await server.start()
     await server.stop(0)

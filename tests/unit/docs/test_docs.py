@@ -14,7 +14,6 @@ from berth_server.__main__ import serve
 from berth_server.api.errors import Reason
 from berth_server.app.needs import needed_rights
 from berth_server.app.wiring import groups_of, kinds_of
-from berth_server.auth.rights import RIGHTS
 from berth_server.config.file import FILE_SETTINGS, Config, parse_config
 from berth_server.config.groups import GroupsConfig
 from berth_server.config.kinds import PodsConfig
@@ -31,6 +30,7 @@ from berth_server.objects.faults import INVALID_AFFINITY, UNSUPPORTED_FIELD
 from berth_server.observability.metrics import Metrics
 from berth_server.queue.outcomes import RESERVED_FOR_OTHER
 from berth_server.rpc.errors import TABLE
+from berth_server.rpc.method_rights import RIGHTS
 from berth_server.state.reservations import State
 from tests.unit.docs import markdown
 from tests.unit.docs.markdown import ROOT

@@ -16,13 +16,12 @@ from berth.v1.placement_service_pb2_grpc import PlacementServiceStub
 from berth_server.api.errors import Reason
 from berth_server.api.ports import RefusedError, ThrottledError
 from berth_server.auth import rights
-from berth_server.auth.doorman import Doorman
 from berth_server.objects.access import User
 from berth_server.rpc.deadlines import Deadlines
 from berth_server.rpc.server import RpcServer, build_server
 from tests.builders import pod, run
 from tests.fakes.relay import refusing
-from tests.fakes.reviewer import FakeReviewer
+from tests.fakes.reviewer import FakeReviewer, access_control
 from tests.harness import Harness
 from tests.unit.cli.test_writes import Terminal
 from tests.unit.rpc.rig import ANY_PORT, details_of, socket_in
@@ -89,7 +88,7 @@ async def wire(
     deadlines = Deadlines(clock=harness.clock)
     service = harness.service
     address = socket_in(directory) if reviewer is None else ANY_PORT
-    doorman = None if reviewer is None else Doorman(reviewer, harness.clock, harness.log)
+    access = None if reviewer is None else access_control(reviewer, harness.clock, harness.log)
     server = build_server(
         [address],
         service,
@@ -97,7 +96,7 @@ async def wire(
         harness.metrics,
         call_limit=call_limit,
         deadlines=deadlines,
-        doorman=doorman,
+        access=access,
     )
     await server.start()
     try:

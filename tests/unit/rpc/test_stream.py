@@ -16,7 +16,6 @@ from berth.v1 import resources_pb2
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import ExistingItem
 from berth_server.api.results import PoppedItem
-from berth_server.auth.doorman import Doorman
 from berth_server.auth.rate_limiter import BURST, CALLS_PER_SECOND
 from berth_server.objects.access import Right, User
 from berth_server.rpc.deadlines import Deadlines
@@ -24,7 +23,7 @@ from berth_server.rpc.stream.session import MAX_CALLS, MAX_REFUSED, PACE_SHARE
 from tests.fakes.clock import FakeClock
 from tests.fakes.log import NullLog
 from tests.fakes.placement_service import make_reservation
-from tests.fakes.reviewer import FakeReviewer
+from tests.fakes.reviewer import FakeReviewer, access_control
 from tests.unit.rpc.rig import ANY_PORT, Rig, serving
 
 Stream = grpc.aio.StreamStreamCall[pb.DriveRequest, pb.DriveResponse]
@@ -246,9 +245,9 @@ async def test_a_quota_slows_a_stream_down(monkeypatch: pytest.MonkeyPatch) -> N
 
     monkeypatch.setattr("berth_server.rpc.stream.session.asyncio.sleep", asleep)
     rights = {("me", Right("create", "reservations")), ("me", Right("list", "candidates"))}
-    doorman = Doorman(FakeReviewer({"me": User("me")}, rights), clock, NullLog())
+    access = access_control(FakeReviewer({"me": User("me")}, rights), clock, NullLog())
     at_once = int((BURST - 1) / PACE_SHARE) // MAX_CALLS  # the stream itself is a call, too
-    async with serving(ANY_PORT, doorman=doorman, deadlines=Deadlines(clock=clock)) as rig:
+    async with serving(ANY_PORT, access=access, deadlines=Deadlines(clock=clock)) as rig:
         stream: Any = rig.queue.Drive(metadata=(("authorization", "Bearer me"),))
         for count in range(1, at_once + 4):
             calls = [plan(number, f"r{number}") for number in range(MAX_CALLS)]

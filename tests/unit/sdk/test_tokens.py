@@ -7,11 +7,10 @@ import pytest
 
 import berth
 from berth.tokens import READ_AGAIN_SECONDS
-from berth_server.auth.doorman import Doorman
 from berth_server.objects.access import Right, User
 from tests.fakes.clock import FakeClock
 from tests.fakes.log import NullLog
-from tests.fakes.reviewer import FakeReviewer
+from tests.fakes.reviewer import FakeReviewer, access_control
 from tests.unit.rpc.rig import ANY_PORT, build
 from tests.unit.rpc.test_tls import Files
 
@@ -21,8 +20,8 @@ async def test_the_token_of_a_file_goes_with_each_call(tmp_path: Path) -> None:
     files = Files(tmp_path)
     files.write()
     reviewer = FakeReviewer({"one": User("first"), "two": User("second")}, {("second", Right("list", "items"))})
-    doorman = Doorman(reviewer, FakeClock(), NullLog())
-    server = build([ANY_PORT], certificates=files.certificates(mutual=False), doorman=doorman)
+    access = access_control(reviewer, FakeClock(), NullLog())
+    server = build([ANY_PORT], certificates=files.certificates(mutual=False), access=access)
     await server.start()
     path, clock = tmp_path / "token", FakeClock()
     path.write_text("one\n")

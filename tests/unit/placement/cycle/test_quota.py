@@ -5,9 +5,9 @@ from collections.abc import Awaitable
 import pytest
 
 from berth_server.api.errors import PlacementError, Reason
+from berth_server.auth.callers import LOCAL_IDENTITY, UNIX_IDENTITY
 from berth_server.driver.loop import OWNER
 from berth_server.placement.cycle.quota import MOST_HELD, TRUSTED
-from berth_server.rpc.callers import LOCAL_IDENTITY, UNIX_IDENTITY
 from tests.builders import pod, run
 from tests.harness import Harness
 

@@ -6,11 +6,13 @@ from typing import Any
 import pytest
 
 from berth_server.api.errors import PlacementError, Reason
-from berth_server.auth.doorman import RIGHT_SECONDS, STALE_SECONDS, TOKEN_SECONDS, Doorman
+from berth_server.auth.access import RIGHT_SECONDS, STALE_SECONDS, TOKEN_SECONDS, AccessControl
+from berth_server.auth.callers import Caller
 from berth_server.objects.access import Right, User
+from berth_server.rpc.callers import identity_of, token_of
 from tests.fakes.clock import FakeClock
 from tests.fakes.log import NullLog
-from tests.fakes.reviewer import FakeReviewer
+from tests.fakes.reviewer import FakeReviewer, access_control
 
 READ = Right("get", "placements", "a")
 BIND = Right("create", "bindings", "a")
@@ -43,9 +45,14 @@ def bearer(token: str) -> Any:
     return Call(("authorization", f"Bearer {token}"))
 
 
-def doorman_of(reviewer: FakeReviewer, clock: FakeClock | None = None, log: NullLog | None = None) -> Doorman:
-    """Return one who knows one certificate."""
-    return Doorman(reviewer, clock or FakeClock(), log or NullLog(), {"planner.example": PLANNER})
+def access_of(reviewer: FakeReviewer, clock: FakeClock | None = None, log: NullLog | None = None) -> AccessControl:
+    """Return access control that maps one certificate to a user."""
+    return access_control(reviewer, clock or FakeClock(), log or NullLog(), {"planner.example": PLANNER})
+
+
+async def authenticate(access: AccessControl, call: Any) -> Caller:
+    """Authenticate a call as the gRPC listener does."""
+    return await access.authenticator.authenticate(identity_of(call), token_of(call))
 
 
 def reviewer_of(*rights: Right) -> FakeReviewer:
@@ -86,7 +93,7 @@ async def reason_of(work: Any) -> Reason | None:
 )
 async def test_who_is_let_in(call: Any, want: str | None) -> None:
     """A caller is known by one way or not at all, and is never told why not."""
-    work = doorman_of(reviewer_of()).admit(call)
+    work = authenticate(access_of(reviewer_of()), call)
     if want is not None:
         assert (await work).identity == want
         return
@@ -109,14 +116,14 @@ async def test_who_is_let_in(call: Any, want: str | None) -> None:
 )
 async def test_what_they_may_do(has: Right, asks: Right, want: bool) -> None:  # noqa: FBT001 -- a column of the table
     """What the API server says, in kubectl's words."""
-    doorman = doorman_of(reviewer_of(has))
-    await doorman.admit(bearer("good"))
-    assert await doorman.allows(asks) is want
+    access = access_of(reviewer_of(has))
+    await authenticate(access, bearer("good"))
+    assert await access.authorizer.allows(asks) is want
     if want:
-        await doorman.check(asks)
+        await access.authorizer.check(asks)
         return
     with pytest.raises(PlacementError) as caught:
-        await doorman.check(asks)
+        await access.authorizer.check(asks)
     where = f'in the namespace "{asks.namespace}"' if asks.namespace else "at the cluster scope"
     assert caught.value.reason is Reason.PERMISSION_DENIED
     assert caught.value.message == (
@@ -129,10 +136,10 @@ async def test_what_they_may_do(has: Right, asks: Right, want: bool) -> None:  #
 async def test_a_socket_may_do_everything() -> None:
     """Nobody is asked: its mode is the right."""
     reviewer = reviewer_of()
-    doorman = doorman_of(reviewer)
+    access = access_of(reviewer)
     on_socket: Any = Call(peer="unix:/run/berth.sock")
-    await doorman.admit(on_socket)
-    await doorman.check(BIND)
+    await authenticate(access, on_socket)
+    await access.authorizer.check(BIND)
     assert not reviewer.asked
 
 
@@ -140,37 +147,37 @@ async def test_whoever_was_not_admitted_may_do_nothing() -> None:
     """A way in that forgets to ask who calls is a bug that opens no door."""
 
     async def ask() -> None:
-        await doorman_of(reviewer_of(READ)).allows(READ)
+        await access_of(reviewer_of(READ)).authorizer.allows(READ)
 
-    with pytest.raises(AssertionError, match="nobody was admitted"):
+    with pytest.raises(AssertionError, match="was not authenticated"):
         await asyncio.create_task(ask())
 
 
 async def test_verdicts_are_remembered_for_a_while() -> None:
     """A token for a minute, a right for ten seconds, a refusal as long; the boundary included."""
     reviewer, clock = reviewer_of(READ), FakeClock()
-    doorman = doorman_of(reviewer, clock)
+    access = access_of(reviewer, clock)
     for _ in range(3):
-        await doorman.admit(bearer("good"))
-        await doorman.check(READ)
+        await authenticate(access, bearer("good"))
+        await access.authorizer.check(READ)
     assert reviewer.asked == ["good", READ]
     reviewer.rights.clear()
     clock.advance(RIGHT_SECONDS - 0.001)
-    await doorman.check(READ)
+    await access.authorizer.check(READ)
     clock.advance(0.001)
-    assert await reason_of(doorman.check(READ)) is Reason.PERMISSION_DENIED
+    assert await reason_of(access.authorizer.check(READ)) is Reason.PERMISSION_DENIED
     reviewer.users.clear()
     clock.advance(TOKEN_SECONDS - RIGHT_SECONDS - 0.001)
-    await doorman.admit(bearer("good"))
+    await authenticate(access, bearer("good"))
     clock.advance(0.001)
-    assert await reason_of(doorman.admit(bearer("good"))) is Reason.UNAUTHENTICATED
+    assert await reason_of(authenticate(access, bearer("good"))) is Reason.UNAUTHENTICATED
 
 
 async def test_many_calls_ask_once() -> None:
     """Those who come while the API server is asked wait for the same answer, also when the first one goes away."""
     reviewer = reviewer_of()
-    doorman = doorman_of(reviewer)
-    calls = [asyncio.create_task(doorman.admit(bearer("good"))) for _ in range(20)]
+    access = access_of(reviewer)
+    calls = [asyncio.create_task(authenticate(access, bearer("good"))) for _ in range(20)]
     await asyncio.sleep(0)
     calls[0].cancel()
     found = await asyncio.gather(*calls[1:])
@@ -181,43 +188,42 @@ async def test_many_calls_ask_once() -> None:
 async def test_without_an_api_server_reads_go_on_and_writes_do_not() -> None:
     """A right to read that was had before does for ten minutes; a token for its minute; nothing else for a moment."""
     reviewer, clock, log = reviewer_of(READ, BIND), FakeClock(), NullLog()
-    doorman = doorman_of(reviewer, clock, log)
-    await doorman.admit(bearer("good"))
-    await doorman.check(READ)
-    await doorman.check(BIND)
+    access = access_of(reviewer, clock, log)
+    await authenticate(access, bearer("good"))
+    await access.authorizer.check(READ)
+    await access.authorizer.check(BIND)
     reviewer.away = True
     clock.advance(RIGHT_SECONDS)
-    await doorman.check(READ)
-    assert await reason_of(doorman.check(BIND)) is Reason.ACCESS_UNKNOWN
-    assert await reason_of(doorman.check(READ.within("b"))) is Reason.ACCESS_UNKNOWN
+    await access.authorizer.check(READ)
+    assert await reason_of(access.authorizer.check(BIND)) is Reason.ACCESS_UNKNOWN
+    assert await reason_of(access.authorizer.check(READ.within("b"))) is Reason.ACCESS_UNKNOWN
     clock.advance(TOKEN_SECONDS)
-    assert await reason_of(doorman.admit(bearer("good"))) is Reason.ACCESS_UNKNOWN
+    assert await reason_of(authenticate(access, bearer("good"))) is Reason.ACCESS_UNKNOWN
     clock.advance(STALE_SECONDS)
-    assert await reason_of(doorman.check(READ)) is Reason.ACCESS_UNKNOWN
-    assert [line for line, _ in log.lines] == [
-        "callers can't be reviewed: give Berth the ClusterRole system:auth-delegator"
-    ]
+    assert await reason_of(access.authorizer.check(READ)) is Reason.ACCESS_UNKNOWN
+    warning = "cannot review callers: check that Berth has the ClusterRole system:auth-delegator"
+    assert [line for line, _ in log.lines] == [warning, warning], "once for rights and once for tokens"
 
 
 async def test_an_api_server_that_is_away_is_asked_once_a_second() -> None:
     """However many calls come: each of them would wait for its time-out."""
     reviewer, clock = reviewer_of(), FakeClock()
-    doorman = doorman_of(reviewer, clock)
+    access = access_of(reviewer, clock)
     reviewer.away = True
     for _ in range(10):
-        assert await reason_of(doorman.admit(bearer("good"))) is Reason.ACCESS_UNKNOWN
+        assert await reason_of(authenticate(access, bearer("good"))) is Reason.ACCESS_UNKNOWN
     assert len(reviewer.asked) == 1
     clock.advance(1.0)
     reviewer.away = False
-    assert await reason_of(doorman.admit(bearer("good"))) is None
+    assert await reason_of(authenticate(access, bearer("good"))) is None
 
 
 async def test_what_is_remembered_is_bounded() -> None:
     """Whoever tries a hundred thousand tokens takes no memory for it, and none is kept as it is."""
     reviewer = reviewer_of()
-    doorman = doorman_of(reviewer)
+    access = access_of(reviewer)
     for number in range(5000):
-        assert await reason_of(doorman.admit(bearer(f"guess-{number}"))) is Reason.UNAUTHENTICATED
-    known = doorman._users._known
+        assert await reason_of(authenticate(access, bearer(f"guess-{number}"))) is Reason.UNAUTHENTICATED
+    known = access.authenticator._users._known
     assert len(known) == 4096
     assert not any(b"guess" in key for key in known)

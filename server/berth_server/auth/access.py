@@ -1,0 +1,101 @@
+"""Authenticates callers and authorizes their calls, with TokenReviews and SubjectAccessReviews of the API server.
+
+A caller on a Unix socket is trusted, because the file mode controls access. Others need a token or a certificate.
+"""
+
+import hashlib
+from collections.abc import Mapping
+from typing import Final, NamedTuple, Protocol
+
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.auth.callers import CERTIFICATE, UNIX_IDENTITY, USER, Caller, calling
+from berth_server.auth.review_cache import ReviewCache
+from berth_server.objects.access import API_GROUP, Right, User
+from berth_server.objects.clock import Clock
+from berth_server.observability.logging import Log
+
+TOKEN_SECONDS: Final = 60.0
+RIGHT_SECONDS: Final = 10.0
+"""How long a revoked right can remain in effect."""
+STALE_SECONDS: Final = 600.0
+"""How long a cached review allows reads while the API server is unavailable, so that users can still diagnose."""
+_READS: Final = frozenset({"get", "list", "watch"})
+
+
+class Reviewer(Protocol):
+    """The source of users and their rights. Raises KubeError when it is unavailable."""
+
+    async def authenticate(self, token: str) -> User | None:
+        """Return the user of a token, or None if the token is not valid for Berth."""
+
+    async def allows(self, user: User, right: Right) -> bool:
+        """Return whether the user has the right."""
+
+
+class Authenticator:
+    """Identifies callers. `certificates` maps the name in a client certificate to a user."""
+
+    def __init__(self, reviewer: Reviewer, clock: Clock, log: Log, certificates: Mapping[str, User]) -> None:
+        self._reviewer = reviewer
+        self._certificates = certificates
+        self._users: ReviewCache[bytes, User | None] = ReviewCache(TOKEN_SECONDS, clock, log)
+
+    async def authenticate(self, peer: str, token: str) -> Caller:
+        """Identify the caller and set `calling` for the rest of the call. Raises PlacementError.
+
+        `peer` is the identity of the connection. `token` is the bearer token, or empty.
+        """
+        caller = Caller(UNIX_IDENTITY) if peer == UNIX_IDENTITY else await self._remote_caller(peer, token)
+        calling.set(caller)
+        return caller
+
+    async def _remote_caller(self, peer: str, token: str) -> Caller:
+        user = None
+        if token:
+            key = hashlib.sha256(token.encode()).digest()  # the cache must not hold tokens
+            user = await self._users.ask(key, lambda: self._reviewer.authenticate(token))
+        elif peer.startswith(CERTIFICATE):
+            user = self._certificates.get(peer.removeprefix(CERTIFICATE))
+        if user is None:
+            raise PlacementError(Reason.UNAUTHENTICATED, "The call needs a valid token for the audience berth.")
+        return Caller(USER + user.name, user)
+
+
+class Authorizer:
+    """Checks the rights of the current caller."""
+
+    def __init__(self, reviewer: Reviewer, clock: Clock, log: Log) -> None:
+        self._reviewer = reviewer
+        self._rights: ReviewCache[tuple[User, Right], bool] = ReviewCache(RIGHT_SECONDS, clock, log)
+
+    async def check(self, right: Right) -> None:
+        """Raise PlacementError PERMISSION_DENIED unless the caller has the right."""
+        user = _current_user()
+        if user is not None and not await self.allows(right):
+            raise PlacementError(
+                Reason.PERMISSION_DENIED,
+                f'{right.resource}.{API_GROUP} is forbidden: User "{user.name}" cannot {right}',
+                metadata={"verb": right.verb, "resource": right.resource, "namespace": right.namespace},
+            )
+
+    async def allows(self, right: Right) -> bool:
+        """Return whether the caller has the right, in its namespace or cluster-wide. Raises PlacementError."""
+        user = _current_user()
+        if user is None:
+            return True
+        stale = STALE_SECONDS if right.verb in _READS else 0.0
+        return await self._rights.ask((user, right), lambda: self._reviewer.allows(user, right), stale=stale)
+
+
+class AccessControl(NamedTuple):
+    """The two checks of a listener. It gets both or neither."""
+
+    authenticator: Authenticator
+    authorizer: Authorizer
+
+
+def _current_user() -> User | None:
+    caller = calling.get()
+    # A listener that skips authentication is a bug, and must not grant access.
+    assert caller is not None, "the caller was not authenticated"
+    return caller.user

@@ -1,0 +1,43 @@
+"""The rights that each RPC needs, by its path. An RPC that is not listed is not served."""
+
+from collections.abc import Mapping
+from typing import Final
+
+from berth_server.auth import rights
+from berth_server.objects.access import Right
+
+RIGHTS: Final[Mapping[str, tuple[Right, ...]]] = {
+    "/berth.v1.PlacementService/Filter": (rights.READ,),
+    "/berth.v1.PlacementService/Score": (rights.READ,),
+    "/berth.v1.PlacementService/Plan": (rights.READ, rights.RESERVE),
+    "/berth.v1.PlacementService/PlanBatch": (rights.READ, rights.RESERVE),
+    "/berth.v1.PlacementService/Reserve": (rights.RESERVE,),
+    "/berth.v1.PlacementService/Release": (rights.DELETE,),
+    "/berth.v1.PlacementService/Bind": (rights.BIND,),
+    "/berth.v1.GroupService/PlanGroup": (rights.READ,),
+    "/berth.v1.GroupService/ReserveGroup": (rights.RESERVE,),
+    "/berth.v1.GroupService/BindGroup": (rights.BIND,),
+    "/berth.v1.GroupService/ReleaseGroup": (rights.RESERVE, rights.DELETE),
+    "/berth.v1.QueueService/Pop": (rights.QUEUE,),
+    "/berth.v1.QueueService/Done": (rights.QUEUE,),
+    "/berth.v1.QueueService/WatchQueueStats": (rights.PENDING,),
+    "/berth.v1.QueueService/Drive": (rights.QUEUE, rights.READ, rights.RESERVE, rights.DELETE, rights.BIND),
+    "/berth.v1.InspectionService/ListRuns": (rights.ITEMS,),
+    "/berth.v1.InspectionService/ListPods": (rights.ITEMS,),
+    "/berth.v1.InspectionService/ListGroups": (rights.ITEMS,),
+    "/berth.v1.InspectionService/ListCandidates": (rights.CANDIDATES,),
+    "/berth.v1.InspectionService/ListReservations": (rights.RESERVATIONS,),
+    "/berth.v1.InspectionService/ListPending": (rights.PENDING,),
+    "/berth.v1.InspectionService/Explain": (rights.READ,),
+    "/berth.v1.InspectionService/Simulate": (rights.READ, rights.CANDIDATES),
+    "/berth.v1.InspectionService/GetServerInfo": (),
+    "/berth.v1.InspectionService/WatchDecisions": (rights.DECISIONS,),
+    "/berth.v1.InspectionService/Dump": (rights.DUMPS,),
+}
+"""Empty: any authenticated caller may call. Where there are several, the request determines which are needed."""
+
+_READING: Final = frozenset({rights.READ, rights.ITEMS, rights.CANDIDATES, rights.RESERVATIONS, rights.PENDING})
+READS: Final = frozenset(
+    method for method, needed in RIGHTS.items() if _READING.issuperset(needed) and not method.endswith("/GetServerInfo")
+)
+"""The read-only RPCs, which are throttled. GetServerInfo is exempt, because it is used to diagnose a slow server."""
