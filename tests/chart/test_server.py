@@ -14,7 +14,8 @@ from berth_server.app.needs import needed_rights
 from berth_server.app.wiring import engines_of, groups_of, kinds_of, metrics_of
 from berth_server.config.addresses import TcpAddress
 from berth_server.config.file import Config
-from berth_server.config.settings import Settings, resolve
+from berth_server.config.resolve import resolve
+from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
 from berth_server.objects.access import API_GROUP
 from berth_server.rpc.method_rights import READS, RIGHTS

@@ -13,9 +13,10 @@ from tempfile import TemporaryDirectory
 from typing import Any, Final
 
 from berth.cli.settings import Settings as Context
-from berth_server.config import drive, settings
+from berth_server.config import drive
 from berth_server.config.faults import ConfigError
 from berth_server.config.file import RENAMED
+from berth_server.config.resolve import resolve
 from tools.compat.snapshot import Surface, describe
 
 _INVALID: Final = "?"
@@ -30,7 +31,7 @@ def surface() -> Surface:
         found = dict(_keys(Path(folder, "config.yaml"), ()))
     found |= {f"file {key}": "key" for key in RENAMED}
     defaults: dict[str, Any] = {
-        "serve": settings.resolve({}, {})[0],
+        "serve": resolve({}, {})[0],
         "drive": drive.resolve({}, {}),
         "context": Context(),
     }
@@ -62,7 +63,7 @@ def _error(file: Path, path: tuple[str, ...], value: Any) -> str:
     file.write_text(json.dumps(value), encoding="utf-8")
     prefix = f"{file}: {'.'.join(path).replace('.[', '[')}: "
     try:
-        settings.resolve({"config": str(file)}, {})
+        resolve({"config": str(file)}, {})
     except ConfigError as error:
         return next((line.removeprefix(prefix) for line in str(error).splitlines() if line.startswith(prefix)), "")
     return ""

@@ -1,58 +1,63 @@
-"""The settings of `berth-server drive`: flags over environment, checked at once and frozen."""
+"""The settings of `berth-server drive`, from flags and variables."""
 
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, cast
+from typing import Any, Final, Literal
 
 from berth_server.config.addresses import parse_listen_address
 from berth_server.config.faults import ConfigError
-from berth_server.observability.logging import LogFormat
+from berth_server.config.options import choice, given_values, option, parse_values
+from berth_server.config.settings import LOG_FORMAT_HELP
 
-DEFAULT_TARGET: Final = "127.0.0.1:50051"
-DEFAULT_LEASE: Final = 30.0
 MAX_LEASE: Final = 300.0
-_FILES: Final = ("tls_ca_file", "tls_cert_file", "tls_key_file", "token_file")
+
+
+def _target(raw: str) -> str:
+    parse_listen_address(raw)
+    return raw
+
+
+def _lease(raw: str) -> float:
+    with suppress(ValueError):
+        if 1 <= float(raw) <= MAX_LEASE:
+            return float(raw)
+    raise ValueError(f"must be 1 to {MAX_LEASE:g} seconds, not {raw}")
+
+
+def _file(raw: str) -> Path:
+    if not Path(raw).is_file():
+        raise ValueError(f"{raw} is not a file")
+    return Path(raw)
 
 
 @dataclass(frozen=True, slots=True)
 class DriveSettings:
-    """Where to drive, and as whom. `lease` in seconds; `tls_ca_file` None: no encryption."""
+    """The server that a driver connects to, and the driver's credentials."""
 
-    target: str
-    lease: float
-    log_format: LogFormat | None
-    tls_ca_file: Path | None = None
-    tls_cert_file: Path | None = None
-    tls_key_file: Path | None = None
-    token_file: Path | None = None
+    target: str = option(
+        "127.0.0.1:50051", _target, "ADDRESS", "The server's host:port or unix:///path (default 127.0.0.1:50051)."
+    )
+    lease: float = option(
+        30.0, _lease, "SECONDS", "Time until an item that this driver took but did not finish is requeued (default 30)."
+    )
+    log_format: Literal["json", "text"] | None = choice(None, "json|text", LOG_FORMAT_HELP)
+    tls_ca_file: Path | None = option(None, _file, "FILE", "Use TLS, and verify the server with these CAs (PEM).")
+    tls_cert_file: Path | None = option(None, _file, "FILE", "The client certificate (PEM), for mutual TLS.")
+    tls_key_file: Path | None = option(None, _file, "FILE", "The private key of the client certificate (PEM).")
+    token_file: Path | None = option(None, _file, "FILE", "A service account token to send; reloaded every minute.")
 
 
 def resolve(flags: Mapping[str, Any], environ: Mapping[str, str]) -> DriveSettings:
-    """Return what flags say, else variables (BERTH_TARGET and so on). Raises ConfigError with every fault."""
-    sources = {name: environ.get(f"BERTH_{name.upper()}") if given is None else given for name, given in flags.items()}
-    values = {name: str(value) for name, value in sources.items() if value}
+    """Return the settings; an empty flag selects the default. Raises ConfigError with all errors."""
     faults: list[str] = []
-    target = values.get("target", DEFAULT_TARGET)
-    try:
-        parse_listen_address(target)
-    except ValueError as error:
-        faults.append(f"--target: {error}")
-    try:
-        lease = float(values.get("lease", DEFAULT_LEASE))
-    except ValueError:
-        lease = 0.0
-    if not 1 <= lease <= MAX_LEASE:
-        faults.append(f"--lease: must be 1 to {MAX_LEASE:g} seconds, not {values.get('lease')}")
-    log_format = values.get("log_format")
-    if log_format not in {None, "json", "text"}:
-        faults.append(f"--log-format: must be json or text, not {log_format}")
-    files = {name: Path(values[name]) for name in _FILES if name in values}
-    faults += [f"--{name.replace('_', '-')}: {path} is no file" for name, path in files.items() if not path.is_file()]
-    if ("tls_cert_file" in files) != ("tls_key_file" in files):
-        faults.append("--tls-cert-file and --tls-key-file belong together: give both or none")
-    if "tls_ca_file" not in files and len(files) > 0:
-        faults.append("--tls-ca-file: must be given with a certificate or a token, which go over TLS alone")
+    given = {name: each for name, each in given_values(DriveSettings, flags, environ).items() if each.raw}
+    values = parse_values(DriveSettings, given, faults)
+    if ("tls_cert_file" in given) != ("tls_key_file" in given):
+        faults.append("--tls-cert-file and --tls-key-file: set both or neither")
+    if "tls_ca_file" not in given and given.keys() & {"tls_cert_file", "tls_key_file", "token_file"}:
+        faults.append("--tls-ca-file: must be given with a certificate or a token, because they require TLS")
     if faults:
         raise ConfigError(faults)
-    return DriveSettings(target, lease, cast("LogFormat | None", log_format), **files)
+    return DriveSettings(**values)

@@ -11,40 +11,13 @@ from typing import Any, Final
 from berth_server.config.faults import ConfigError
 from berth_server.config.groups import OFF, PARTIAL_TIMEOUT, VERSIONS, GroupsConfig
 from berth_server.config.kinds import MAX_NAME, MAX_NAMES, MODES, RUN_MODES, PodsConfig, RunMode, mode_of, names_of
+from berth_server.config.settings import FILE_SETTINGS
 from berth_server.config.strict_yaml import load_yaml
 from berth_server.objects.duration import parse_duration
 
 DEFAULT_PROFILE: Final = "default"
 MAX_WEIGHT: Final = 1_000_000
 _MAX_NAME: Final = 253
-FILE_SETTINGS: Final = (
-    "cluster",
-    "listen",
-    "metricsListen",
-    "driver",
-    "role",
-    "asOf",
-    "play",
-    "logFormat",
-    "reflection",
-    "kubeconfig",
-    "context",
-    "events",
-    "logDecisions",
-    "rescueScheduled",
-    "traces",
-    "leaderElect",
-    "leaseName",
-    "leaseNamespace",
-    "advertise",
-    "tlsCertFile",
-    "tlsKeyFile",
-    "tlsClientCaFile",
-    "healthListen",
-    "metricsTokenFile",
-    "metricsTls",
-    "auth",
-)
 RENAMED: Final = {"certificates": "certificateUsers"}
 """Deprecated top-level keys, which still work, and their replacements."""
 _OF_PODS: Final = ("mode", "schedulerNames", "runtimePods", "extendedSchedulers")

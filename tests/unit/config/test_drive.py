@@ -36,8 +36,8 @@ def test_flags_go_before_variables(tmp_path: Path) -> None:
         pytest.param({"lease": "soon"}, "--lease: must be 1 to 300 seconds, not soon", id="no number"),
         pytest.param({"lease": "301"}, "--lease: must be 1 to 300 seconds, not 301", id="too long"),
         pytest.param({"lease": "nan"}, "--lease: must be 1 to 300 seconds, not nan", id="not a number"),
-        pytest.param({"log_format": "xml"}, "--log-format: must be json or text, not xml", id="format"),
-        pytest.param({"tls_ca_file": "/no/such"}, "--tls-ca-file: /no/such is no file", id="no file"),
+        pytest.param({"log_format": "xml"}, "--log-format: must be json or text, not 'xml'", id="format"),
+        pytest.param({"tls_ca_file": "/no/such"}, "--tls-ca-file: /no/such is not a file", id="no file"),
         pytest.param(
             {"tls_ca_file": __file__, "tls_key_file": __file__}, "--tls-cert-file and --tls-key-file", id="half a pair"
         ),

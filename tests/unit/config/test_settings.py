@@ -1,5 +1,7 @@
 """Flags over environment over file over defaults."""
 
+import subprocess
+import sys
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -8,8 +10,8 @@ import pytest
 
 from berth_server.config.addresses import TcpAddress, UnixAddress
 from berth_server.config.faults import ConfigError
-from berth_server.config.file import FILE_SETTINGS
-from berth_server.config.settings import Settings, resolve
+from berth_server.config.resolve import resolve
+from berth_server.config.settings import FILE_SETTINGS, Settings
 
 FILE = "cluster.yaml"
 
@@ -280,3 +282,10 @@ def test_tells_faults_of_all_sources_at_once() -> None:
 def test_who_asks_callers(flags: dict[str, Any], want: bool) -> None:  # noqa: FBT001 -- a column of the table
     """The API server is asked where there may be strangers, without anybody saying so."""
     assert resolve(flags, {})[0].reviews_callers is want
+
+
+def test_declaring_the_flags_imports_nothing_slow() -> None:
+    """`--help` reads the settings classes, and must not wait for the server's libraries."""
+    program = "import sys, berth_server.__main__; print(*sys.modules)"
+    loaded = subprocess.check_output([sys.executable, "-c", program], text=True).split()  # noqa: S603 -- a fixed program
+    assert not {"grpc", "numpy", "structlog", "yaml"} & set(loaded)

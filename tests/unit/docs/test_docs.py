@@ -14,10 +14,10 @@ from berth_server.__main__ import serve
 from berth_server.api.errors import Reason
 from berth_server.app.needs import needed_rights
 from berth_server.app.wiring import groups_of, kinds_of
-from berth_server.config.file import FILE_SETTINGS, Config, parse_config
+from berth_server.config.file import Config, parse_config
 from berth_server.config.groups import GroupsConfig
 from berth_server.config.kinds import PodsConfig
-from berth_server.config.settings import Settings
+from berth_server.config.settings import FILE_SETTINGS, Settings
 from berth_server.framework.eligibility import IneligibleReason
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import build

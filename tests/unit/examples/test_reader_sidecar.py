@@ -6,7 +6,7 @@ from typing import Any, Final
 import yaml
 
 from berth_server.config.addresses import TcpAddress, UnixAddress
-from berth_server.config.settings import resolve
+from berth_server.config.resolve import resolve
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.run.kind import RunKind
 from tests.e2e.process import ROOT

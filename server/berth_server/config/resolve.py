@@ -1,0 +1,59 @@
+"""Combines flags, variables and the configuration file into the server's settings."""
+
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+from berth_server.config.faults import ConfigError
+from berth_server.config.file import Config, parse_config
+from berth_server.config.options import Given, flag_of, given_values, parse_values
+from berth_server.config.settings import FILE_SETTINGS, KUBERNETES, Settings
+
+
+def resolve(flags: Mapping[str, Any], environ: Mapping[str, str]) -> tuple[Settings, Config]:
+    """Return the settings and the configuration file that they name. Raises ConfigError with all errors."""
+    faults: list[str] = []
+    path = flags.get("config") or environ.get("BERTH_CONFIG")
+    config = _load(Path(path), faults) if path else Config()
+    given = {FILE_SETTINGS[key]: Given(f"{path}: {key}", raw) for key, raw in config.settings.items()}
+    given |= given_values(Settings, {**flags, "config": str(path) if path else None}, environ)
+    values = parse_values(Settings, given, faults)
+    faults.extend(_contradictions(values))
+    if faults:
+        raise ConfigError(faults)
+    if values.get("role") == "reader":
+        values["driver"] = "off"
+    return Settings(**values), config
+
+
+def _load(path: Path, faults: list[str]) -> Config:
+    try:
+        return parse_config(path.read_text(encoding="utf-8"))
+    except ConfigError as error:
+        faults.extend(f"{path}: {fault}" for fault in error.faults)
+    except UnicodeDecodeError:
+        faults.append(f"{path}: is not UTF-8 text")
+    except OSError as error:
+        faults.append(f"{path}: {(error.strerror or str(error)).lower()}")
+    return Config()
+
+
+def _contradictions(values: Mapping[str, Any]) -> Iterator[str]:
+    if values.get("cluster", KUBERNETES) == KUBERNETES:
+        for name in ("as_of", "play"):
+            if values.get(name) is not None:
+                yield f"{flag_of(name)}: is for a cluster from a file: name one with --cluster"
+    else:
+        for name in ("kubeconfig", "context", "lease_name", "lease_namespace"):
+            if values.get(name) is not None:
+                yield f"{flag_of(name)}: is for a real cluster: leave out --cluster, or set it to {KUBERNETES}"
+    if ("tls_cert_file" in values) != ("tls_key_file" in values):
+        yield "--tls-cert-file and --tls-key-file: are a pair: set both or none"
+    elif "tls_client_ca_file" in values and "tls_cert_file" not in values:
+        yield "--tls-client-ca-file: needs --tls-cert-file and --tls-key-file"
+    if values.get("metrics_tls") and "tls_cert_file" not in values:
+        yield "--metrics-tls: needs --tls-cert-file and --tls-key-file"
+    if values.get("auth") == KUBERNETES and values.get("cluster", KUBERNETES) != KUBERNETES:
+        yield f"--auth: {KUBERNETES} needs a real cluster, which knows users: leave it out, or set it to none"
+    if values.get("role") == "reader" and values.get("driver") == "in-process":
+        yield "--driver: a reader does not drive: leave it out, or set it to off"
