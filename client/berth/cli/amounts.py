@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Final
 
 _BINARY: Final = (("Ti", 2**40), ("Gi", 2**30), ("Mi", 2**20), ("Ki", 2**10))
+_GIB: Final = 2**30
 
 
 def amount(value: int) -> str:
@@ -19,6 +20,11 @@ def of_item(kind: str, resource: str, value: int) -> str:
     if kind == "Pod" and resource == "cpu":
         return f"{value // 1000}" if not value % 1000 else f"{value}m"
     return amount(value)
+
+
+def rounded(kind: str, resource: str, value: int) -> str:
+    """Format an amount for an overview: above 1Gi, it is rounded to a tenth of a Gi."""
+    return f"{value / _GIB:.1f}Gi" if value > _GIB and value % _GIB else of_item(kind, resource, value)
 
 
 def listed(amounts: Mapping[str, int], kind: str = "Run") -> str:

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
 
 from berth.cli import columns, watch
-from berth.cli.amounts import of_item
+from berth.cli.amounts import rounded
 from berth.cli.table import Table, printable
 from berth.cli.terminal import coloured
 
@@ -16,7 +16,6 @@ if TYPE_CHECKING:
     from berth.v1 import inspection_service_pb2 as pb
 
 _BAR: Final = 20
-_GIB: Final = 2**30
 
 
 @dataclass(slots=True)
@@ -67,14 +66,10 @@ def _pools(candidates: "Sequence[pb.CandidateSummary]") -> Iterator[list[str]]:
                 capacity[resource] += use.capacity
         pool = [name, f"{len(ready)}/{len(members)}"]
         for resource, total in sorted((+capacity).items()):
-            amounts = [_amount(kind, resource, value) for value in (used[resource], total)]
+            amounts = [rounded(kind, resource, value) for value in (used[resource], total)]
             yield [*pool, resource, *amounts, _bar(used[resource] / total)]
         if not +capacity:
             yield [*pool, "", "", "", ""]
-
-
-def _amount(kind: str, resource: str, value: int) -> str:
-    return f"{value / _GIB:.1f}Gi" if value > _GIB and value % _GIB else of_item(kind, resource, value)
 
 
 def _bar(share: float) -> str:

@@ -40,3 +40,19 @@ class RollingTable:
 def printable(text: str) -> str:
     """Replace line breaks and control characters: text from a cluster may have them, and a terminal would obey them."""
     return text if text.isprintable() else "".join(char if char.isprintable() else " " for char in text)
+
+
+def cut(text: str, width: int) -> str:
+    """Truncate text to `width` characters, with an ellipsis."""
+    return text if len(text) <= width else text[: width - 1] + "…"
+
+
+def some(names: Sequence[str], width: int) -> str:
+    """List the names that fit in `width`, at least one, and count the others: `a, b, +3 more`."""
+    more = ""
+    for left_out in range(len(names)):
+        more = f", +{left_out} more" if left_out else ""
+        line = ", ".join(names[: len(names) - left_out]) + more
+        if len(line) <= width:
+            return line
+    return cut(names[0], max(width - len(more), 1)) + more

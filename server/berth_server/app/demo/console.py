@@ -8,6 +8,7 @@ import json
 import os
 import shutil
 import sys
+import textwrap
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
@@ -15,13 +16,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from berth.cli.amounts import rounded
+from berth.cli.table import GAP, Table, cut, some
 from berth_server.api import results
 from berth_server.api.group_results import GroupSummary
 from berth_server.api.ports import Inspection
 from berth_server.api.requests import ExistingItem, PlanRequest
-from berth_server.app.demo.amounts import use_of
 from berth_server.app.demo.console_groups import roots, started, waiting_row
-from berth_server.app.demo.layout import WIDTH, paragraph, some, table
 from berth_server.config.addresses import ListenAddress, TcpAddress
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Invalid
 from berth_server.kinds.pod.candidate import facts_of
@@ -34,6 +35,10 @@ QUIET_SECONDS: Final = 0.05
 QUIET_LIMIT: Final = 10.0
 """A busy cluster may never be quiet; then it is shown as it is."""
 ROWS: Final = 60
+WIDTH: Final = 110
+_CELL_WIDTH: Final = 60
+_RESOURCE_ORDER: Final = {"runs": -2, "pods": -2, "cpu": -1, "ephemeral-storage": 1}
+"""Other resources rank 0, and are sorted by name."""
 PAGE: Final = 1000
 READER: Final = "console"
 _WHERE_OR_WHY: Final = "WHERE IT WOULD GO, OR WHY IT WAITS"
@@ -114,7 +119,8 @@ class Console:
     # --- the picture ----------------------------------------------------------------------------------------------
 
     async def _picture(self, items: Items, groups: Sequence[GroupSummary], *, driven: bool) -> None:
-        self._out(f"\n{paragraph(f'Berth serves {self._origin}')}\n")
+        title = textwrap.fill(f"Berth serves {self._origin}", WIDTH, break_long_words=False, break_on_hyphens=False)
+        self._out(f"\n{title}\n")
         for kind in self._service.kinds:
             await self._picture_of(kind.NAME, [item for item in items if item.kind == kind.NAME], driven=driven)
         trees = [each for each in groups if each.pending]
@@ -128,7 +134,7 @@ class Console:
     async def _picture_of(self, kind: str, items: Items, *, driven: bool) -> None:
         candidate, many, one = _HEADS[kind]
         rows, total = await self._placements(kind, items)
-        self._table((candidate, "USE", many), rows, left_out=total - len(rows), widest=60)
+        self._table((candidate, "USE", many), rows, left_out=total - len(rows))
         waiting = [item for item in items if item.phase == "Pending" and item.assigned is None]
         # Pods of other schedulers wait, too, whoever takes keys here.
         why = "WHY IT WAITS" if driven and kind == RUN else _WHERE_OR_WHY
@@ -137,7 +143,7 @@ class Console:
         failed = [(_key(item), item.message) for item in items if item.phase == "Failed" and item.message]
         self._table((f"FAILED {one}", "WHY"), failed[:ROWS], left_out=len(failed) - ROWS)
 
-    async def _placements(self, kind: str, items: Items) -> tuple[list[tuple[str, str, Sequence[str] | str]], int]:
+    async def _placements(self, kind: str, items: Items) -> tuple[list[tuple[str, str, list[str]]], int]:
         """Return a row for each of the first candidates, and how many there are."""
         page = await self._inspector.list_candidates(kind=kind, namespace="", pool="", page_size=ROWS, page_token="")
         there: dict[tuple[str, str], list[str]] = {}
@@ -145,13 +151,11 @@ class Console:
             if item.assigned is not None:
                 place = item.pool.namespace, item.assigned.name
                 there.setdefault(place, []).append(item.name if item.pool.namespace else _key(item))
-        rows: list[tuple[str, str, Sequence[str] | str]] = []
+        rows: list[tuple[str, str, list[str]]] = []
         for row in page.rows:
             namespace, name = row.pool.namespace, row.candidate.name
-            names = there.get((namespace, name), [])
-            rows.append(
-                (f"{namespace}/{name}" if namespace else name, use_of(row), [*self._remarks(row), *names] or "-")
-            )
+            names = [*self._remarks(row), *there.get((namespace, name), ())]
+            rows.append((f"{namespace}/{name}" if namespace else name, _use(row), names))
         candidates = self._service.state.candidates.values()
         return rows, sum(each.pool.kind == kind for each in candidates)
 
@@ -209,13 +213,15 @@ class Console:
                 return str(address)
         return str(self._addresses[0])
 
-    def _table(
-        self, head: Sequence[str], rows: Sequence[Sequence[str | Sequence[str]]], *, left_out: int, widest: int = 40
-    ) -> None:
+    def _table(self, head: Sequence[str], rows: Sequence[Sequence[str | list[str]]], *, left_out: int) -> None:
+        """Print a table within WIDTH. The last column gets the remaining space, and may hold lists of names."""
         if not rows:
             return
-        for line in table(head, rows, widest=widest):
-            self._out(line)
+        fixed = [[cut(str(cell), _CELL_WIDTH) for cell in row[:-1]] for row in rows]
+        space = WIDTH - sum(max(map(len, column)) + len(GAP) for column in zip(head[:-1], *fixed, strict=True))
+        last = [some([cell] if isinstance(cell, str) else cell or ["-"], space) for *_, cell in rows]
+        for line in Table(head, [[*cells, end] for cells, end in zip(fixed, last, strict=True)]).lines():
+            self._out(cut(line, WIDTH))
         self._out(f"and {left_out} more\n" if left_out > 0 else "")
 
 
@@ -239,6 +245,15 @@ def news(before: Items, after: Items, clock: str) -> Iterator[str]:
         if names:
             head = f"{'':{len(clock)}}  {what}: "
             yield head + some(names, WIDTH - len(head))
+
+
+def _use(row: results.CandidateSummary) -> str:
+    """Format the use and capacity of each resource: `runs 2/4, memory 16Gi/64Gi`."""
+    resources = sorted(row.resources.items(), key=lambda entry: (_RESOURCE_ORDER.get(entry[0], 0), entry[0]))
+    return ", ".join(
+        f"{name} {rounded(row.pool.kind, name, used)}/{rounded(row.pool.kind, name, capacity)}"
+        for name, (capacity, used) in resources
+    )
 
 
 def _waited(item: results.ItemSummary | None) -> bool:

@@ -13,8 +13,7 @@ import pytest
 
 from berth_server.api.ports import ObjectRef
 from berth_server.api.results import ItemSummary
-from berth_server.app.demo.console import Console, news
-from berth_server.app.demo.layout import WIDTH
+from berth_server.app.demo.console import WIDTH, Console, news
 from berth_server.app.wiring import Parts, build_parts
 from berth_server.config.addresses import TcpAddress, UnixAddress
 from berth_server.config.file import Config
@@ -63,10 +62,10 @@ async def test_it_tells_where_everything_is_and_why_the_rest_waits() -> None:
         lines = await picture(parts)
     text = "\n".join(lines)
     assert max(len(line) for line in lines) <= WIDTH
-    assert "data/gpu-1     runs 1/4, gpu 4/4, memory 48Gi/64Gi  train-llm" in lines
-    assert "data/python-8  runs 0/8, memory 0/16Gi              (StaleHeartbeat)" in lines
-    assert "web/resize-images      0/0 runtime pods: NoRuntimePods" in lines
-    assert "data/workspace-no-name  spec.workspace.name: a workspace needs a name" in lines
+    assert "data/gpu-1      runs 1/4, gpu 4/4, memory 48Gi/64Gi   train-llm" in lines
+    assert "data/python-8   runs 0/8, memory 0/16Gi               (StaleHeartbeat)" in lines
+    assert "web/resize-images       0/0 runtime pods: NoRuntimePods" in lines
+    assert "data/workspace-no-name   spec.workspace.name: a workspace needs a name" in lines
     assert "data/etl-orders" not in text, "it is placed"
     assert "more\n" in text, "not all names of a busy Pod fit"
 
@@ -111,6 +110,22 @@ async def test_it_tells_what_is_wrong_with_a_node(tmp_path: Path) -> None:
         "n1 pods 1/110, cpu 5/3920m, memory 0/15.5Gi, zz/tokens 0/12345… (overcommitted), ns/big",
         "n2 pods 0/110, cpu 0/2, memory 0/8Gi (cordoned)",
     ]
+
+
+async def test_long_names_fit_the_width(tmp_path: Path) -> None:
+    """Cells are cut, the columns stay aligned, and the Pods that are left out are counted."""
+    node = "n" * 200
+    pods = [pod_json(f"{'p' * 100}-{number}", on=node) for number in range(3)]
+    file = tmp_path / "cluster.json"
+    file.write_text(json.dumps({"kind": "List", "items": [node_json(node, cpu="8"), *pods]}))
+    parts = build_parts(Settings(cluster=str(file), metrics_listen=None), Config(), NullLog())
+    await parts.service.start()
+    lines = await picture(parts)
+    await parts.service.stop()
+    head, row = (line for line in lines if line.startswith(("NODE", "nnn")))
+    assert len(row) <= WIDTH
+    assert row.index("pods 3/") == head.index("USE")
+    assert row.endswith("…, +2 more")
 
 
 async def test_without_a_driver_each_run_is_told_where_it_would_go() -> None:
