@@ -1,4 +1,4 @@
-"""Memory and CPU of one replica on clusters of several sizes: prints the table of docs/sizing.md.
+"""Memory and CPU of one replica on clusters of several sizes: prints the table of docs/reference/sizing.md.
 
 `berth-server` runs as a process against a real API server. Every figure is memory or CPU time of that process, so none
 depends much on what else the machine does. Sizes may be given as arguments.

@@ -144,7 +144,7 @@ rbac:
   # -- Also create a ClusterRole and a ServiceAccount `NAME-viewer` that may read from Berth in all namespaces.
   viewer: true
 
-# -- Resources of the server; docs/sizing.md has measurements.
+# -- Resources of the server; docs/reference/sizing.md has measurements.
 resources:
   requests: {cpu: 100m, memory: 256Mi}
   limits: {memory: 1Gi}

@@ -13,7 +13,7 @@ _MARK: Final = "# -- "
 _HEAD: Final = """\
 # Berth
 
-A gRPC placement service for Kubernetes. See [Install](../../docs/install.md) for how to use this chart.
+A gRPC placement service for Kubernetes. See [Install](../../docs/tasks/install.md) for how to use this chart.
 
 ## Values
 

@@ -121,7 +121,7 @@ def test_every_metric_that_is_named_is_in_a_scrape(file: str) -> None:
 
 def test_alerts_and_dashboard_are_whole() -> None:
     """Each alert says what happened and what to do, here and in the documentation; each panel asks for something."""
-    page = (CHART.parents[1] / "docs" / "operations.md").read_text()
+    page = (CHART.parents[1] / "docs" / "reference" / "operations.md").read_text()
     (group,) = yaml.safe_load((CHART / "files" / "alerts.yaml").read_text())["groups"]
     for rule in group["rules"]:
         assert rule["labels"]["severity"] in {"critical", "warning"}
@@ -161,7 +161,7 @@ def test_a_pod_may_have_an_ipv6_address(chart: Chart, tmp_path: Path) -> None:
 
 def test_the_commands_of_the_documentation_render(chart: Chart, tmp_path: Path) -> None:
     """Each `helm install` of the pages; that in place of the scheduler of kruntimes has its Lease."""
-    page = "".join((CHART.parents[1] / "docs" / name).read_text() for name in ("install.md", "migrating.md"))
+    page = "".join((CHART.parents[1] / "docs" / "tasks" / name).read_text() for name in ("install.md", "migrating.md"))
     page = page.replace("\\\n", " ")
     commands = re.findall(r"^ *\$ helm install berth charts/berth (.*)$", page, re.MULTILINE)
     leases = set()

@@ -213,7 +213,7 @@ def _world_of(objects: Sequence[JSON]) -> World:
 
 
 def _as_kube_scheduler_counts(pod: JSON, got: Verdict) -> Counter[str]:
-    """Return our counts, with the differences that docs/pods.md explains."""
+    """Return our counts, with the differences that docs/concepts/pods.md explains."""
     named = _only_nodes(pod)
     if named is None:
         return got.words

@@ -1,1 +1,1 @@
-"""The compatibility promises of docs/upgrading.md."""
+"""The compatibility promises of docs/tasks/upgrading.md."""

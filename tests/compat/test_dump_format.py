@@ -83,7 +83,7 @@ def test_the_schema_is_the_committed_one():
 
 def test_every_record_is_documented():
     """In the table of records."""
-    text = (ROOT / "docs" / "dump-format.md").read_text()
+    text = (ROOT / "docs" / "reference" / "dump-format.md").read_text()
     assert [name for name in RECORDS.by_name if f"`{name}`" not in text] == []
 
 

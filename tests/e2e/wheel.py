@@ -13,7 +13,7 @@ OF_THE_SERVER = {"numpy", "kubernetes-asyncio", "aiohttp", "uvloop"}
 
 def main() -> None:
     """Go from `pip install` to a score in three lines of Python, and from the `cli` extra to `berth why`."""
-    program = next(iter(blocks((ROOT / "docs" / "sdk.md").read_text(encoding="utf-8"), "python")))
+    program = next(iter(blocks((ROOT / "docs" / "reference" / "sdk.md").read_text(encoding="utf-8"), "python")))
     assert len([line for line in program.splitlines() if line]) == 3
     with short_directory() as home, serving() as (_, address):
         _run(ROOT, sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", home)

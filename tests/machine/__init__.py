@@ -1,1 +1,1 @@
-"""The stateful property machine: random histories of a whole server, checked after every step. See docs/testing.md."""
+"""The state machine: random histories of a whole server, checked after every step. See docs/tasks/testing.md."""

@@ -1,4 +1,4 @@
-"""What must hold after every step, and at the instant of every decision. docs/testing.md lists the invariants.
+"""What must hold after every step, and at the instant of every decision. docs/tasks/testing.md lists the invariants.
 
 The checks compare the server with the cluster's JSON, the writes on the network and the oracles. They change nothing.
 """

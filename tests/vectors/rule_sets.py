@@ -1,4 +1,4 @@
-"""Writes docs/workload-rule-sets.md: where two releases of Kubernetes, and the two rule sets, answer differently.
+"""Writes docs/reference/workload-rule-sets.md: where Kubernetes releases and rule sets give different answers."""
 
 Run `python -m tests.vectors.rule_sets` after a change of the rules, and read what the difference is.
 """
@@ -12,7 +12,7 @@ from typing import Any
 from berth.workload import NEWEST, RELEASES, SERVER, Answer, Release, Rules
 from tests.vectors.workload_api import NOT_JUDGED, CorpusCase, cases, replay
 
-FILE = Path(__file__).parents[2] / "docs" / "workload-rule-sets.md"
+FILE = Path(__file__).parents[2] / "docs" / "reference" / "workload-rule-sets.md"
 OLDER = RELEASES["1.37"]
 
 WHY = {

@@ -46,7 +46,7 @@ class Schema:
     def index(self) -> Iterator[str]:
         """Yield the list of all RPCs."""
         yield (
-            "[The gRPC API](../api.md) explains what all calls share, and which server the examples need. See also"
+            "[The gRPC API](../reference/api.md) has the common rules and the server for the examples. See also"
             " [messages](messages.md), [reasons](reasons.md) and [metrics](metrics.md)."
         )
         for service, rpcs in groupby(self.rpcs, lambda each: each.service):
@@ -63,7 +63,9 @@ class Schema:
         """Yield the generated part of an RPC's page."""
         method, path = rpc.method, f"{_PACKAGE}.{rpc.service}/{rpc.method.name}"
         rights = code(*(f"{each.verb} {each.resource}" for each in RIGHTS.get(f"/{path}", ())))
-        yield table(["method", "[rights](../security.md#rights) that it may need"], [[code(path), rights or "none"]])
+        yield table(
+            ["method", "[rights](../reference/security.md#rights) that it may need"], [[code(path), rights or "none"]]
+        )
         for title, name, streams in (
             ("Request", method.input_type, method.client_streaming),
             ("Response", method.output_type, method.server_streaming),

@@ -27,7 +27,7 @@ def reasons() -> Iterator[str]:
     """Yield the reasons of errors, of rejections and of waiting."""
     yield "A newer server may add reasons, so handle those that you do not know."
     yield "## Errors"
-    yield "[The gRPC API](../api.md#errors) says what to do about each."
+    yield "[The gRPC API](../reference/api.md#errors) says what to do about each."
     rows = []
     for reason in Reason:
         details = [each.TypeName().rpartition(".")[2] for each in errors.message_of(PlacementError(reason, "")).details]
@@ -46,7 +46,7 @@ def reasons() -> Iterator[str]:
     others = {
         "[an item is not eligible](Plan.md)": IneligibleReason,
         "[an item fits](Explain.md)": WaitReason,
-        "[a group is not evaluated](../groups.md)": IncompleteReason,
+        "[a group is not evaluated](../concepts/groups.md)": IncompleteReason,
     }
     yield table(["when", "reasons"], [[when, code(*(each.value for each in words))] for when, words in others.items()])
 
@@ -57,7 +57,7 @@ def metrics() -> Iterator[str]:
     built = metrics_of(registry, _KINDS, _ENGINES)
     built.set_build("")
     built.call_observer("", "")("OK", 0.0)
-    yield "[Operations](../operations.md#metrics) explains how to scrape and read them."
+    yield "[Operations](../reference/operations.md#metrics) explains how to scrape and read them."
     rows = (
         [code(each.name + ("_total" if each.type == "counter" else "")), each.type, each.documentation, _labels(each)]
         for each in registry.collect()

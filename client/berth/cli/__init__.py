@@ -40,7 +40,7 @@ Examples:
 \b
 The server: --server, BERTH_SERVER, or a context of ~/.config/berth/config.yaml;
 without one: --cluster kubernetes reads the cluster of your kubeconfig.
-`berth get --help` shows all options, docs/cli.md the file.
+`berth get --help` shows all options, docs/reference/cli.md the file.
 """
 
 main = LazyGroup(

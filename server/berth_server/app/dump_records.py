@@ -1,4 +1,4 @@
-"""The records of the dump format, which docs/dump-format.md describes.
+"""The records of the dump format, which docs/reference/dump-format.md describes.
 
 Stored dumps use these names, so they never change. When you rename an attribute or an enum member, keep its name in the
 format with `renamed={"new_attribute": "old_name"}`. A new field needs a default. After adding a record or a field, run

@@ -1,4 +1,4 @@
-"""The RBAC verbs and resources that Berth checks. docs/security.md describes them."""
+"""The RBAC verbs and resources that Berth checks. docs/reference/security.md describes them."""
 
 from typing import Final
 

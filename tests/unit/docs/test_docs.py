@@ -41,7 +41,7 @@ RECORDS = DOCS / "adr"
 LONGEST_LINE = 120
 OF_PODS = {"OtherScheduler", "SchedulingGated", "NotJudged"}
 """Why a Pod takes part in no cycle, and no Run."""
-GENERATED = DOCS / "workload-rule-sets.md"
+GENERATED = DOCS / "reference" / "workload-rule-sets.md"
 """Has requests as one-line JSON; it is compared with what generates it elsewhere."""
 
 
@@ -60,15 +60,15 @@ def test_every_link_resolves(document: Path) -> None:
 
 
 def test_filters_are_described_in_their_order() -> None:
-    """docs/runs.md has every reason of every filter, in the order in which they are asked."""
-    rows = markdown.table(_read(DOCS / "runs.md"), "plugin", "reason")
+    """docs/concepts/runs.md has every reason of every filter, in the order in which they are asked."""
+    rows = markdown.table(_read(DOCS / "concepts" / "runs.md"), "plugin", "reason")
     want = build("default", (), PLUGINS).reasons
     assert [(plugin, reason) for plugin, reason, *_ in rows] == list(want)
 
 
 def test_every_word_about_a_run_itself_is_described() -> None:
-    """docs/runs.md has the words for why a Run takes part in no cycle, or waits without one."""
-    words = [row[0] for row in markdown.table(_read(DOCS / "runs.md"), "word", "means", "cure")]
+    """docs/concepts/runs.md has the words for why a Run takes part in no cycle, or waits without one."""
+    words = [row[0] for row in markdown.table(_read(DOCS / "concepts" / "runs.md"), "word", "means", "cure")]
     # A member of a group is refused by Plan as an error; in the queue it has this word.
     faults = {UNSUPPORTED_FIELD, INVALID_AFFINITY, INVALID_RESOURCES, INVALID_WORKSPACE_REFERENCE}
     want = {each.value for each in IneligibleReason} - OF_PODS | faults
@@ -76,21 +76,21 @@ def test_every_word_about_a_run_itself_is_described() -> None:
 
 
 def test_every_reason_of_a_node_is_described() -> None:
-    """docs/pods.md has every reason of every filter, in their order, with the words of messages."""
-    rows = markdown.table(_read(DOCS / "pods.md"), "plugin", "reason", "words")
+    """docs/concepts/pods.md has every reason of every filter, in their order, with the words of messages."""
+    rows = markdown.table(_read(DOCS / "concepts" / "pods.md"), "plugin", "reason", "words")
     want = build("default", (), PodKind.PLUGINS).reasons
     assert rows == [[plugin, reason, PHRASES[reason]] for plugin, reason in want]
 
 
 def test_every_word_about_a_pod_itself_is_described() -> None:
-    """docs/pods.md has the words for why a Pod takes part in no cycle that no Run can have."""
-    rows = markdown.table(_read(DOCS / "pods.md"), "word", "means", "cure")
+    """docs/concepts/pods.md has the words for why a Pod takes part in no cycle that no Run can have."""
+    rows = markdown.table(_read(DOCS / "concepts" / "pods.md"), "word", "means", "cure")
     assert {row[0] for row in rows} == OF_PODS
 
 
 def test_every_error_is_described_with_its_code() -> None:
-    """docs/api.md has each reason that a caller can be told, in the order of the code, with its gRPC code."""
-    rows = markdown.table(_read(DOCS / "api.md"), "reason", "code")
+    """docs/reference/api.md has each reason that a caller can be told, in the order of the code, with its gRPC code."""
+    rows = markdown.table(_read(DOCS / "reference" / "api.md"), "reason", "code")
     assert [(reason, code) for reason, code, *_ in rows] == [(each.value, TABLE[each].code.name) for each in Reason]
 
 
@@ -119,14 +119,16 @@ def test_every_word_of_explain_is_described() -> None:
 
 
 def test_every_state_of_a_reservation_is_described() -> None:
-    """docs/api.md has all of them, in the order of their life."""
-    rows = markdown.table(_read(DOCS / "api.md"), "state", "means", "ends by")
+    """docs/reference/api.md has all of them, in the order of their life."""
+    rows = markdown.table(_read(DOCS / "reference" / "api.md"), "state", "means", "ends by")
     assert [row[0] for row in rows] == [state.value for state in State]
 
 
 def test_the_right_of_every_rpc_is_described() -> None:
-    """docs/security.md has each RPC with its verb and its resource."""
-    rows = {row[0]: row[1:] for row in markdown.table(_read(DOCS / "security.md"), "RPC", "verb", "resource")}
+    """docs/reference/security.md has each RPC with its verb and its resource."""
+    rows = {
+        row[0]: row[1:] for row in markdown.table(_read(DOCS / "reference" / "security.md"), "RPC", "verb", "resource")
+    }
     assert list(rows) == [path.rpartition("/")[2] for path in RIGHTS]
     for path, rights in RIGHTS.items():
         verb, resource = rows[path.rpartition("/")[2]]
@@ -135,8 +137,8 @@ def test_the_right_of_every_rpc_is_described() -> None:
 
 
 def test_the_rights_on_the_api_server_are_described() -> None:
-    """docs/operations.md has each right that doctor asks for, and no other."""
-    rows = markdown.table(_read(DOCS / "operations.md"), "apiGroup", "resource", "verbs", "when")
+    """docs/reference/operations.md has each right that doctor asks for, and no other."""
+    rows = markdown.table(_read(DOCS / "reference" / "operations.md"), "apiGroup", "resource", "verbs", "when")
     found = {(group.strip('"'), resource, verb) for group, resource, verbs, _ in rows for verb in verbs.split(", ")}
     settings = Settings(auth="kubernetes")
     config = Config(pods=PodsConfig(mode="schedule"), groups=GroupsConfig("v1beta1", "v1beta1"))
@@ -150,8 +152,8 @@ def test_the_rights_on_the_api_server_are_described() -> None:
 
 
 def test_every_flag_is_described() -> None:
-    """docs/operations.md has each flag with its variable, and with its key in the file if it has one."""
-    rows = markdown.table(_read(DOCS / "operations.md"), "flag", "variable", "key in the file")
+    """docs/reference/operations.md has each flag with its variable, and with its key in the file if it has one."""
+    rows = markdown.table(_read(DOCS / "reference" / "operations.md"), "flag", "variable", "key in the file")
     names = [parameter.name or "" for parameter in serve.params if isinstance(parameter, click.Option)]
     keys = {key.lower(): key for key in FILE_SETTINGS}
     want = [
@@ -161,7 +163,7 @@ def test_every_flag_is_described() -> None:
 
 
 def test_every_metric_is_described() -> None:
-    """docs/operations.md has each family with its type and labels, in any order."""
+    """docs/reference/operations.md has each family with its type and labels, in any order."""
     registry = CollectorRegistry()
     metrics = Metrics(registry, rejections=[("Plugin", "Reason")], resources={"Run": "runs"})
     metrics.set_build("1.0.0")
@@ -171,11 +173,11 @@ def test_every_metric_is_described() -> None:
         suffix = "_total" if family.type == "counter" else ""
         labels = set(chain.from_iterable(sample.labels for sample in family.samples)) - {"le"}
         want[family.name + suffix] = (family.type, labels)
-    rows = markdown.table(_read(DOCS / "operations.md"), "metric", "type", "labels")
+    rows = markdown.table(_read(DOCS / "reference" / "operations.md"), "metric", "type", "labels")
     assert {name: (kind, set(_listed(labels))) for name, kind, labels, *_ in rows} == want
 
 
-@pytest.mark.parametrize("document", ["operations.md", "migrating.md"])
+@pytest.mark.parametrize("document", ["reference/operations.md", "tasks/migrating.md"])
 def test_every_profile_shown_can_be_used(document: str) -> None:
     """The configuration files in the documents are read, and their profiles built."""
     examples = markdown.blocks(_read(DOCS / document), "yaml")

@@ -1,4 +1,4 @@
-"""The example of docs/groups.md: what it says comes of examples/groups.yaml comes of it."""
+"""The example of docs/concepts/groups.md: what it says comes of examples/groups.yaml comes of it."""
 
 from pathlib import Path
 

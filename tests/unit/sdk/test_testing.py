@@ -17,7 +17,7 @@ from tests.unit.cli.asking import QUICKSTART
 from tests.unit.docs.markdown import ROOT, blocks
 
 RUN = {"kind": "Run", "metadata": {"name": "a"}, "spec": {"runtime": "py"}}
-*PROGRAMS, TEST = blocks((ROOT / "docs" / "sdk.md").read_text(encoding="utf-8"), "python")
+*PROGRAMS, TEST = blocks((ROOT / "docs" / "reference" / "sdk.md").read_text(encoding="utf-8"), "python")
 
 
 def python(*arguments: str, folder: Path) -> str:
@@ -31,7 +31,7 @@ def python(*arguments: str, folder: Path) -> str:
 def test_the_programs_of_the_page_work(tmp_path: Path) -> None:
     """As printed, but for the address."""
     wants = ["gpu-", "finetune-large 0/4 runtime pods", "UNKNOWN_ITEM no-such-run", "3\n"]
-    simulations = blocks((ROOT / "docs" / "simulate.md").read_text(encoding="utf-8"), "python")
+    simulations = blocks((ROOT / "docs" / "tasks" / "simulate.md").read_text(encoding="utf-8"), "python")
     with Cluster(QUICKSTART, driver=True) as cluster:
         for program, want in zip([*PROGRAMS, *simulations], wants, strict=True):
             assert want in python("-c", program.replace(DEFAULT_TARGET, cluster.target), folder=tmp_path)
@@ -47,7 +47,7 @@ def test_the_fixture_works_in_another_project(tmp_path: Path) -> None:
 
 def test_the_published_service_config_is_the_one_in_use() -> None:
     """Clients in other languages retry as the SDK does."""
-    assert json.loads((ROOT / "docs" / "service-config.json").read_bytes()) == SERVICE_CONFIG
+    assert json.loads((ROOT / "docs" / "reference" / "service-config.json").read_bytes()) == SERVICE_CONFIG
 
 
 def test_each_change_is_visible_when_it_returns() -> None:

@@ -17,7 +17,7 @@ from berth.workload import normalise, write
 from tests.vectors.workload_api import FOLDERS
 
 ROOT = Path(__file__).parents[3]
-GUIDE = ROOT / "docs" / "workload-guide.md"
+GUIDE = ROOT / "docs" / "tasks" / "workload-guide.md"
 EXAMPLES = FOLDERS["1.37"].parent / "workload-examples"
 _FENCE = re.compile(r"^```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 
