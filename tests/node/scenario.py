@@ -17,6 +17,7 @@ import pytest_asyncio
 
 from tests.chart.rendering import Rendered
 from tests.cluster.api import JSON
+from tests.cluster.conftest import CRDS
 from tests.cluster.kruntimes import run_manifest
 from tests.cluster.processes import Cluster
 from tests.e2e.usage import usage_of
@@ -275,17 +276,28 @@ async def test_uninstall_leaves_nothing() -> None:
     assert [each for each in left.split() if "berth" in each] == ["namespace/berth"]
 
 
-async def test_missing_rights_and_crds_are_one_line_with_the_fix() -> None:
-    """A replica names the role that it lacks, then the CRD, and becomes ready once it has both."""
-    crd, log = "tests/cluster/crds/persistentworkspaces.yaml", "kubectl -n berth logs deploy/berth"
-    await sh(
-        f"kubectl delete -f {crd}; helm install berth charts/berth -n berth --set rbac.create=false,replicaCount=1"
-    )
+async def test_install_without_kruntimes(release: Release) -> None:
+    """With default values and no CRDs, both replicas become ready and explain a Pod of the default scheduler."""
+    await sh(f"kubectl delete -f {CRDS} --timeout {PATIENCE}s")
+    await release.api.create(idle_pod("default", "unfit", nodeSelector={"no": "such"}))
+    await sh(f"helm install berth charts/berth -n berth {WAIT}")
+    await follow_the_notes()
+    assert "didn't match Pod's node affinity/selector" in await sh(f"{BERTH} why pod/unfit")
+    await sh(f"helm uninstall berth -n berth {WAIT}")
+    await until_prints("kubectl get pods -n berth", "No resources found")
+
+
+async def test_missing_rights_and_crds_are_one_line_each() -> None:
+    """A replica names the role that it lacks and becomes ready once it has it. It notices CRDs without a restart."""
+    log = "kubectl -n berth logs deploy/berth"
+    await sh("helm install berth charts/berth -n berth --set rbac.create=false,replicaCount=1")
     await until_prints(log, "to Berth's ClusterRole")
-    await sh("helm upgrade berth charts/berth -n berth --set replicaCount=1")
-    output = await until_prints(log, "waiting until its CRD is installed")
+    await sh(f"helm upgrade berth charts/berth -n berth --set replicaCount=1 {WAIT}")
+    await until_prints(log, "runs.kruntimes.io v1alpha1 is not served: it counts as empty")
+    await sh(f"kubectl apply -f {CRDS}")
+    output = await until_prints(log, "runs.kruntimes.io is available now")
+    assert output.count("runs.kruntimes.io v1alpha1 is not served") == 1
     assert "Traceback" not in output
-    await sh(f"kubectl apply -f {crd}; kubectl -n berth rollout status deploy/berth --timeout {PATIENCE}s")
 
 
 async def test_the_gaps_are_short(handovers: Handovers) -> None:
