@@ -1,4 +1,4 @@
-"""Writes docs/reference/workload-rule-sets.md: where Kubernetes releases and rule sets give different answers."""
+"""Writes docs/reference/workload-rule-sets.md: where Kubernetes releases and rule sets give different answers.
 
 Run `python -m tests.vectors.rule_sets` after a change of the rules, and read what the difference is.
 """
