@@ -36,7 +36,7 @@ def reasons() -> Iterator[str]:
     for kind in _KINDS:
         profile = _ENGINES["default"][kind.NAME].profile
         yield f"## Why a candidate rejects a {kind.NAME}"
-        yield f"In the order of the filters. [{kind.NAME}s](../{kind.MESSAGES.items}.md) has the rules."
+        yield f"In the order of the filters. [{kind.NAME}s](../concepts/{kind.MESSAGES.items}.md) has the rules."
         rows = [
             [code(word), plugin, ", ".join(sorted({cure.kind.replace("_", " ") for cure in profile.hints[word]}))]
             for plugin, word in profile.reasons
