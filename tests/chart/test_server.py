@@ -121,7 +121,7 @@ def test_every_metric_that_is_named_is_in_a_scrape(file: str) -> None:
 
 def test_alerts_and_dashboard_are_whole() -> None:
     """Each alert says what happened and what to do, here and in the documentation; each panel asks for something."""
-    page = (CHART.parents[1] / "docs" / "reference" / "operations.md").read_text()
+    page = (CHART.parents[1] / "docs" / "tasks" / "alerts.md").read_text()
     (group,) = yaml.safe_load((CHART / "files" / "alerts.yaml").read_text())["groups"]
     for rule in group["rules"]:
         assert rule["labels"]["severity"] in {"critical", "warning"}

@@ -57,7 +57,7 @@ def metrics() -> Iterator[str]:
     built = metrics_of(registry, _KINDS, _ENGINES)
     built.set_build("")
     built.call_observer("", "")("OK", 0.0)
-    yield "[Operations](../reference/operations.md#metrics) explains how to scrape and read them."
+    yield "[Observability](../reference/observability.md#metrics) explains how to scrape and read them."
     rows = (
         [code(each.name + ("_total" if each.type == "counter" else "")), each.type, each.documentation, _labels(each)]
         for each in registry.collect()

@@ -1,6 +1,6 @@
 """What a server with these settings needs of a cluster: resources that are served, and rights on them.
 
-docs/reference/operations.md has the same as a table, and a test holds the two together. Nothing is asked here.
+docs/reference/permissions.md has the same as a table, and a test holds the two together. Nothing is asked here.
 """
 
 from collections.abc import Iterator
@@ -16,7 +16,7 @@ from berth_server.objects.followed import Role
 
 
 def needed_rights(settings: Settings, config: Config, kinds: Kinds, lease_namespace: str) -> Iterator[NeededRight]:
-    """Yield every right that is used, in the order of docs/reference/operations.md."""
+    """Yield every right that is used, in the order of docs/reference/permissions.md."""
     writes = settings.role == "scheduler"
     for followed in kinds.followed.values():
         verbs = ("get", "list", "watch") if followed.role is Role.ITEM and writes else ("list", "watch")

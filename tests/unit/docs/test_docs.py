@@ -68,7 +68,7 @@ def test_filters_are_described_in_their_order() -> None:
 
 def test_every_word_about_a_run_itself_is_described() -> None:
     """docs/concepts/runs.md has the words for why a Run takes part in no cycle, or waits without one."""
-    words = [row[0] for row in markdown.table(_read(DOCS / "concepts" / "runs.md"), "word", "means", "cure")]
+    words = [row[0] for row in markdown.table(_read(DOCS / "concepts" / "runs.md"), "word", "means", "fix")]
     # A member of a group is refused by Plan as an error; in the queue it has this word.
     faults = {UNSUPPORTED_FIELD, INVALID_AFFINITY, INVALID_RESOURCES, INVALID_WORKSPACE_REFERENCE}
     want = {each.value for each in IneligibleReason} - OF_PODS | faults
@@ -84,7 +84,7 @@ def test_every_reason_of_a_node_is_described() -> None:
 
 def test_every_word_about_a_pod_itself_is_described() -> None:
     """docs/concepts/pods.md has the words for why a Pod takes part in no cycle that no Run can have."""
-    rows = markdown.table(_read(DOCS / "concepts" / "pods.md"), "word", "means", "cure")
+    rows = markdown.table(_read(DOCS / "concepts" / "pods.md"), "word", "means", "fix")
     assert {row[0] for row in rows} == OF_PODS
 
 
@@ -137,8 +137,8 @@ def test_the_right_of_every_rpc_is_described() -> None:
 
 
 def test_the_rights_on_the_api_server_are_described() -> None:
-    """docs/reference/operations.md has each right that doctor asks for, and no other."""
-    rows = markdown.table(_read(DOCS / "reference" / "operations.md"), "apiGroup", "resource", "verbs", "when")
+    """docs/reference/permissions.md has each right that doctor asks for, and no other."""
+    rows = markdown.table(_read(DOCS / "reference" / "permissions.md"), "apiGroup", "resource", "verbs", "when")
     found = {(group.strip('"'), resource, verb) for group, resource, verbs, _ in rows for verb in verbs.split(", ")}
     settings = Settings(auth="kubernetes")
     config = Config(pods=PodsConfig(mode="schedule"), groups=GroupsConfig("v1beta1", "v1beta1"))
@@ -152,8 +152,8 @@ def test_the_rights_on_the_api_server_are_described() -> None:
 
 
 def test_every_flag_is_described() -> None:
-    """docs/reference/operations.md has each flag with its variable, and with its key in the file if it has one."""
-    rows = markdown.table(_read(DOCS / "reference" / "operations.md"), "flag", "variable", "key in the file")
+    """docs/reference/configuration.md has each flag with its variable, and with its key in the file if it has one."""
+    rows = markdown.table(_read(DOCS / "reference" / "configuration.md"), "flag", "variable", "key in the file")
     names = [parameter.name or "" for parameter in serve.params if isinstance(parameter, click.Option)]
     keys = {key.lower(): key for key in FILE_SETTINGS}
     want = [
@@ -163,7 +163,7 @@ def test_every_flag_is_described() -> None:
 
 
 def test_every_metric_is_described() -> None:
-    """docs/reference/operations.md has each family with its type and labels, in any order."""
+    """docs/reference/observability.md has each family with its type and labels, in any order."""
     registry = CollectorRegistry()
     metrics = Metrics(registry, rejections=[("Plugin", "Reason")], resources={"Run": "runs"})
     metrics.set_build("1.0.0")
@@ -173,11 +173,11 @@ def test_every_metric_is_described() -> None:
         suffix = "_total" if family.type == "counter" else ""
         labels = set(chain.from_iterable(sample.labels for sample in family.samples)) - {"le"}
         want[family.name + suffix] = (family.type, labels)
-    rows = markdown.table(_read(DOCS / "reference" / "operations.md"), "metric", "type", "labels")
+    rows = markdown.table(_read(DOCS / "reference" / "observability.md"), "metric", "type", "labels")
     assert {name: (kind, set(_listed(labels))) for name, kind, labels, *_ in rows} == want
 
 
-@pytest.mark.parametrize("document", ["reference/operations.md", "tasks/migrating.md"])
+@pytest.mark.parametrize("document", ["reference/configuration.md", "tasks/migrating.md"])
 def test_every_profile_shown_can_be_used(document: str) -> None:
     """The configuration files in the documents are read, and their profiles built."""
     examples = markdown.blocks(_read(DOCS / document), "yaml")
