@@ -1,1 +1,4 @@
-"""Plain values of what Berth reads from Kubernetes. Pure: nothing here does I/O or imports another layer."""
+"""Plain values for the objects that Berth reads from Kubernetes. This package does no I/O.
+
+It imports no other layer.
+"""

@@ -1,16 +1,16 @@
-"""Who asks for what, in the words of Kubernetes' reviews. Plain values: whether somebody may is not known here."""
+"""Users and rights, as TokenReview and SubjectAccessReview describe them. `auth` makes the access decisions."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
 API_GROUP: Final = "placement.berth.dev"
-"""Of the virtual resources that rights within Berth are about. No API server serves them."""
+"""The API group of the virtual resources in Berth's RBAC rules. No API server serves it."""
 
 
 @dataclass(frozen=True, slots=True)
 class User:
-    """`UserInfo` of a TokenReview, or what the configuration says that a certificate stands for."""
+    """The `UserInfo` of a TokenReview, or the user that the configuration maps a client certificate to."""
 
     name: str
     uid: str = ""
@@ -20,17 +20,17 @@ class User:
 
 @dataclass(frozen=True, slots=True)
 class Right:
-    """A verb on a virtual resource. `namespace` empty: in the whole cluster, which includes every namespace."""
+    """A verb on a virtual resource. An empty `namespace` means the cluster scope, which includes every namespace."""
 
     verb: str
     resource: str
     namespace: str = ""
 
     def within(self, namespace: str) -> "Right":
-        """Return the same in that namespace."""
+        """Return this right, scoped to `namespace`."""
         return replace(self, namespace=namespace)
 
     def __str__(self) -> str:
-        """As kubectl says it."""
+        """Format the right as kubectl does in a Forbidden error."""
         where = f'in the namespace "{self.namespace}"' if self.namespace else "at the cluster scope"
         return f'{self.verb} resource "{self.resource}" in API group "{API_GROUP}" {where}'

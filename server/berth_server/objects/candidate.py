@@ -1,6 +1,6 @@
-"""Where an item may go, free of its kind: as much of a Runtime Pod, a Node or any other candidate as the engine needs.
+"""The engine's model of a candidate: a Runtime Pod, a Node, or any other place for an item.
 
-Plain values; a kind makes them of objects.
+Each kind translates its own objects into these values.
 """
 
 from collections.abc import Mapping
@@ -12,9 +12,9 @@ from msgspec import Struct
 
 
 class PoolKey(NamedTuple):
-    """The candidates that one item may be compared on. `kind` is that of the items.
+    """Identifies a pool: the set of candidates for one item. `kind` is the kind of the items, not of the candidates.
 
-    ("Run", "data", "gpu"): the Runtime Pods of runtime gpu in namespace data. ("Pod", "", ""): all Nodes.
+    ("Run", "data", "gpu") is the Runtime Pods of runtime gpu in namespace data. ("Pod", "", "") is all Nodes.
     """
 
     kind: str
@@ -24,12 +24,12 @@ class PoolKey(NamedTuple):
 
 @lru_cache(maxsize=4096)
 def shared_pool(kind: str, namespace: str, name: str) -> PoolKey:
-    """Return one object for equal pools: items come in their thousands and meet on a few."""
+    """Return an interned `PoolKey`. This saves memory, because thousands of items share a few pools."""
     return PoolKey(kind, namespace, name)
 
 
 class CandidateRef(Struct, frozen=True):
-    """Names a candidate. An empty uid: whichever has that name."""
+    """A reference to a candidate. An empty `uid` matches any candidate with that name."""
 
     name: str
     uid: str = ""
@@ -37,42 +37,43 @@ class CandidateRef(Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Candidate:
-    """A candidate as last observed. Identity is `uid`.
-
-    `kind`: of the object. `capacity`: whole units by resource name, None if it can't be told. `unavailable`: why its
-    own state keeps it from taking anything, as a small code of its kind; 0: it takes items. `stamp`: its last heartbeat
-    in wall microseconds. `silent`: the codes that take the place of `unavailable` while its heartbeat is stale and
-    while its clock is off; None: it gives no heartbeats. `node`: the Node that it is on, or is; whoever needs topology
-    domains joins that Node's labels. `tallied`: the names of `Item.tally` that are summed up for it. `status`: what
-    else its kind keeps of it. `by_name`: an assignment names it by its name alone, and is of whoever bears that.
-    """
+    """A candidate as last observed, identified by `uid`."""
 
     uid: str
     kind: str
+    """The Kubernetes kind of the candidate itself."""
     pool: PoolKey
     name: str
     version: int
     capacity: Mapping[str, int] | None
+    """Whole units by resource name, or None if the capacity cannot be determined."""
     unavailable: int = 0
+    """A small kind-specific code for why the candidate accepts no items, or 0 if it is available."""
     stamp: int | None = None
+    """The last heartbeat, in wall microseconds."""
     silent: tuple[int, int] | None = None
+    """The codes that replace `unavailable` for a (stale, skewed) heartbeat, or None if it sends no heartbeats."""
     labels: Mapping[str, str] | None = None
     node: str = ""
+    """The Node that the candidate is, or runs on. That Node's labels determine its topology domains."""
     tallied: tuple[str, ...] = ()
+    """The names in `Item.tally` that are summed for this candidate."""
     status: Any = None
+    """Other kind-specific data."""
     by_name: bool = False
+    """Whether assignments refer to it by name only, and so pass to a new candidate with the same name."""
 
     @property
     def namespace(self) -> str:
-        """Its namespace; empty for what belongs to the whole cluster."""
+        """The candidate's namespace; empty if it is cluster-scoped."""
         return self.pool.namespace
 
     @property
     def traits(self) -> object:
-        """What decisions look at besides capacity and availability. The Node gives it its topology domains."""
+        """The fields that decisions read besides capacity and availability. The Node determines topology domains."""
         return self.labels, self.status, self.node
 
     @property
     def ref(self) -> CandidateRef:
-        """Its name and UID."""
+        """A reference to this candidate."""
         return CandidateRef(self.name, self.uid)

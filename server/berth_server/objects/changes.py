@@ -1,13 +1,14 @@
-"""The kinds of change that somebody may wait for. The state tells of them, plugins name them as cures, the queue wakes.
+"""The kinds of cluster change that can wake a waiting item.
 
-Coarse on purpose: what is kept of them stays small, and no kind speaks of a single object.
+The state emits them as events, plugins list them in queueing hints, and the queue matches the two. They are coarse on
+purpose: none refers to a single object, so the queue stores little for them.
 """
 
 from enum import StrEnum
 
 
 class ChangeKind(StrEnum):
-    """What kind of change."""
+    """The type of a cluster event."""
 
     CANDIDATE_ADDED = "candidate_added"
     CANDIDATE_REMOVED = "candidate_removed"
@@ -15,9 +16,9 @@ class ChangeKind(StrEnum):
     CANDIDATE_UNAVAILABLE = "candidate_unavailable"
     CANDIDATE_CAPACITY = "candidate_capacity"
     CANDIDATE_CHANGED = "candidate_changed"
-    """Its labels, or what else its kind keeps of it."""
+    """The candidate's labels, Node or kind-specific status changed."""
     CAPACITY_RELEASED = "capacity_released"
     TARGET_ADDED = "target_added"
     TARGET_REMOVED = "target_removed"
     RELATED_CHANGED = "related_changed"
-    """An object that is neither item nor candidate, and bears on them."""
+    """A related object, such as a workspace or a Namespace, changed."""

@@ -1,7 +1,7 @@
-"""Two clocks, injected: durations run on the monotonic one, stamps of other machines are compared with the wall clock.
+"""The injected clock: monotonic time for durations, wall time for timestamps from other machines.
 
-They are separate because they diverge: NTP steps the wall clock, nothing steps the other. No other module reads `time`,
-and whoever waits for a moment waits for it here, so that a test can move the time that the product goes by.
+The two diverge, because NTP steps only the wall clock. No other module reads `time`, and timers are set through this
+clock, so that tests can control time.
 """
 
 import asyncio
@@ -11,48 +11,48 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 SECOND: Final = 1_000_000
-"""Wall time is int microseconds since the epoch: a boundary such as 15.000 s is met exactly, which floats can't."""
+"""Wall time is integer microseconds since the epoch, so that a boundary such as 15.000 s compares exactly."""
 _SINCE_BOOT: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 _RESOLUTION: Final = 0.001
-"""Seconds. Timers of the event loop may fire this much early, and would find nothing due."""
+"""Seconds added to each timer. The event loop may fire a timer this much early, when nothing is due yet."""
 
 
 class Timer(Protocol):
-    """A call that is still to come."""
+    """A scheduled callback."""
 
     def cancel(self) -> None:
-        """Call it off; of one that was made, nothing."""
+        """Cancel the callback. Do nothing if it has already run."""
         ...
 
 
 ScheduleWakeup = Callable[[float], None]
-"""Is told of a moment, in monotonic seconds, at which something falls due."""
+"""Requests a wake-up at the given monotonic time, in seconds."""
 
 
 def ignored(_at: float) -> None:
-    """Do nothing about a moment: where nobody waits for time."""
+    """Do nothing. This is the default `ScheduleWakeup`, for callers that run no timers."""
 
 
 class _Never:
-    """The timer of a moment that does not come."""
+    """A timer that never fires."""
 
     def cancel(self) -> None:
         """See Timer."""
 
 
 class Clock(Protocol):
-    """Time as the process knows it."""
+    """A source of time and timers."""
 
     def monotonic(self) -> float:
-        """Seconds since an arbitrary start; never goes back."""
+        """Return the seconds since an arbitrary start. The value never decreases."""
         ...
 
     def wall(self) -> int:
-        """Microseconds since the epoch, as this machine's clock says."""
+        """Return this machine's wall time, in microseconds since the epoch."""
         ...
 
     def call_at(self, when: float, call: Callable[[], object]) -> Timer:
-        """Make a call on the running event loop at monotonic time `when`, or soon after; infinity: never."""
+        """Run `call` on the running event loop at or soon after monotonic time `when`. Infinity means never."""
         ...
 
 
@@ -68,22 +68,25 @@ class SystemClock:
         return time.time_ns() // 1000
 
     def call_at(self, when: float, call: Callable[[], object]) -> Timer:
-        """See Clock. Never early: timers, too, stand still while the machine is suspended."""
+        """See Clock. It never fires early: timers, like the clock, pause while the machine is suspended."""
         if when == math.inf:
             return _Never()
         return asyncio.get_running_loop().call_later(max(when - self.monotonic(), 0.0) + _RESOLUTION, call)
 
 
 class SinceBoot(SystemClock):
-    """Goes on while the machine is suspended, where the system has such a clock: for what others wait for meanwhile."""
+    """A clock that keeps running while the machine is suspended, if the system has CLOCK_BOOTTIME.
+
+    Use it for timeouts that other machines keep counting meanwhile.
+    """
 
     def monotonic(self) -> float:
-        """See Clock. No instant of any other clock compares with it."""
+        """See Clock. Do not compare the value with that of another clock."""
         return time.clock_gettime(_SINCE_BOOT)
 
 
 class StoppedClock:
-    """Shows the time that it was set to: the moment of a dump, or of a decision in it."""
+    """A clock that stays at the time it was set to, such as the time of a dump or of a replayed decision."""
 
     def __init__(self, wall: int, monotonic: float) -> None:
         self.set(wall, monotonic)
@@ -100,6 +103,6 @@ class StoppedClock:
         """See Clock."""
         return self._wall
 
-    def call_at(self, when: float, call: Callable[[], object]) -> Timer:  # noqa: ARG002 -- as the Protocol has it
-        """See Clock. No moment comes."""
+    def call_at(self, when: float, call: Callable[[], object]) -> Timer:  # noqa: ARG002 -- the Protocol requires them
+        """See Clock. The timer never fires."""
         return _Never()

@@ -1,7 +1,7 @@
-"""`status.conditions` as raw JSON: ours replaced, everybody else's untouched.
+"""Reads and updates `status.conditions` as raw JSON, leaving the conditions of other controllers untouched.
 
-A JSON merge patch replaces a list whole, so a patch that names only our condition would delete the others, and one made
-from a partial struct would strip keys that this version does not know.
+A JSON merge patch replaces a whole list. A patch with only Berth's condition would delete the others, and a patch built
+from a partial struct would drop the keys that this version does not know.
 """
 
 from collections.abc import Iterable
@@ -19,9 +19,9 @@ FALSE: Final = "False"
 
 @dataclass(frozen=True, slots=True)
 class OwnCondition:
-    """A condition that we set. `status` as Kubernetes spells it: True, False, Unknown.
+    """A condition that Berth sets. `status` is True, False or Unknown, as Kubernetes spells them.
 
-    `final`: once it is True it stays as it is, whatever is to be set.
+    A `final` condition is never changed again once it is True.
     """
 
     type: str
@@ -39,10 +39,9 @@ _LIST: Final = msgspec.json.Decoder(list[_Object] | None)
 
 
 def check_conditions(raw: msgspec.Raw) -> None:
-    """Raise msgspec.ValidationError, with its path in the object, unless `raw` is a list of objects, or null.
+    """Raise msgspec.ValidationError, with the field's path, unless `raw` is a list of objects or null.
 
-    Conditions are kept raw, so that what we do not know survives; their shape must be known before anybody relies on
-    it, as that of every field that is decoded.
+    Conditions are kept as raw JSON to preserve unknown keys, so the decoder does not validate their shape.
     """
     try:
         _LIST.decode(raw)
@@ -66,7 +65,10 @@ def read_conditions(raw: bytes) -> dict[str, OwnCondition]:
 
 
 def transition_time(raw: bytes, of: str, status: str) -> int | None:
-    """Return since when the condition of a type has that status, in wall microseconds; None: it does not say."""
+    """Return when the condition of type `of` changed to `status`, in wall microseconds.
+
+    Return None if the condition is missing, has another status, or has no valid `lastTransitionTime`.
+    """
     for each in _decoded(raw):
         stamp = each.get("lastTransitionTime")
         if (each.get("type"), each.get("status")) == (of, status) and isinstance(stamp, str):

@@ -1,7 +1,7 @@
-"""From JSON to structs, with one kind of error however the bytes are wrong.
+"""Decodes JSON into structs, and reports all malformed input as `DecodeError`.
 
-One decoder a resource, made once. A decoded struct owns all that it holds and never keeps its input alive. This module
-must not judge what an object means: an odd spec decodes, and its kind says what is wrong with it.
+A decoded struct holds no reference to its input buffer. This module does not validate meaning: an invalid spec decodes,
+and the object's kind reports the error.
 """
 
 from collections.abc import Iterable
@@ -25,9 +25,9 @@ _identified: Final = msgspec.json.Decoder(_Identified)
 
 @dataclass(frozen=True, slots=True)
 class Undecodable:
-    """An object that can't be decoded as its kind: why, and which one it is.
+    """An object that could not be decoded, with the error message in `fault`.
 
-    `metadata` has its name, uid and version; it is None if one of them can't be read either.
+    `metadata` has the object's name, UID and version. It is None if any of them is unreadable too.
     """
 
     fault: str
@@ -35,7 +35,7 @@ class Undecodable:
 
 
 class DecodeError(ValueError):
-    """The bytes are not an object of this kind. The message names the object, the fault and its path in one clause."""
+    """The bytes are not a valid object of this kind. The message names the object, the error and the field."""
 
     def __init__(self, undecodable: Undecodable) -> None:
         super().__init__(undecodable.fault)
@@ -43,7 +43,7 @@ class DecodeError(ValueError):
 
 
 class Decoder:
-    """Decodes the resources whose structs it is given. One a process is enough; it keeps nothing."""
+    """Decodes the given resource types. It is stateless, so one instance can serve a whole process."""
 
     __slots__ = ("_decoders",)
 
@@ -54,10 +54,10 @@ class Decoder:
         return kind in self._decoders
 
     def decode(self, kind: str, data: bytes | msgspec.Raw) -> Resource:
-        """Decode one object of a kind that is known here (else KeyError). What its struct does not name is skipped.
+        """Decode one object, skipping the fields that its struct does not declare.
 
-        The resourceVersion is a decimal number or empty: Kubernetes orders versions of one resource as integers
-        (KEP-5504). Raises DecodeError.
+        The resourceVersion must be a decimal number or empty, because Kubernetes orders the versions of one resource as
+        integers (KEP-5504). Raises DecodeError, or KeyError for an unknown kind.
         """
         decoder = self._decoders[kind]
         if is_too_deep(bytes(data)):
@@ -73,7 +73,7 @@ class Decoder:
         return resource
 
     def decode_all(self, kind: str, every: Iterable[bytes | msgspec.Raw]) -> tuple[list[Resource], list[Undecodable]]:
-        """Decode objects of a kind, in order; those apart that can't be decoded."""
+        """Decode objects of one kind, in order. Return the decoded objects and the failures separately."""
         resources: list[Resource] = []
         odd: list[Undecodable] = []
         for data in every:
@@ -90,7 +90,7 @@ def version_of(resource: Resource) -> int:
 
 
 def _undecodable(kind: str, data: bytes | msgspec.Raw, fault: str) -> Undecodable:
-    """Return what is wrong and with which object, as far as its metadata alone tell."""
+    """Describe a decoding failure, and identify the object if its metadata is readable."""
     try:
         found = _identity(data)
     except msgspec.DecodeError:

@@ -1,6 +1,6 @@
-"""Go durations such as 1h30m: the form in which Kubernetes objects carry a time span.
+"""Parses Go durations such as 1h30m, the format of time spans in Kubernetes objects.
 
-This module must not decide what an absent or negative span means; its callers differ in that.
+Each caller decides what an absent or negative duration means.
 """
 
 import re
@@ -25,9 +25,9 @@ _DURATION: Final = re.compile(rf"[+-]?(?:0|(?:(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?
 
 
 def parse_duration(text: str) -> float | None:
-    """Seconds of a duration as Go's time.ParseDuration reads it, negative ones included, or None if it is unparsable.
+    """Parse a duration as Go's time.ParseDuration does. Return its seconds, which may be negative, or None if invalid.
 
-    More than 64 characters, or 2^63 nanoseconds, are unparsable.
+    Text of more than 64 characters and durations of 2^63 nanoseconds or more are invalid.
     """
     # The length is checked outside the cache, so that the cache cannot be filled with megabytes.
     return _parse(text) if len(text) <= _MAX_LENGTH else None

@@ -1,8 +1,8 @@
-"""What can be wrong with an object that somebody else wrote, as values.
+"""Validation errors in users' objects, represented as values.
 
-An unsupported value may well be right for a newer version of the API: the object waits. An invalid one is wrong by
-every rule known: the object fails. So one unsupported value anywhere outweighs every invalid one, and a parser has to
-read on after the first fault: it reports to a collector instead of raising. Nothing here decides what is done about it.
+An unsupported value may be valid in a newer API version, so the object waits. An invalid value breaks a known rule, so
+the object fails. One unsupported value therefore takes precedence over all invalid ones, and a parser must continue
+after the first error: it reports to a `Faults` collector instead of raising.
 """
 
 from dataclasses import dataclass, field
@@ -14,16 +14,16 @@ from berth_server.objects.sensitive import PSEUDONYM
 
 _MESSAGE_BYTES: Final = 1024
 _PATH_BYTES: Final = 384
-"""A path holds keys that users choose; it must leave room for the value."""
+"""A path contains keys that users choose. This limit leaves space for the value in the message."""
 UNSUPPORTED_FIELD: Final = "UnsupportedField"
-"""The reason of every unsupported value."""
+"""The reason for any unsupported value."""
 INVALID_AFFINITY: Final = "InvalidAffinity"
-"""The reason of every term of affinity, and every selector, that is wrong."""
+"""The reason for any invalid affinity term or label selector."""
 
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """One fault at one path. `reason`: a word of its kind's closed list. The message is at most 1 KiB of UTF-8."""
+    """One error at one field path. `reason` is from the kind's closed list. `message` is at most 1 KiB of UTF-8."""
 
     reason: str
     path: str = field(metadata=PSEUDONYM)
@@ -37,13 +37,13 @@ class UnsupportedField(Fault):
 
 
 class InvalidSpec(Fault):
-    """A value that is wrong by every rule known."""
+    """A value that breaks a known validation rule."""
 
     __slots__ = ()
 
 
 class Faults:
-    """Collects the faults of one object, in the order in which they are found. Owned by one parse."""
+    """Collects errors while one object is parsed. It keeps the first unsupported and the first invalid value."""
 
     __slots__ = ("_invalid", "_unsupported")
 
@@ -52,7 +52,7 @@ class Faults:
         self._invalid: InvalidSpec | None = None
 
     def unsupported(self, path: str, value: object) -> None:
-        """Report a value that this version does not know; it is shown as JSON."""
+        """Report a value that this version does not know. The message shows the value as JSON."""
         if self._unsupported is None:
             path = _cut(path, _PATH_BYTES)
             message = _cut(
@@ -61,7 +61,7 @@ class Faults:
             self._unsupported = UnsupportedField(UNSUPPORTED_FIELD, path, message)
 
     def invalid(self, reason: str, path: str, problem: str) -> None:
-        """Report a value that is wrong; problem says what is, as the end of a sentence that starts with the path."""
+        """Report an invalid value. The message is `path: problem`."""
         if self._invalid is None:
             path = _cut(path, _PATH_BYTES)
             self._invalid = InvalidSpec(reason, path, _cut(f"{path}: {problem}", _MESSAGE_BYTES))
@@ -72,7 +72,7 @@ class Faults:
 
 
 def shown(value: object, limit: int = 128) -> str:
-    """The value as JSON, cut to that many bytes; what JSON cannot express is named by its type. Never raises."""
+    """Format a value as JSON of at most `limit` bytes, or name its type if it cannot be encoded. Never raises."""
     try:
         return _cut(msgspec.json.encode(value).decode(), limit)
     except (TypeError, ValueError, RecursionError):  # too deep, too many digits, a lone surrogate
@@ -80,7 +80,7 @@ def shown(value: object, limit: int = 128) -> str:
 
 
 def _cut(text: str, limit: int) -> str:
-    """The text in at most that many bytes of UTF-8, an ellipsis in place of what is left out."""
+    """Truncate text to at most `limit` bytes of UTF-8, ending with an ellipsis if it was cut."""
     data = text.encode(errors="replace")
     if len(data) <= limit:
         return data.decode()

@@ -1,6 +1,6 @@
-"""What a kind asks the edge to follow: which objects, as which struct, and with which care.
+"""Declares which resources a kind watches, which structs they decode into, and the options of each watch.
 
-A declaration, nothing more: the edge lists and watches, placement applies what comes.
+`kube` lists and watches these resources, and `placement` applies the events.
 """
 
 from collections.abc import Callable, Iterable
@@ -13,7 +13,10 @@ from berth_server.objects.resources import Resource
 
 @dataclass(frozen=True, slots=True)
 class Api:
-    """Where the API of one resource is. `group` is empty for the core API, `plural` if no server is asked for it."""
+    """The API endpoint of one resource.
+
+    `group` is empty for the core API. `plural` is empty if the resource is never requested from an API server.
+    """
 
     name: str
     group: str = ""
@@ -21,13 +24,13 @@ class Api:
     plural: str = ""
     namespaced: bool = True
     has_status: bool = True
-    """Whether `status` is written through a subresource and through nothing else."""
+    """Whether `status` can be written only through the status subresource."""
     merges_conditions: bool = False
-    """Whether a patch may name some conditions alone, which are merged by type: so with what Kubernetes itself has."""
+    """Whether a patch merges conditions by type instead of replacing the list. This is true of built-in resources."""
 
     @property
     def resource(self) -> str:
-        """Its name in RBAC rules and in sentences: `runs.kruntimes.io`, `pods`."""
+        """The resource's name in RBAC rules and messages: `runs.kruntimes.io`, `pods`."""
         return f"{self.plural}.{self.group}" if self.group else self.plural
 
     @property
@@ -36,19 +39,22 @@ class Api:
         return f"/apis/{self.group}/{self.version}" if self.group else f"/api/{self.version}"
 
     def path(self, namespace: str = "", name: str = "") -> str:
-        """Return the URL path of an object, or of the collection if `name` is empty (everywhere without namespace)."""
+        """Return the URL path of an object, or of the collection if `name` is empty.
+
+        Without `namespace`, the collection spans all namespaces.
+        """
         inside = f"/namespaces/{namespace}" if namespace else ""
         return f"{self.root}{inside}/{self.plural}" + (f"/{name}" if name else "")
 
 
 class Role(Enum):
-    """What becomes of the objects of a resource."""
+    """The part that a resource's objects play in scheduling."""
 
     ITEM = "item"
     CANDIDATE = "candidate"
     RELATED = "related"
     GROUP = "group"
-    """It is of no kind of items: members of any kind may name it."""
+    """Groups belong to no kind: items of any kind may be members."""
 
 
 class Absence(Enum):
@@ -61,32 +67,29 @@ class Absence(Enum):
 
 
 def no_heartbeat(_resource: Any) -> str | None:
-    """Return the stamp of a resource that gives no heartbeats: none."""
+    """Return None. This is the default `Followed.heartbeat`, for resources without heartbeats."""
     return None
 
 
 @dataclass(frozen=True, slots=True)
 class Followed:
-    """One resource that a kind follows.
-
-    `selector`: the labels that an object must have to be listed and watched; empty: all are. `metadata_only`: only its
-    metadata is asked for: the rest would be sent, and skipped. `moderation`: seconds between two looks at a watch that
-    brings more than one event in that time. `heartbeat`: the RFC 3339 stamp that tells when an object last gave a sign
-    of life.
-
-    `addon`: a cluster may not serve its API, which then counts as empty. `limitation`: what Berth cannot do without the
-    right to list it; empty: Berth needs that right to start.
-    """
+    """One resource that a kind lists and watches."""
 
     api: Api
     struct: type[Resource]
     role: Role
     selector: str = ""
+    """The label selector of the list and the watch. Empty selects all objects."""
     metadata_only: bool = False
+    """Whether to request only the metadata, which saves transferring fields that Berth would skip."""
     moderation: float = 0.01
+    """The seconds between two reads of a busy watch: one that delivers more than one event in that time."""
     heartbeat: Callable[[Any], str | None] = no_heartbeat
+    """Returns the RFC 3339 timestamp of an object's last heartbeat."""
     addon: bool = False
+    """Whether a cluster may lack this API. The resource then counts as empty."""
     limitation: str = ""
+    """What Berth cannot do without the right to list the resource. If empty, Berth needs that right to start."""
 
     @property
     def optional(self) -> bool:
@@ -100,9 +103,9 @@ class Followed:
 
 
 def merged(every: Iterable[Followed]) -> dict[str, Followed]:
-    """Return how each resource is followed for all who follow it, by its kind: once, and so that everybody is served.
+    """Merge the declarations into one for each resource, keyed by kind, that satisfies all of its watchers.
 
-    Raises TypeError if two structs of one resource are such that neither has all that the other has.
+    Raises TypeError if a resource is declared with two structs and neither is a subclass of the other.
     """
     found: dict[str, Followed] = {}
     for wanted in every:
@@ -115,7 +118,8 @@ def _merged(one: Followed, other: Followed) -> Followed:
     if not issubclass(one.struct, other.struct):
         one, other = other, one
     if not issubclass(one.struct, other.struct):
-        raise TypeError(f"{one.kind} is read as {one.struct.__name__} and as {other.struct.__name__}: derive one")
+        structs = f"{one.struct.__name__} and as {other.struct.__name__}"
+        raise TypeError(f"{one.kind} is read as {structs}: one must subclass the other")
     return replace(
         one,
         selector=one.selector if one.selector == other.selector else "",

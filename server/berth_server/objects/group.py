@@ -1,4 +1,4 @@
-"""A group of items as last observed, free of the API version that it was read in. Plain values."""
+"""The model of a PodGroup or CompositePodGroup, independent of the API version that it was read in."""
 
 from dataclasses import dataclass, field
 from typing import Final
@@ -11,15 +11,7 @@ COMPOSITE_POD_GROUP: Final = "CompositePodGroup"
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """A PodGroup or a CompositePodGroup. Identity is `uid`.
-
-    `minimum`: minCount or minGroupCount, 1 for the basic policy; `gang` tells them apart. `key`: the label of its
-    topology domains, empty if it has no constraint. `parent`: the composite that it names, empty for a root.
-    `workload`: the Workload that it was made from, empty for a standalone one. `priority`: unset counts as 0.
-    `all_together`: its disruption mode is all. `preemption_policy`: empty if it says nothing. `arrival`:
-    creationTimestamp in wall microseconds. `fault`: why it can't be placed as it is, for people; empty: it can.
-    `conditions`: of its status, as raw JSON; they are no part of what it asks for. `labels`: for lists only.
-    """
+    """A PodGroup or a CompositePodGroup as last observed, identified by `uid`."""
 
     uid: str
     kind: str
@@ -27,19 +19,31 @@ class Group:
     name: str
     version: int
     minimum: int = 1
+    """minCount or minGroupCount, or 1 for the basic policy."""
     gang: bool = False
+    """Whether the policy is gang rather than basic."""
     key: str = ""
+    """The label key of the topology constraint, or empty if there is none."""
     parent: str = ""
+    """The name of the parent CompositePodGroup, or empty for a root."""
     workload: str = ""
+    """The Workload that the group was created from, or empty for a standalone group."""
     priority: int = 0
+    """0 if unset."""
     all_together: bool = False
+    """Whether the disruption mode is `all`."""
     preemption_policy: str = ""
+    """Empty if unset."""
     arrival: int = 0
+    """creationTimestamp, in wall microseconds."""
     fault: str = ""
+    """A message that explains why the spec cannot be placed, or empty if it can."""
     conditions: bytes = field(default=b"", compare=False, repr=False)
+    """`status.conditions` as raw JSON. Equality ignores it."""
     labels: dict[str, str] = field(default_factory=dict, compare=False, repr=False, metadata=OMITTED)
+    """Used only to filter listings."""
 
     @property
     def title(self) -> str:
-        """What people call it: `PodGroup data/train`."""
+        """The name for messages: `PodGroup data/train`."""
         return f"{self.kind} {self.namespace}/{self.name}"

@@ -1,7 +1,7 @@
-"""A min-heap from which any key can be taken out: what is taken out stays in the heap as garbage for a while.
+"""A min-heap with lazy deletion: a removed key leaves a stale entry in the heap.
 
-The garbage is bounded: the heap is rebuilt when it outweighs what is alive, so that keys which come and go forever
-(an item activated again and again) cost no memory.
+The heap is rebuilt when stale entries outnumber live ones, so memory stays bounded when a key is pushed and removed
+again and again.
 """
 
 from collections.abc import Hashable, Iterator
@@ -14,7 +14,7 @@ _SLACK = 64
 
 
 class LazyHeap(Generic[KeyT, RankT]):
-    """Keys by ascending order, equal ones by key. A key is in it once; every change costs O(log n), amortised."""
+    """Keys in ascending order of rank, with ties broken by key. Keys are unique. Changes cost amortised O(log n)."""
 
     __slots__ = ("_heap", "_orders")
 
@@ -29,36 +29,36 @@ class LazyHeap(Generic[KeyT, RankT]):
         return key in self._orders
 
     def __iter__(self) -> Iterator[KeyT]:
-        """Yield the keys in no order."""
+        """Yield the keys in arbitrary order."""
         return iter(self._orders)
 
     def __getitem__(self, key: KeyT) -> RankT:
         return self._orders[key]
 
     def push(self, key: KeyT, order: RankT) -> None:
-        """Put `key` in, or move it to `order`."""
+        """Insert `key` with rank `order`, or update its rank."""
         self._orders[key] = order
         heappush(self._heap, (order, key))
         self._compact()
 
     def discard(self, key: KeyT) -> None:
-        """Take `key` out if it is in."""
+        """Remove `key` if it is present."""
         if self._orders.pop(key, None) is not None:
             self._compact()
 
     def head(self) -> tuple[RankT, KeyT] | None:
-        """Return the first key with its order; None if empty."""
+        """Return the first (rank, key) without removing it, or None if the heap is empty."""
         heap, orders = self._heap, self._orders
         while heap:
             order, key = first = heap[0]
-            # A key that left and came back with the same order is in the heap twice; either stands for it.
+            # A key that was removed and pushed again with the same rank has two entries. Either one is valid.
             if orders.get(key) == order:
                 return first
             heappop(heap)
         return None
 
     def pop(self) -> KeyT | None:
-        """Take the first key out and return it; None if empty."""
+        """Remove and return the first key, or None if the heap is empty."""
         first = self.head()
         if first is None:
             return None
@@ -67,7 +67,7 @@ class LazyHeap(Generic[KeyT, RankT]):
         return first[1]
 
     def copy(self) -> "LazyHeap[KeyT, RankT]":
-        """Return one that can be emptied without touching this."""
+        """Return an independent copy."""
         twin = LazyHeap[KeyT, RankT]()
         twin._orders = self._orders.copy()
         twin._heap = self._heap.copy()

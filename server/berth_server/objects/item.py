@@ -1,7 +1,7 @@
-"""What is placed, free of its kind: as much of a Run, a Pod or any other item as the engine needs.
+"""The engine's model of an item: a Run, a Pod, or anything else that Berth places.
 
-What only one kind knows of its items rides along in `spec` and `status`: that kind's code looks into them, nobody else.
-Nothing here judges whether an Item may be placed now: that needs clocks and reservations.
+Kind-specific data is in `spec` and `status`, which only that kind's code reads. Eligibility is not decided here,
+because it depends on the clock and on reservations.
 """
 
 from collections.abc import Hashable
@@ -23,23 +23,12 @@ class Stage(Enum):
     ACTIVE = "active"
     TERMINAL = "terminal"
     UNKNOWN = "unknown"
-    """A phase of a newer version. It holds capacity if the item is assigned, and is never planned."""
+    """A phase from a newer API version. The item holds capacity if it is assigned, and is never planned."""
 
 
 @dataclass(frozen=True, slots=True)
 class Item:
-    """An item as last observed. Identity is `uid`; `labels` must not be changed.
-
-    `pool`: what it is compared on. `spec`: its kind's own parsed value, equal while nothing of it has changed.
-    `status`: what else its kind keeps of it. `phase`: as the object has it, `stage` is what that means. `arrival`:
-    creationTimestamp in wall microseconds. `cancelled`: it asks to be placed no more. `group`: the PodGroup that it
-    names, None if none. `terms`: by what it bears on others where it is, in its kind's own values. `tally`: amounts
-    that are summed up where it is, as its requests are, and that no capacity limits. `nominated`: the name of the
-    candidate on which somebody made room for it, empty if none. `message`: what its status says.
-    `conditions`: raw JSON, to be written back whole; empty if its kind needs none. `generation`: of its spec, None if
-    not told. `max_run_time`: the seconds after which it is stopped, None if it declares no limit. `started`: since when
-    that limit runs, in wall microseconds; None if it does not yet.
-    """
+    """An item as last observed, identified by `uid`."""
 
     uid: str
     kind: str
@@ -47,45 +36,62 @@ class Item:
     name: str
     version: int
     pool: PoolKey
+    """The pool of candidates for this item."""
     requests: Requests
     labels: dict[str, str] = field(metadata=PSEUDONYM)
+    """Read-only."""
     stage: Stage = Stage.PENDING
+    """What `phase` means for placement."""
     spec: Any = None
+    """The parsed, kind-specific spec. It compares equal as long as the spec has not changed."""
     status: Any = None
+    """Other kind-specific data."""
     phase: str = ""
+    """The phase as the object spells it."""
     priority: int = 0
     attempt: int = 1
     arrival: int = 0
+    """creationTimestamp, in wall microseconds."""
     terminating: bool = False
     cancelled: bool = False
+    """Whether the item was cancelled, and so must not be placed."""
     assigned_name: str = ""
     assigned_uid: str = ""
     group: str | None = None
+    """The name of the item's PodGroup, or None."""
     terms: tuple[Hashable, ...] = ()
+    """Kind-specific terms, such as anti-affinity, by which the placed item affects other items."""
     tally: Requests = ()
+    """Amounts that are summed on the item's candidate like requests, but that no capacity limits."""
     nominated: str = ""
+    """The name of the candidate that the item is nominated to, or empty."""
     message: str = field(default="", metadata=OMITTED)
+    """The message in the item's status."""
     conditions: bytes = field(default=b"", repr=False, metadata=OMITTED)
+    """`status.conditions` as raw JSON, to be written back whole. Empty if the kind does not need them."""
     generation: int | None = None
+    """`metadata.generation`, or None if the object has none."""
     max_run_time: float | None = None
+    """The seconds after which the item is stopped, or None if it declares no limit."""
     started: int | None = None
+    """When `max_run_time` started to count, in wall microseconds, or None if it has not started."""
 
     @property
     def title(self) -> str:
-        """What people call it: `Run data/train-1`."""
+        """The name for messages: `Run data/train-1`."""
         return f"{self.kind} {self.namespace}/{self.name}"
 
     @property
     def assigned(self) -> bool:
-        """It names a candidate, by UID or (written by another scheduler) by name alone."""
+        """Whether the item names a candidate, by UID or (if another scheduler wrote it) by name alone."""
         return bool(self.assigned_uid or self.assigned_name)
 
     @property
     def succeeded(self) -> bool:
-        """Whether it did what it was there for. Every kind has the phases of a Pod."""
+        """Whether the item ended in the phase Succeeded, which every kind spells as Pods do."""
         return self.stage is Stage.TERMINAL and self.phase == "Succeeded"
 
     @property
     def holds_capacity(self) -> bool:
-        """Whether its requests count on the candidate that it names."""
+        """Whether the item's requests count against the candidate that it is assigned to."""
         return self.assigned and self.stage not in (Stage.PENDING, Stage.TERMINAL)

@@ -1,7 +1,8 @@
-"""JSON that is nested deeper than we go: an API server takes 10,000 levels, and interpreters differ in what they take.
+"""Detects and truncates JSON that is nested too deeply to decode safely.
 
-One such object must not keep a whole kind from being read. Its bytes are cut at a level, without recursion, so that
-what lies above can be read. What is cut is lost: never write it back.
+An API server accepts 10,000 levels, and the limit of Python varies by version. One such object must not block the list
+of a whole resource, so its bytes are cut at a given level, without recursion, and the upper levels are decoded.
+Truncation loses data: never write the result back.
 """
 
 import re
@@ -9,16 +10,16 @@ from collections.abc import Iterable
 from typing import Final
 
 MAX_DEPTH: Final = 500
-"""Levels of an object, itself among them. Far above what any API has, and below what every interpreter can take."""
+"""The deepest nesting allowed, counting the object itself. It is far above any real API, and safe in every Python."""
 Span = tuple[int, int]
-"""Start and end of an object or array in its bytes, brackets included."""
+"""The start and end offsets of a JSON object or array, brackets included."""
 
-# A bracket in a string is none; an unfinished string reaches to the end.
+# Matches brackets and whole strings, so that brackets in strings are skipped. An unterminated string runs to the end.
 _TOKENS: Final = re.compile(rb'"(?:[^"\\]|\\.)*(?:"|\Z)|[\[\]{}]', re.DOTALL)
 
 
 def is_too_deep(data: bytes, most: int = MAX_DEPTH) -> bool:
-    """Whether JSON is nested deeper than `most` levels. Costs two counts where it has no more brackets than that."""
+    """Whether JSON is nested deeper than `most` levels. Input with at most `most` opening brackets is not scanned."""
     if data.count(b"{") + data.count(b"[") <= most:
         return False
     depth = 0
@@ -34,9 +35,9 @@ def is_too_deep(data: bytes, most: int = MAX_DEPTH) -> bool:
 
 
 def containers(data: bytes, level: int) -> list[Span]:
-    """Return the objects and arrays of that level, in order; the outermost is of level 1. Linear in the input.
+    """Return the spans of the objects and arrays at `level`, in order and in linear time. The outermost level is 1.
 
-    `data` need not be JSON: then what is returned has no meaning, but decoding tells.
+    If `data` is not valid JSON the result is meaningless, and decoding reports the error later.
     """
     spans: list[Span] = []
     depth = start = 0

@@ -1,8 +1,7 @@
-"""Kubernetes quantities as exact numbers.
+"""Parses Kubernetes quantities into exact numbers, without floats.
 
-Requests and capacities are compared and summed, so a quantity must be neither rounded nor capped, and text from users
-must not cost more than linear time: Kubernetes' own parser hangs on an exponent such as 2E6024865272343.
-This module must not decide what a quantity may be used for, and must not touch floats.
+Requests and capacities are compared and summed, so a quantity is neither rounded nor capped. Parsing takes linear time
+on any input, whereas Kubernetes' own parser hangs on an exponent such as 2E6024865272343.
 """
 
 import re
@@ -11,15 +10,15 @@ from functools import lru_cache
 from typing import Final
 
 MAX_UNITS: Final = 2**62
-"""Sums of capacity or use are clamped here: two of them still fit an int64."""
+"""The upper clamp for sums of capacity or use, which keeps arithmetic on two of them within an int64."""
 
 MAX_REQUEST: Final = 2**63 - 1
-"""The largest request that is legal. Above MAX_UNITS it fits nowhere."""
+"""The largest valid request. A request above MAX_UNITS fits on no candidate."""
 
 _MAX_LENGTH: Final = 64
 _MAX_EXPONENT: Final = 32
 
-# [0-9] and never \d, int() or Decimal() on unchecked text: those take digits of other scripts, spaces and underscores.
+# Do not use \d, int() or Decimal() on unchecked text: they accept non-ASCII digits, spaces or underscores.
 _QUANTITY: Final = re.compile(
     r"(?P<sign>[+-]?)(?P<whole>[0-9]*)(?:\.(?P<decimals>[0-9]*))?"
     r"(?:(?P<binary>[KMGTPE]i)|(?P<decimal>[numkMGTPE])|[eE](?P<exponent>[+-]?[0-9]+))?",
@@ -31,11 +30,11 @@ _UNITS: Final = (("Ei", 2**60), ("Pi", 2**50), ("Ti", 2**40), ("Gi", 2**30), ("M
 
 
 def parse_quantity(text: str) -> int | Fraction | None:
-    """The exact value of a quantity, an int whenever it is whole, or None if it is unparsable.
+    """Return the exact value of a quantity (an int if it is whole), or None if it is invalid.
 
     The grammar is that of ParseQuantity in k8s.io/apimachinery: sign, digits, one suffix (n u m k M G T P E, Ki to Ei,
-    or an exponent). Other than there, more than 64 characters, an exponent beyond 32 either way, and a number without
-    a digit are unparsable, and the value is neither rounded up to 10^-9 nor capped at 2^63-1.
+    or an exponent). Unlike ParseQuantity, this rejects more than 64 characters, an exponent outside -32 to 32, and a
+    number without digits. It also neither rounds up to 10^-9 nor caps at 2^63-1.
     """
     # The length is checked outside the cache, so that the cache cannot be filled with megabytes.
     return _parse(text) if len(text) <= _MAX_LENGTH else None
@@ -77,7 +76,7 @@ def _scaled(mantissa: int, exponent: int) -> int | Fraction:
 
 
 def amount(value: int) -> str:
-    """Write a number of units as people do, and exact: 16Gi, not 17179869184. Small numbers stay numbers."""
+    """Format an amount exactly, with a suffix from Mi up if one divides it: 16Gi, not 17179869184."""
     for suffix, unit in _UNITS:
         if value and not value % unit:
             return f"{value // unit}{suffix}"

@@ -1,7 +1,7 @@
-"""An object that is neither placed nor a place, and yet bears on where items go: a workspace, a volume, a namespace.
+"""Objects that affect placement but are neither items nor candidates, such as workspaces, volumes and Namespaces.
 
-The state keeps it by name for the plugins of the kinds that follow it, and tells that it changed. What it means only
-those plugins know.
+The state stores them by name and emits an event when one changes. Only the plugins of the kinds that watch an object
+interpret it.
 """
 
 from dataclasses import dataclass
@@ -10,7 +10,7 @@ from typing import Any, Final
 from berth_server.objects.candidate import PoolKey
 
 RelatedKey = tuple[str, str, str, str]
-"""(kind of the items that it bears on, its own kind, namespace, name)."""
+"""(kind of the affected items, the object's own kind, namespace, name)."""
 FORBIDDEN: Final = "ForbiddenResource"
 """The kind of the marker for a resource that Berth may not list. Its name is that resource's kind.
 
@@ -20,20 +20,19 @@ As a related object, the marker wakes waiting items and is part of dumps, replay
 
 @dataclass(frozen=True, slots=True)
 class Related:
-    """As last observed. `near`: the pools that it bears on; without a name all of that kind in that namespace.
-
-    `value`: what the kind of `near` made of it.
-    """
+    """A related object as last observed."""
 
     near: PoolKey
+    """The pool that the object affects. Without a name, all pools of that kind in that namespace."""
     kind: str
     namespace: str
     name: str
     uid: str
     version: int
     value: Any
+    """The object as the kind `near.kind` translated it."""
 
     @property
     def key(self) -> RelatedKey:
-        """Under what it is kept."""
+        """The object's key in the state."""
         return self.near.kind, self.kind, self.namespace, self.name

@@ -1,8 +1,8 @@
 """The parts of Kubernetes objects that Berth reads, as structs that msgspec decodes straight from JSON.
 
-Partial on purpose: what a struct does not name is skipped while decoding and costs nothing. Every optional map or list
-may be null, as the API server writes it. Here are the objects of Kubernetes itself, as little of them as every kind
-needs; a kind adds what more it reads by a subclass, and its own resources. This module must not interpret anything.
+The structs are partial on purpose: the decoder skips undeclared fields at no cost. Any optional map or list may be
+null, as the API server writes it. This module has only the fields of built-in resources that every kind needs, and
+interprets none of them. A kind adds fields by subclassing, and declares its own resources.
 """
 
 from typing import ClassVar, Final
@@ -14,12 +14,12 @@ _VERSION_DIGITS: Final = 39
 
 
 def is_version(text: str) -> bool:
-    """Whether that is a resourceVersion that can be compared with others."""
+    """Whether `text` is a resourceVersion that can be compared as an integer."""
     return len(text) <= _VERSION_DIGITS and text.isascii() and text.isdecimal()
 
 
 class Identity(msgspec.Struct, frozen=True, rename="camel"):
-    """`metadata`, as far as it tells which object this is, and which version of it."""
+    """The fields of `metadata` that identify an object and its version."""
 
     name: str
     namespace: str = ""
@@ -33,7 +33,7 @@ class Identity(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class ObjectMeta(Identity, frozen=True, rename="camel"):
-    """`metadata`, as far as it is read."""
+    """The fields of `metadata` that Berth reads."""
 
     creation_timestamp: str | None = None
     deletion_timestamp: str | None = None
@@ -49,10 +49,10 @@ class Resource(msgspec.Struct, frozen=True, rename="camel"):
     metadata: ObjectMeta
 
     def detach(self) -> None:
-        """Copy what is still a view of the input (msgspec.Raw): that would pin the whole of it."""
+        """Copy any msgspec.Raw fields, which would otherwise keep the whole input buffer alive."""
 
     def raw_conditions(self) -> bytes:
-        """Return `status.conditions` as it came, for the next write to start from; empty if it is not kept."""
+        """Return the raw `status.conditions` that the next write builds on, or empty bytes if they are not kept."""
         return b""
 
 
@@ -67,13 +67,13 @@ class Condition(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class PodSpec(msgspec.Struct, frozen=True, rename="camel"):
-    """`spec` of a Pod, as far as every kind reads it."""
+    """The fields of a Pod's `spec` that every kind reads."""
 
     node_name: str | None = None
 
 
 class PodStatus(msgspec.Struct, frozen=True, rename="camel"):
-    """`status` of a Pod, as far as every kind reads it."""
+    """The fields of a Pod's `status` that every kind reads."""
 
     phase: str | None = None
     conditions: list[Condition] | None = None
@@ -88,6 +88,6 @@ class Pod(Resource, frozen=True, rename="camel"):
 
 
 class Node(Resource, frozen=True, rename="camel"):
-    """A Node: its name and labels give the topology domains of what is on it."""
+    """A Node. Its name and labels determine the topology domains of the candidates on it."""
 
     kind: ClassVar[str] = "Node"

@@ -1,8 +1,8 @@
 """Label selectors, compiled once from untyped JSON into values that can be compared, hashed and matched.
 
-Equal selectors are equal values whatever way they were written, so they can be part of a cache key. Whether a value is
-unsupported or invalid is told apart here, because a Run with the former waits and one with the latter fails; what
-follows from it is not this module's business. It knows nothing of namespaces or topology.
+Selectors with the same requirements are equal however they were written, so they can be part of a cache key. The
+compiler distinguishes unsupported values, for which a Run waits, from invalid ones, for which it fails. Namespaces and
+topology are handled elsewhere.
 """
 
 from collections.abc import Mapping
@@ -26,7 +26,7 @@ class Operator(StrEnum):
 MAX_LABEL: Final = 63
 MAX_PREFIX: Final = 253
 _OPERATORS: Final = {operator.value: operator for operator in Operator}
-# Members by a module's name: by the name of an enum's attribute each costs as much as the comparison.
+# Module-level aliases for speed: looking up an enum member costs as much as the comparison itself.
 _IN, _NOT_IN, _EXISTS = Operator.IN, Operator.NOT_IN, Operator.EXISTS
 
 
@@ -39,7 +39,7 @@ class Requirement:
     values: frozenset[str] = field(default=frozenset(), metadata=PSEUDONYM)
 
     def matches(self, labels: Mapping[str, str]) -> bool:
-        """Whether the labels meet it."""
+        """Whether the labels satisfy this requirement."""
         operator = self.operator
         if operator is _IN:
             return labels.get(self.key) in self.values
@@ -48,7 +48,7 @@ class Requirement:
         return (self.key in labels) is (operator is _EXISTS)
 
     def __str__(self) -> str:
-        """As `kubectl --selector` takes it."""
+        """Format the requirement in the syntax of `kubectl --selector`."""
         if self.operator not in (_IN, _NOT_IN):
             return self.key if self.operator is _EXISTS else f"!{self.key}"
         one, many = ("=", "in") if self.operator is _IN else ("!=", "notin")
@@ -58,7 +58,7 @@ class Requirement:
 
 @dataclass(frozen=True, slots=True)
 class Selector:
-    """Requirements that are ANDed: none of them match everything, None matches nothing."""
+    """A conjunction of requirements. An empty tuple matches everything, and None matches nothing."""
 
     requirements: tuple[Requirement, ...] | None
 
@@ -75,7 +75,7 @@ class Selector:
         return "<nothing>" if self.requirements is None else ",".join(map(str, self.requirements)) or "<any>"
 
     def __and__(self, other: "Selector") -> "Selector":
-        """Return the selector of what both match."""
+        """Return a selector for the objects that both selectors match."""
         if self.requirements is None or other.requirements is None:
             return NOTHING
         return Selector(tuple(sorted({*self.requirements, *other.requirements}, key=_order)))
@@ -88,7 +88,8 @@ EVERYTHING: Final = Selector(())
 def compile_selector(raw: object, path: str, faults: Faults) -> Selector | None:
     """Compile a LabelSelector (matchLabels, matchExpressions) from decoded JSON; null matches nothing, {} everything.
 
-    None if a fault was reported. Unknown fields are ignored, a null map or list is an absent one. Never raises.
+    Return None if an error was reported to `faults`. Unknown fields are ignored, and a null map or list counts as
+    absent. Never raises.
     """
     if raw is None:
         return NOTHING
@@ -99,7 +100,7 @@ def compile_selector(raw: object, path: str, faults: Faults) -> Selector | None:
     expressions = _match_expressions(raw.get("matchExpressions"), f"{path}.matchExpressions", faults)
     if labels is None or expressions is None:
         return None
-    # Sets forget the order in which they were written; the sort makes one selector one value.
+    # Deduplicate and sort, so that equivalent selectors compare equal.
     return Selector(tuple(sorted({*labels, *expressions}, key=_order)))
 
 
@@ -167,7 +168,7 @@ def _key(raw: object, path: str, faults: Faults) -> str | None:
 
 
 def _key_problem(key: str) -> str:
-    """Say what is wrong with a label key by its length alone (IsQualifiedName); empty: nothing is."""
+    """Return an error message if a label key breaks the length limits of IsQualifiedName, else an empty string."""
     if not key:
         return "a label key is empty"
     prefix, _, name = key.rpartition("/")
@@ -177,7 +178,7 @@ def _key_problem(key: str) -> str:
 
 
 def _value_problem(value: str) -> str:
-    """Say what is wrong with a label value by its length alone (IsValidLabelValue); empty: nothing is."""
+    """Return an error message if a label value breaks the length limit of IsValidLabelValue, else an empty string."""
     return f"a label value has at most {MAX_LABEL} characters, not {len(value)}" if len(value) > MAX_LABEL else ""
 
 

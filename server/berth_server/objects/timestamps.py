@@ -1,7 +1,7 @@
-"""RFC 3339 instants: the form in which Kubernetes objects carry a point in time.
+"""Parses and formats RFC 3339 timestamps, as Kubernetes objects use them. This module must not read a clock.
 
-Strict as Go's time.Parse is, so that what the API server refuses is not understood here in some other way. All instants
-are UTC and exact to the microsecond, the unit of meta/v1 MicroTime. This module must not read a clock.
+Parsing is as strict as Go's time.Parse, so that Berth accepts no timestamp that the API server rejects. All times are
+UTC and exact to the microsecond, the unit of meta/v1 MicroTime.
 """
 
 import re
@@ -19,9 +19,10 @@ _TIMESTAMP: Final = re.compile(
 
 
 def parse_time(text: str) -> datetime | None:
-    """The instant in UTC, or None if it is not RFC 3339 (capital T and Z, with an offset) or outside of years 1..9999.
+    """Return the time in UTC, or None if it is not RFC 3339 or is outside the years 1 to 9999.
 
-    A fraction has up to nine digits; what is finer than a microsecond is cut off. A leap second is unparsable as in Go.
+    T and Z must be capitals, and the offset is required. A fraction has up to nine digits and is truncated to
+    microseconds. As in Go, a leap second is invalid.
     """
     if not _TIMESTAMP.fullmatch(text):
         return None
@@ -32,12 +33,12 @@ def parse_time(text: str) -> datetime | None:
 
 
 def format_time(moment: datetime) -> str:
-    """The aware instant in UTC: whole seconds as meta/v1 Time is written, else six decimals as MicroTime is.
+    """Format a time in UTC: like meta/v1 Time if it is whole seconds, else with six decimals like MicroTime.
 
-    `parse_time` gives it back unchanged. Raises ValueError for a naive datetime, which names no instant.
+    The result round-trips through `parse_time`. Raises ValueError for a naive datetime.
     """
     if moment.tzinfo is None:
-        raise ValueError("a naive datetime names no instant")
+        raise ValueError("cannot format a naive datetime: it needs a time zone")
     return moment.astimezone(UTC).replace(tzinfo=None).isoformat() + "Z"
 
 

@@ -1,7 +1,7 @@
-"""What is written to Kubernetes, as plain values: a kind says what, the writer sends it.
+"""Writes to Kubernetes as plain values. A kind builds them, and `kube/writer.py` sends them.
 
-Conditions are named, not built: at the moment of sending the writer knows the newest ones and puts these in their
-place.
+A patch lists only Berth's own conditions. The writer merges them into the object's newest conditions when it sends the
+patch.
 """
 
 from collections.abc import Mapping, Sequence
@@ -12,12 +12,12 @@ from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.conditions import OwnCondition
 
 NOW: Final = object()
-"""A value of a patch: the moment of sending, as a timestamp."""
+"""A placeholder in a patch. The writer replaces it with the time of sending."""
 
 
 @dataclass(frozen=True, slots=True)
 class StatusPatch:
-    """A merge patch of the status subresource (RFC 7386), and the conditions that are ours."""
+    """A merge patch of the status subresource (RFC 7386), and the conditions that Berth sets with it."""
 
     status: Mapping[str, Any]
     conditions: Sequence[OwnCondition] = ()
@@ -25,7 +25,7 @@ class StatusPatch:
 
 @dataclass(frozen=True, slots=True)
 class Binding:
-    """A POST to the binding subresource: the API server puts the item on the candidate, which it does not look at."""
+    """A POST to the binding subresource. The API server assigns the item without checking the candidate."""
 
     candidate: CandidateRef
 

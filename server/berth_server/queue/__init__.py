@@ -1,5 +1,5 @@
-"""Who is next: which pending item is tried now, which later, and what must happen first.
+"""The scheduling queue: which pending item is tried now, which later, and which events it waits for.
 
-Pure: no I/O, no clock, no randomness of its own. Time comes in as monotonic seconds, jitter as a function. Nothing here
-knows why an item is unschedulable; reasons are words, and a table says which events can cure them.
+The package does no I/O. The caller passes in the time, as monotonic seconds, and the source of jitter. Rejection
+reasons are opaque strings here, and a table maps each one to its queueing hints.
 """

@@ -1,7 +1,8 @@
-"""The keys that can be tried now. The highest priority goes first, and pools of one priority take turns.
+"""The keys that can be tried now: highest priority first, and round-robin among the pools of one priority.
 
-Without turns a namespace with 100,000 items would own the queue. A round gives one turn to every pool that has keys
-when it begins, the pool with the oldest head first; a pool that comes later, or comes back, waits for the next round.
+Without round-robin, a namespace with 100,000 items would starve the others. Each round pops one key from every pool
+that had keys when the round began, starting with the pool that has the oldest key. A pool that gets keys later waits
+for the next round.
 """
 
 from collections import deque
@@ -13,7 +14,7 @@ from berth_server.queue.key import QueueKey
 
 
 class _Level:
-    """The pools of one level, none of them empty, and the rest of the round."""
+    """The non-empty pools of one priority level, and the pools that remain in the current round."""
 
     __slots__ = ("pools", "turns")
 
@@ -34,7 +35,7 @@ class _Level:
         return any(pool.kind not in paused for pool in self.pools)
 
     def pop(self, paused: Collection[str] = ()) -> str:
-        """Take the next key of a level that has one."""
+        """Remove the next key and return its UID. The level must have a key of a kind that is not paused."""
         while True:
             if not self.turns:
                 self.turns.extend(sorted(self.pools, key=self._seniority))
@@ -61,7 +62,7 @@ class _Level:
 
 
 class ActiveQueue:
-    """Written by `PendingQueue` alone. A key is in it at most once."""
+    """The active sub-queue. Only `PendingQueue` changes it, and it holds each key at most once."""
 
     __slots__ = ("_levels", "_numbers", "_size")
 
@@ -74,7 +75,7 @@ class ActiveQueue:
         return self._size
 
     def push(self, key: QueueKey) -> None:
-        """Put in a key that is not in."""
+        """Add a key that is not yet in the queue."""
         number = key.level
         level = self._levels.get(number)
         if level is None:
@@ -84,18 +85,18 @@ class ActiveQueue:
         self._size += 1
 
     def discard(self, key: QueueKey) -> None:
-        """Take out a key that is in, as it was put in."""
+        """Remove a key. It must be in the queue and equal to the key that was pushed."""
         number = key.level
         level = self._levels[number]
         level.discard(key)
         self._left(number, level)
 
     def has_next(self, paused: Collection[str]) -> bool:
-        """Whether there is a key of another kind than the `paused` ones."""
+        """Whether any key is of a kind that is not `paused`."""
         return self._highest(paused) is not None
 
     def pop(self, paused: Collection[str] = ()) -> str | None:
-        """Take out the key whose turn it is, passing over the `paused` kinds, and return its UID; None: no such key."""
+        """Remove the next key, skipping the `paused` kinds, and return its UID, or None if there is no such key."""
         number = self._highest(paused)
         if number is None:
             return None
@@ -105,7 +106,7 @@ class ActiveQueue:
         return uid
 
     def in_order(self) -> Iterator[str]:
-        """Yield the UIDs in the order in which `pop` would, if nothing else happened after the first was taken."""
+        """Yield the UIDs in pop order, from a copy of the queue that is taken when iteration starts."""
         for rest in [self._levels[number].copy() for number in sorted(self._levels, reverse=True)]:
             while rest.pools:
                 yield rest.pop()

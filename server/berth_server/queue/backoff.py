@@ -1,4 +1,4 @@
-"""How long a key stays away after a failure."""
+"""Exponential backoff after a failed attempt."""
 
 from collections.abc import Callable
 from math import sqrt
@@ -9,18 +9,18 @@ Jitter = Callable[[], float]
 BASE: Final = 1.0
 LIMIT: Final = 10.0
 ALONE_LIMIT: Final = 300.0
-"""Of an item that the API server refuses while it takes others."""
+"""The longest backoff, in seconds, of an item whose writes the API server refuses while it accepts others."""
 _JITTER_SHARE: Final = 0.1
 _DOUBLINGS: Final = 9
-"""Enough to pass every limit. The count is not bounded, and 2.0**1024 overflows."""
+"""Caps the exponent, because 2.0**1024 overflows. Nine doublings exceed ALONE_LIMIT."""
 
 
 def limit_of(size: int) -> float:
-    """Return the longest backoff of a key that stands for so many items: large groups cost more to try."""
+    """Return the longest backoff for a key of `size` items. Large groups wait longer, as they cost more to try."""
     return LIMIT * sqrt(max(size, 1))
 
 
 def backoff(failures: int, jitter: Jitter, limit: float = LIMIT) -> float:
-    """Return the seconds after the n-th failure in a row, n from 1: min(limit, 2^(n-1)), less up to a tenth."""
+    """Return the seconds to wait after n consecutive failures: min(limit, 2^(n-1)), minus up to 10% of jitter."""
     full = min(limit, BASE * 2.0 ** min(failures - 1, _DOUBLINGS))
     return full * (1 - _JITTER_SHARE * jitter())

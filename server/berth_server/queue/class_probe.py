@@ -1,8 +1,9 @@
-"""Whose turn it is among keys that are alike: one of them is tried for all, the first in queue order that can be.
+"""Tries one key of a class at a time, as a probe for all keys with the same signature.
 
-A class that waits is closed by a verdict, cleared by a cure, and then tried one member after the other. A turn ends
-when the member has its room, is done, goes, changes, or is not decided on in time. Outcomes are not known here:
-`pending` says what they mean for others.
+A class is blocked when the filters reject one of its members, and cleared by an event that matches its queueing hints.
+The members of a cleared class are then tried one by one, in queue order. A member's turn ends when it is reserved,
+finishes its attempt, is removed, changes, or times out. `PendingQueue` interprets the outcomes of attempts and calls
+this module.
 """
 
 from collections import OrderedDict
@@ -19,16 +20,16 @@ from berth_server.queue.subqueues import SubQueues
 from berth_server.queue.unschedulable import KeyClass, Signature
 
 TURN_SECONDS: Final = 1.0
-"""How long those like a key that is in flight wait for its decision."""
+"""How long a class waits for the decision on its in-flight member before it tries the next one."""
 
 
 def unlike_others(_uid: str) -> Signature:
-    """Say that nobody is like that key."""
+    """Return no signature, which puts every key in a class of its own."""
     return None
 
 
 class ClassProbe:
-    """Written by `PendingQueue` alone; moves keys that wait to where they are tried, and back."""
+    """Moves keys between the unschedulable pool and the other sub-queues. Only `PendingQueue` calls it."""
 
     __slots__ = ("_ends", "_places", "_schedule_wakeup", "_signature", "_untold")
 
@@ -39,15 +40,15 @@ class ClassProbe:
         self._signature = signature
         self._schedule_wakeup = schedule_wakeup
         self._ends: LazyHeap[str, float] = LazyHeap()
-        """Of turns in flight, by UID."""
+        """The deadline of each in-flight turn, by UID."""
         self._untold: OrderedDict[str, None] = OrderedDict()
 
-    # --- who belongs where ----------------------------------------------------------------------------------------
+    # --- class membership -----------------------------------------------------------------------------------------
 
     def liken(self, entry: Entry, now: float) -> None:
-        """Find out what a key that is out is like now; it leaves the class that it was in till then.
+        """Recompute the signature of a key that is not in the unschedulable pool. If it changed, end the key's turn.
 
-        Where nobody waits in its pool that does not matter before its verdict, and is not asked: it costs.
+        Signatures are expensive. If no key of the same pool waits, the signature is left unset until `found` needs it.
         """
         signature = self._signature(entry.key.uid) if self._places.waiting.has_pool(entry.key.pool) else None
         if signature != entry.signature or entry.alone:
@@ -55,7 +56,7 @@ class ClassProbe:
             entry.signature, entry.alone = signature, False
 
     def joins_its_class(self, entry: Entry, now: float) -> bool:
-        """Let a key that was taken out wait with those like it, if they do; whether it does."""
+        """Move a popped key into the unschedulable pool if its class waits there. Return whether it was moved."""
         self.liken(entry, now)
         known, uid = self._places.waiting.find(entry.class_id), entry.key.uid
         if known is None or entry.own_turn or (known.is_clear and known.trying == uid):
@@ -72,12 +73,15 @@ class ClassProbe:
         return True
 
     def found(self, entry: Entry) -> None:
-        """The filters have a verdict on a key in flight, which is that of all that are like it now."""
+        """Compute the signature of a key that the filters rejected, so that its class shares the result."""
         if entry.signature is None:
             entry.signature = self._signature(entry.key.uid)
 
     def settle(self, entry: Entry, hints: frozenset[QueueingHint]) -> None:
-        """A key waits since its verdict: its class does so for `hints` from now on, and is told if that is news."""
+        """Block the class of a newly unschedulable key until an event matches `hints`.
+
+        Other members that do not have this diagnosis yet are queued for a status update.
+        """
         known = self._places.waiting.class_of(entry.key.uid)
         assert known is not None
         entry.signature = known.signature
@@ -88,14 +92,14 @@ class ClassProbe:
         self._places.waiting.judge(known, hints, entry.reasons, entry.message)
 
     def forget(self, entry: Entry, now: float) -> None:
-        """The key is no more."""
+        """Drop a key that was removed from the queue, and end its turn."""
         self._untold.pop(entry.key.uid, None)
         self.step_aside(entry, now)
 
     # --- turns ----------------------------------------------------------------------------------------------------
 
     def clear(self, known: KeyClass, now: float) -> bool:
-        """Let the next of a class be tried, unless one is; whether that activates a key."""
+        """Clear a class and activate its next member, unless one is being tried. Return whether a key was activated."""
         known.is_clear = True
         uid = None if known.trying else known.next(now)
         if uid is None:
@@ -107,19 +111,19 @@ class ClassProbe:
         return True
 
     def begin(self, entry: Entry, now: float) -> None:
-        """The key is in flight. Whoever took it may be gone, so those like it wait for its decision, but not long."""
+        """Start the turn's timeout for a key that is now in flight, in case the caller that popped it is gone."""
         known = self._places.waiting.find(entry.class_id)
         if known is not None and known.trying == entry.key.uid:
             self._ends.push(entry.key.uid, now + TURN_SECONDS)
             self._schedule_wakeup(now + TURN_SECONDS)
 
     def has_successor(self, entry: Entry) -> bool:
-        """Whether another key of its class is activated as soon as this one gets room."""
+        """Whether another key of the same class is activated as soon as this one is reserved."""
         known = self._places.waiting.find(entry.class_id)
         return known is not None and bool(known.rested or known.resting)
 
     def succeeded(self, entry: Entry, now: float) -> None:
-        """The key has got room: there may be more."""
+        """Record that the key was reserved, and try the next member of its class, which may fit too."""
         known = self._places.waiting.find(entry.class_id)
         if known is None:
             return
@@ -128,7 +132,10 @@ class ClassProbe:
         self.clear(known, now)
 
     def step_aside(self, entry: Entry, now: float, *, is_verdict: bool = False) -> None:
-        """It is not tried any more, or not now: let the next of its class be, unless it came to a verdict for all."""
+        """End the key's turn, if it has one, and activate the next member of a cleared class.
+
+        With `is_verdict` no member is activated, because the key's rejection applies to the whole class.
+        """
         self._ends.discard(entry.key.uid)
         known = self._places.waiting.find(entry.class_id)
         if known is not None and known.trying == entry.key.uid:
@@ -143,12 +150,12 @@ class ClassProbe:
     # --- time -----------------------------------------------------------------------------------------------------
 
     def next_due(self) -> float:
-        """When the next turn ends by time, in monotonic seconds; infinity if there is none."""
+        """Return when the next turn times out, in monotonic seconds, or infinity if no turn is in flight."""
         head = self._ends.head()
         return inf if head is None else head[0]
 
     def pass_time(self, now: float) -> None:
-        """Go on without those who were not decided on in time."""
+        """End the turns that have timed out."""
         while self.next_due() <= now:
             uid = self._ends.pop()
             assert uid is not None
@@ -156,11 +163,11 @@ class ClassProbe:
             if entry is not None:
                 self.step_aside(entry, now)
 
-    # --- who is to be told ----------------------------------------------------------------------------------------
+    # --- pending status updates -----------------------------------------------------------------------------------
 
     @property
     def has_untold(self) -> bool:
-        """Whether `take_untold` may find somebody."""
+        """Whether any key is queued for `take_untold`."""
         return bool(self._untold)
 
     def take_untold(self) -> tuple[str, str] | None:

@@ -1,4 +1,4 @@
-"""What the queue keeps of one key, changed by `PendingQueue` alone."""
+"""The queue's record of one key. Only `PendingQueue` changes it."""
 
 from dataclasses import dataclass
 from math import inf
@@ -9,48 +9,48 @@ from berth_server.queue.unschedulable import ClassId, Signature
 
 @dataclass(slots=True, eq=False)
 class Entry:
-    """One key. Times are monotonic seconds.
-
-    `attempts` and `errors`: failures in a row, each with its own counter; `errors` is 0 unless the last outcome was
-    one. `backoff_until` outlives the state BACKOFF: an activation looks at it whenever it comes. `attempt`: the one in
-    flight. `activated` and `reset` came while it was, and take effect when it is done.
-
-    `signature`: what its class has in common, as of its last attempt; None: nobody is like it. `alone`: its last
-    outcome says nothing of others.
-    `own_turn`: it is tried whatever its class came to, because something happened to itself.
-    """
+    """The mutable state of one key. Times are monotonic seconds."""
 
     key: QueueKey
     signature: Signature = None
+    """The signature of the key's class as of its last attempt, or None for a class of its own."""
     state: PendingState = PendingState.ACTIVE
     attempts: int = 0
+    """The number of consecutive unschedulable outcomes."""
     errors: int = 0
+    """The number of consecutive errors. Any other outcome resets it to 0."""
     backoff_until: float = -inf
+    """Kept outside the state BACKOFF too, because a later activation must respect it."""
     retry_at: float = -inf
     attempt: int = 0
+    """The ID of the attempt in flight."""
     activated: bool = False
+    """Whether the key was activated while in flight. This takes effect when the attempt is done."""
     reset: bool = False
+    """Whether that activation also resets the failure counts and the backoff."""
     alone: bool = False
+    """Whether the last outcome applies only to this key, and not to its class."""
     own_turn: bool = False
+    """Whether the item itself changed, so that it is tried even if its class is blocked."""
     reasons: tuple[str, ...] = ()
     message: str = ""
 
     @property
     def class_id(self) -> ClassId:
-        """The class that it belongs to."""
+        """The ID of the key's class."""
         if self.signature is None or self.alone:
             return self.key.pool, self.key.uid
         return self.key.pool, self.signature
 
     def said(self, state: PendingState, reasons: tuple[str, ...] = (), message: str = "") -> PendingState:
-        """Keep the words of an outcome, and return the state that it leads to."""
+        """Store the reasons and the message of an outcome, and return `state` unchanged."""
         self.reasons = reasons
         self.message = message
         return state
 
     @property
     def not_before(self) -> float | None:
-        """When its timer ends; None if it has none."""
+        """The end of the backoff or retry delay, or None in other states."""
         match self.state:
             case PendingState.BACKOFF:
                 return self.backoff_until
@@ -61,5 +61,5 @@ class Entry:
 
     @property
     def order(self) -> tuple[float, int, int, str]:
-        """The order within a state other than ACTIVE: by timer if there is one, then as keys go."""
+        """The sort key in states other than ACTIVE: the end of the timer, if any, then queue order."""
         return self.not_before or 0.0, *self.key.order

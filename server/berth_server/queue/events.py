@@ -1,6 +1,6 @@
-"""What happens in the cluster, and which reasons it can cure.
+"""Cluster events, and the queueing hints that match them to rejection reasons.
 
-Events are coarse on purpose: they name a kind and a place, never an object, so that what is kept of them stays small.
+Events are coarse on purpose. Each names a kind of change and a pool, never an object, so the queue stores little.
 """
 
 from collections.abc import Mapping
@@ -15,39 +15,39 @@ from berth_server.objects.changes import ChangeKind
 
 
 class Scope(Enum):
-    """Where an event must happen to be a cure."""
+    """Where an event must happen to match a hint."""
 
     POOL = "pool"
     """In the item's pool."""
     NAMESPACE = "namespace"
-    """In the namespace of the item's pool, whatever the pool of its kind."""
+    """In any pool with the same kind and namespace as the item's pool."""
 
 
 @dataclass(frozen=True, slots=True)
 class QueueingHint:
-    """An event of this kind, so near to the item, may end what made it unschedulable."""
+    """Declares that an event of this kind, within this scope, may make a rejected item schedulable."""
 
     kind: ChangeKind
     scope: Scope
 
 
 class ClusterEvent(Struct, frozen=True):
-    """One change. A `pool` without a name: all pools of that kind in the namespace are concerned."""
+    """One change in the cluster. If `pool` has no name, it affects all pools of that kind in the namespace."""
 
     kind: ChangeKind
     pool: PoolKey
 
 
 Near = tuple[ChangeKind, str, str]
-"""A change, the kind of items that it may concern, and the namespace of their pools."""
+"""An index key: (kind of change, kind of the affected items, namespace of their pools)."""
 
 
 def near(change: ChangeKind, pool: PoolKey) -> Near:
-    """Return where a change matters, whatever the pool of that kind and namespace."""
+    """Return the index key of a change, which is the same for all pools of one kind and namespace."""
     return change, pool.kind, pool.namespace
 
 
 ADDED: Final = QueueingHint(ChangeKind.CANDIDATE_ADDED, Scope.POOL)
-"""Cures every reason: a candidate that is new was not rejected yet."""
+"""A hint for every reason, because no filter has rejected a new candidate yet."""
 QueueingHints = Mapping[str, frozenset[QueueingHint]]
-"""Per reason word, what can cure it; none: only a change of the item itself."""
+"""The hints of each rejection reason. With no hints, only a change of the item itself wakes it."""

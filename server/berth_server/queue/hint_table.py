@@ -1,6 +1,6 @@
-"""What an attempt came to, as its entry remembers it: the reasons, what cures them, and how long it waits.
+"""Looks up the queueing hints of rejection reasons, and records an attempt's outcome and backoff on its entry.
 
-The entry itself is moved by `pending` alone.
+Only `PendingQueue` moves the entry between sub-queues.
 """
 
 from math import inf
@@ -25,7 +25,7 @@ from berth_server.queue.unschedulable import NO_CURES
 
 
 class HintTable:
-    """Reasons -> what can cure any of them. Sets of reasons are few, and each is put together once."""
+    """Maps a set of reasons to the union of their hints. There are few distinct sets, so each union is cached."""
 
     __slots__ = ("_hints", "_of_reasons")
 
@@ -34,7 +34,7 @@ class HintTable:
         self._of_reasons: dict[frozenset[str], frozenset[QueueingHint]] = {}
 
     def of(self, reasons: tuple[str, ...]) -> frozenset[QueueingHint]:
-        """Return the cures of those reasons. Raises KeyError for one that the plugins did not declare."""
+        """Return the hints of these reasons. Raises KeyError for a reason that no plugin declared."""
         known = frozenset(reasons)
         hints = self._of_reasons.get(known)
         if hints is None:
@@ -44,9 +44,9 @@ class HintTable:
 
 
 def note(entry: Entry, outcome: Requeue, now: float, jitter: Jitter) -> PendingState:
-    """Note on the entry what its attempt came to, and return the state that it goes to.
+    """Record the outcome of an attempt on its entry, and return the entry's next state.
 
-    `now`: monotonic seconds, at the end of the attempt.
+    `now` is the end of the attempt, in monotonic seconds.
     """
     if not isinstance(outcome, Error):
         entry.errors = 0
@@ -72,5 +72,5 @@ def note(entry: Entry, outcome: Requeue, now: float, jitter: Jitter) -> PendingS
             entry.backoff_until = -inf
             return entry.said(PendingState.ACTIVE)
         case Conflict() | Forget():
-            # The verdict that it had before is still the last one.
+            # Keep the reasons and the message of the previous attempt.
             return PendingState.ACTIVE

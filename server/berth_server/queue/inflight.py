@@ -1,7 +1,7 @@
-"""The events that attempts in flight have not seen: an attempt that returns must not wait for what already happened.
+"""Logs the events that happen during in-flight attempts, so that a requeued key does not miss its wake-up.
 
-Only what is newer than the oldest view of an attempt in flight is kept, equal events once, so the log is bounded by the
-number of distinct changes and pools, and empty while nothing is in flight.
+The log keeps only events newer than the oldest in-flight snapshot, and equal events once. Its size is therefore bounded
+by the number of distinct changes and pools, and it is empty while no attempt is in flight.
 """
 
 from collections import OrderedDict
@@ -13,7 +13,7 @@ from berth_server.queue.key import QueueKey
 
 
 class InFlightLog:
-    """Written by `PendingQueue` alone. A position is the number of events before it."""
+    """The event log. A position is a sequence number of events. Only `PendingQueue` changes the log."""
 
     __slots__ = ("_events", "_newest", "_position", "_views")
 
@@ -21,15 +21,15 @@ class InFlightLog:
         self._position = 0
         self._views: LazyHeap[int, int] = LazyHeap()
         self._events: OrderedDict[ClusterEvent, int] = OrderedDict()
-        """By ascending position."""
+        """The latest position of each event, in ascending order."""
         self._newest: dict[Near, int] = {}
-        """Of the events of one kind, near to each other."""
+        """The latest position for each kind of change, kind of item and namespace."""
 
     def __len__(self) -> int:
         return len(self._events)
 
     def look(self, attempt: int) -> None:
-        """Begin an attempt, or say that it looks again: it sees all that happened until now."""
+        """Record that an attempt starts or takes a new snapshot, and so has seen every event until now."""
         self._views.push(attempt, self._position)
         self._trim()
 
@@ -48,7 +48,7 @@ class InFlightLog:
         self._newest[near(event.kind, event.pool)] = self._position
 
     def cured(self, attempt: int, key: QueueKey, hints: frozenset[QueueingHint]) -> bool:
-        """Whether one of `hints` happened to `key` after the attempt looked."""
+        """Whether an event that matches `hints` for `key` happened after the attempt's snapshot."""
         view = self._views[attempt]
         if view == self._position:
             return False

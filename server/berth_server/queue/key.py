@@ -1,4 +1,4 @@
-"""What the queue knows of an item, or of a whole tree of groups, and what it tells about it."""
+"""Queue keys, each for an item or a whole tree of groups, and the values that the queue returns about them."""
 
 from dataclasses import dataclass
 from enum import Enum, IntEnum
@@ -7,28 +7,28 @@ from typing import Final
 from berth_server.objects.candidate import PoolKey
 
 _ABOVE_ALL: Final = 2**40
-"""Priorities are int32."""
+"""A level above every priority, which is an int32."""
 
 
 class Rank(IntEnum):
-    """What goes first besides the priority."""
+    """A boost in queue order for a group that is below its minimum."""
 
     FRESH = 0
     DEGRADED = 1
-    """A group that runs below its minimum: before fresh work of its priority."""
+    """A running group that fell below its minimum. It goes before new work of the same priority."""
     PARTLY_BOUND = 2
-    """A group that nobody has started, and that has only a part of what it needs: before everything else."""
+    """A group that is bound below its minimum, with no member started. It goes before everything else."""
 
 
 class PendingState(Enum):
-    """Where a key is."""
+    """The sub-queue that a key is in."""
 
     ACTIVE = "active"
-    """Is tried as soon as somebody takes it."""
+    """Ready to be popped."""
     BACKOFF = "backoff"
     """Waits for its backoff to end."""
     UNSCHEDULABLE = "unschedulable"
-    """Waits for an event that can cure its reasons, or for its own change."""
+    """Waits for an event that matches its queueing hints, or for a change of the item itself."""
     IN_FLIGHT = "in_flight"
     """An attempt is under way."""
     RETRY_DELAY = "retry_delay"
@@ -37,35 +37,35 @@ class PendingState(Enum):
 
 @dataclass(frozen=True, slots=True)
 class QueueKey:
-    """An item as the queue sees it. `arrival`: its creation in wall microseconds; higher priorities go first.
-
-    A tree of groups with all its members is one key, that of its root: `is_group`. `others`: what its members are
-    compared on besides `pool`.
-    """
+    """The queue's view of an item, or of a tree of groups with all its members."""
 
     uid: str
     pool: PoolKey
     priority: int
+    """Higher priorities go first."""
     arrival: int
+    """The creation time, in wall microseconds."""
     is_group: bool = False
+    """Whether the key represents a tree of groups. `uid` is then the root's."""
     others: tuple[PoolKey, ...] = ()
+    """The pools of the tree's members, other than `pool`."""
     rank: Rank = Rank.FRESH
 
     @property
     def level(self) -> int:
-        """Higher ones go first."""
+        """The priority combined with the rank. Higher levels go first."""
         level = 2 * self.priority
         return level if self.rank is Rank.FRESH else level + (1 if self.rank is Rank.DEGRADED else _ABOVE_ALL)
 
     @property
     def order(self) -> tuple[int, int, str]:
-        """The order of keys that nothing else tells apart; that of a requeued key is what it was."""
+        """The sort key for queue order: level, then arrival, then UID. A requeued key keeps its position."""
         return -self.level, self.arrival, self.uid
 
 
 @dataclass(frozen=True, slots=True)
 class Popped:
-    """An attempt that begins. `attempt` is unique in the life of the queue, and names it until it is done."""
+    """A new attempt on a key. `attempt` is its ID, which the queue never reuses."""
 
     attempt: int
     key: QueueKey
@@ -73,20 +73,19 @@ class Popped:
 
 @dataclass(frozen=True, slots=True)
 class PendingRow:
-    """One key for people. `attempts`: unschedulable verdicts in a row.
-
-    `position` counts from 1 within its state, `pool_position` among those of its pool there.
-
-    `reasons` and `message` are those of the last outcome, or of the last verdict on the class that it waits with.
-    `not_before`, in monotonic seconds: when its backoff or retry delay ends, None in other states.
-    """
+    """One key as listings show it."""
 
     key: QueueKey
     state: PendingState
     position: int
+    """The position among the keys in the same state, from 1."""
     pool_position: int
+    """The position among the keys in the same state and pool, from 1."""
     attempts: int
+    """The number of consecutive unschedulable outcomes."""
     errors: int
     reasons: tuple[str, ...]
+    """From the last outcome, or from the last rejection of the key's class. So is `message`."""
     message: str
     not_before: float | None
+    """The end of the backoff or retry delay in monotonic seconds, or None in other states."""

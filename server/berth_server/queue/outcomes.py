@@ -1,4 +1,4 @@
-"""What an attempt came to. The queue moves the key by this alone."""
+"""The outcomes of an attempt. The outcome determines where the queue moves the key."""
 
 from dataclasses import dataclass
 from math import inf
@@ -14,25 +14,24 @@ class Forget:
 
 @dataclass(frozen=True, slots=True)
 class Unschedulable:
-    """No candidate fits now. `reasons` holds at least one word, each of which the table of cures has.
-
-    `shared`: the filters said so, and would of every key that is like this one. `size`: how many items the key stands
-    for, where it is a group.
-    """
+    """No candidate fits now."""
 
     reasons: tuple[str, ...]
+    """At least one reason. Each must be in the hint table."""
     message: str
     shared: bool = True
+    """Whether the filters rejected the item, so that the result applies to every key with the same signature."""
     size: int = 1
+    """The number of items, if the key is a group."""
 
     def __post_init__(self) -> None:
         if not self.reasons:
-            raise ValueError("an unschedulable item has a reason, or nothing could cure it")
+            raise ValueError("an Unschedulable outcome needs a reason, or no event could wake the item")
 
 
 @dataclass(frozen=True, slots=True)
 class Held:
-    """Only a change of the item itself (or of its group) can help: unsupported, or a member of a group."""
+    """The item is unsupported or belongs to a group, so it waits until it or its group changes."""
 
     reason: str
     message: str
@@ -40,17 +39,17 @@ class Held:
 
 @dataclass(frozen=True, slots=True)
 class ReservedForOther:
-    """Another owner holds a reservation of this item. Whoever ends it activates the key."""
+    """Another owner holds a reservation for this item. The key is activated when that reservation ends."""
 
 
 @dataclass(frozen=True, slots=True)
 class Conflict:
-    """The decision was lost to a newer state, at reserve or at bind."""
+    """The state changed after the decision, so the reserve or the bind failed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Left:
-    """Some of a group got room, and some are left: those are tried at once, as if nothing had failed before."""
+    """Some members of a group were placed and others remain. The key is retried at once, with its backoff reset."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,17 +61,17 @@ class RetryAt:
 
 @dataclass(frozen=True, slots=True)
 class Error:
-    """A failure outside, a bug, or a lease that ended. Not tried before `not_before`, in monotonic seconds.
-
-    `refused`: the API server said no. `alone`: to this item and not to others, so it stays away for much longer.
-    `size`: as in Unschedulable.
-    """
+    """The attempt failed because of an external error, a bug or an expired lease."""
 
     message: str = ""
     not_before: float = -inf
+    """The earliest time of the next attempt, in monotonic seconds."""
     refused: bool = False
+    """Whether the API server refused the write."""
     alone: bool = False
+    """Whether it refused only this item while accepting others. The backoff limit is then much longer."""
     size: int = 1
+    """The number of items, if the key is a group."""
 
 
 Requeue = Forget | Unschedulable | Held | ReservedForOther | Conflict | Left | RetryAt | Error

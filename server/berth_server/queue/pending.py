@@ -1,9 +1,12 @@
-"""The queue of pending items: one entry a key, and one place that moves it after an attempt.
+"""The queue of pending items. Each key has one entry, and only `done` moves it after an attempt.
 
-An activation ends the waiting for a cure, never the backoff: else a stream of events would give every item the pace of
-a new one. Keys that are alike wait as a class: a cure makes one of them active, the next one follows as soon as that
-one has got its room, and only a verdict of the filters ends it. Whoever can't be tried now steps aside for the next.
-Nothing here reads a clock; `now` is monotonic seconds, so a step of the wall clock can't hold or free a key.
+Activating a key ends its wait for an event, but not its backoff. Otherwise a stream of events would retry every item at
+full speed.
+
+Keys with the same signature wait together as a class. A matching event activates one member, and the next follows as
+soon as that one is reserved, until the filters reject a member. A member that cannot be tried now is skipped.
+
+`now` is always monotonic seconds from the caller, so a step of the wall clock neither delays nor releases a key.
 """
 
 from collections.abc import Callable, Collection, Container, Iterator
@@ -22,11 +25,11 @@ from berth_server.queue.subqueues import SubQueues
 from berth_server.queue.unschedulable import NO_CURES, Signature
 
 _PASSED_A_CALL: Final = 500
-"""Keys that one `pop` sends to wait with their class: a few milliseconds."""
+"""The most keys that one `pop` moves to their waiting class. This limits the call to a few milliseconds."""
 
 
 class PendingQueue:
-    """Written by the placement service alone, on the event loop. Every change of one key costs O(log n), amortised."""
+    """The scheduling queue. Only `placement` changes it, on the event loop. Each change costs amortised O(log n)."""
 
     __slots__ = ("_hints", "_jitter", "_places", "_turns")
 
@@ -37,9 +40,10 @@ class PendingQueue:
         schedule_wakeup: ScheduleWakeup = ignored,
         signature: Callable[[str], Signature] = unlike_others,
     ) -> None:
-        """Make an empty one. `hints` has every reason that an `Unschedulable` will name.
+        """Create an empty queue. `hints` must have every reason that an `Unschedulable` outcome can name.
 
-        `schedule_wakeup` gets the end of each backoff and retry delay. `signature` returns a key's, by UID.
+        `schedule_wakeup` is called with the end of each backoff and retry delay. `signature` returns the signature of a
+        key, given its UID.
         """
         self._hints = HintTable(hints)
         self._jitter = jitter
@@ -53,7 +57,7 @@ class PendingQueue:
         return uid in self._places.entries
 
     def add(self, key: QueueKey, now: float, *, reset: bool = False) -> None:
-        """Put in a key that is active at once. One that is known takes on the new key and is activated."""
+        """Add a key as active. If its UID is already queued, update the key and activate it."""
         entry = self._places.entries.get(key.uid)
         if entry is None:
             entry = self._places.entries[key.uid] = Entry(key)
@@ -64,7 +68,10 @@ class PendingQueue:
         self._activate(entry, now, reset=reset)
 
     def hold(self, key: QueueKey, reason: str, message: str, now: float) -> None:
-        """Put in a key that waits for its own change, or let one that is in do so. An attempt in flight finds out."""
+        """Add or move a key to the unschedulable pool, where it waits for a change of the item itself.
+
+        A key in flight is activated instead, so that its next attempt finds the reason.
+        """
         entry = self._places.entries.get(key.uid)
         if entry is None:
             entry = self._places.entries[key.uid] = Entry(key)
@@ -79,9 +86,9 @@ class PendingQueue:
         self._turns.settle(entry, NO_CURES)
 
     def restore(self, row: PendingRow) -> None:
-        """Put in a key of a dump, so that it is listed as it was. No event wakes it."""
+        """Add a key from a dump, so that listings show it as it was. No event wakes it."""
         if row.key.uid in self:
-            return  # it moved while the queue was listed
+            return  # the dump lists it twice, because it moved during the listing
         entry = self._places.entries[row.key.uid] = Entry(row.key, attempts=row.attempts, errors=row.errors, alone=True)
         if row.not_before is not None:
             entry.backoff_until = entry.retry_at = row.not_before
@@ -90,22 +97,22 @@ class PendingQueue:
             self._turns.settle(entry, NO_CURES)
 
     def rekey(self, key: QueueKey, now: float) -> None:
-        """Let a key that is in flight take on a new one. That is no news to it."""
+        """Replace the key of an in-flight entry, without activating it."""
         entry = self._places.entries.get(key.uid)
         if entry is not None and entry.state is PendingState.IN_FLIGHT:
             self._rekey(entry, key, now)
 
     def remove(self, uid: str, now: float) -> None:
-        """Forget a key, in whatever state. Its attempt, if one is in flight, is over."""
+        """Remove a key in any state. This also ends its attempt, if one is in flight."""
         entry = self._places.entries.pop(uid, None)
         if entry is not None:
             self._places.leave(entry)
             self._turns.forget(entry, now)
 
     def activate(self, uid: str, now: float, *, reset: bool = False) -> bool:
-        """Say that the item itself changed; `reset`: its spec did, so what it failed on before counts no more.
+        """Activate a key because its item changed. Pass `reset` if the spec changed, to clear failures and backoff.
 
-        While in flight this takes effect when the attempt is done. Returns False if the key is unknown.
+        For a key in flight this takes effect when the attempt is done. Returns False if the key is unknown.
         """
         entry = self._places.entries.get(uid)
         if entry is None:
@@ -114,9 +121,9 @@ class PendingQueue:
         return True
 
     def happened(self, event: ClusterEvent, now: float) -> int:
-        """Clear the classes that wait for `event`, and return how many keys that activates: one of each.
+        """Clear the classes that wait for `event`, and return the number of keys activated: at most one for each class.
 
-        Attempts in flight find it when they are done.
+        The event is also logged for the attempts in flight, which check it when they are done.
         """
         self._places.log.append(event)
         return sum(self._turns.clear(known, now) for known in self._places.waiting.cured_by(event))
@@ -124,11 +131,13 @@ class PendingQueue:
     def pop(
         self, now: float, limit: int = 1, besides: Container[str] = (), paused: Collection[str] = ()
     ) -> list[Popped]:
-        """Begin attempts of the next keys, at most `limit`; of those `besides` only when there are no others.
+        """Start attempts on the next keys, at most `limit`.
 
-        While nothing is active the earliest key in backoff goes early, unless it is there for an error. Keys whose
-        class waits for a cure join it instead; after many of those the call may end with fewer keys than `ready` has.
-        Keys of the `paused` kinds keep their places.
+        Keys in `besides` are taken only if there are no others, and keys of the `paused` kinds are not taken. If no key
+        is active, the earliest key in backoff is taken early, unless it is a group or backs off after an error.
+
+        A key whose class waits for an event joins that class instead. After many such keys the call returns early, even
+        if `ready` is still true.
         """
         self.pass_time(now)
         popped: list[Popped] = []
@@ -145,12 +154,12 @@ class PendingQueue:
             self._turns.begin(entry, now)
             popped.append(Popped(entry.attempt, entry.key))
             if self._turns.has_successor(entry):
-                # The successor may rank above what is active now, which would take its room if it were in this batch.
+                # End the batch: the successor may outrank the other active keys, which would take its capacity.
                 break
         return popped
 
     def planned(self, attempt: int, now: float) -> bool:
-        """Say that the attempt looks at the state now: only what happens from here on is news to it.
+        """Record that the attempt takes its snapshot now, so that only later events can activate the key again.
 
         Returns False if the attempt is over.
         """
@@ -162,15 +171,15 @@ class PendingQueue:
         return True
 
     def reserved(self, attempt: int, now: float) -> None:
-        """Say that the attempt has got room: those like it are tried next."""
+        """Record that the attempt made a reservation, so that the next key of its class is tried."""
         entry = self._places.in_flight.get(attempt)
         if entry is not None:
             self._turns.succeeded(entry, now)
 
     def done(self, attempt: int, outcome: Requeue, now: float) -> bool:
-        """End an attempt, the only place that moves its key. Returns False, with no effect, if it is over already.
+        """End an attempt and requeue its key by `outcome`. Returns False, with no effect, if it has already ended.
 
-        Raises KeyError, with no effect, for a reason that the table of cures lacks.
+        Raises KeyError, with no effect, for a reason that is not in the hint table.
         """
         entry = self._places.in_flight.get(attempt)
         if entry is None:
@@ -198,12 +207,12 @@ class PendingQueue:
         return True
 
     def state_of(self, uid: str) -> PendingState | None:
-        """Where a key is; None if it is unknown."""
+        """Return the state of a key, or None if it is unknown."""
         entry = self._places.entries.get(uid)
         return entry.state if entry else None
 
     def key_of(self, attempt: int) -> str | None:
-        """Return the UID of the key that an attempt will move when it is done; None: that key was removed."""
+        """Return the UID of an in-flight attempt's key, or None if the attempt has ended or the key was removed."""
         entry = self._places.in_flight.get(attempt)
         return entry.key.uid if entry else None
 
@@ -212,7 +221,7 @@ class PendingQueue:
         return self._places.has_next(now, paused)
 
     def pass_time(self, now: float) -> None:
-        """Make active what has waited long enough."""
+        """End the turns, backoffs and retry delays that are due."""
         self._turns.pass_time(now)
         self._places.end_timers(now)
 
@@ -226,27 +235,27 @@ class PendingQueue:
 
     @property
     def inflight_events(self) -> int:
-        """Events kept for the attempts in flight."""
+        """The number of events logged for the attempts in flight."""
         return len(self._places.log)
 
     def unschedulable(self) -> list[str]:
-        """Return the UIDs of keys that wait for a cure, in no order; not of those whose class is tried at present."""
+        """Return the UIDs of the keys that wait for an event, unordered. Members of a cleared class are left out."""
         return list(self._places.waiting.without_cure())
 
     def waits_for_event(self, uid: str) -> bool:
-        """Whether nothing but an event, or its own change, lets the key be tried."""
+        """Whether the key is retried only after an event or a change of the item itself."""
         known = self._places.waiting.class_of(uid)
         return known is not None and not known.is_clear
 
     @property
     def has_untold(self) -> bool:
-        """Whether `take_untold` may find somebody."""
+        """Whether any key is queued for `take_untold`."""
         return self._turns.has_untold
 
     def take_untold(self) -> tuple[str, str] | None:
-        """Return a UID and the message of the verdict that it shares, and was not told of yet; None: looked at one.
+        """Return the UID of a key that needs a status update, and the message of its class's latest rejection.
 
-        Ask again for as long as `has_untold`.
+        Return None if the next queued key needs no update now. Call this again while `has_untold` is true.
         """
         return self._turns.take_untold()
 
@@ -255,20 +264,20 @@ class PendingQueue:
         return (self._places.row(*found) for found in self._places.listed() if found is not None)
 
     def row(self, entry: Entry, position: int, pool_position: int) -> PendingRow:
-        """Return one key for people."""
+        """Return the listing row of an entry."""
         return self._places.row(entry, position, pool_position)
 
     def listed(self) -> Iterator[tuple[Entry, int, int] | None]:
-        """Yield the same as entries with their positions, overall and in their pool; their `row` costs more.
+        """Yield (entry, position in its state, position in its pool) in the order of `rows`, but more cheaply.
 
-        None stands wherever a listing may let others go on; the queue may change then.
+        A None marks a point where the caller may yield to the event loop. The queue may change at those points.
         """
         return self._places.listed()
 
     # --- moves ----------------------------------------------------------------------------------------------------
 
     def _activate(self, entry: Entry, now: float, *, reset: bool) -> None:
-        """Move what waits to where its backoff allows."""
+        """Move a waiting key to ACTIVE, or to BACKOFF if its backoff has not ended."""
         if entry.state is PendingState.IN_FLIGHT:
             entry.activated = True
             entry.reset |= reset

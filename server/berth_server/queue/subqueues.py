@@ -1,4 +1,4 @@
-"""Where every key is: one container a state, each ordered by what ends that state. It moves keys, and has no rules."""
+"""The sub-queues, one for each `PendingState`. This module moves keys; `PendingQueue` decides where they go."""
 
 from collections import Counter
 from collections.abc import Collection, Container, Iterator
@@ -19,9 +19,9 @@ if TYPE_CHECKING:
     from berth_server.objects.candidate import PoolKey
 
 _Timers = LazyHeap[str, tuple[float, int, int, str]]
-"""By time, then in queue order."""
+"""Ordered by the end of the timer, then by queue order."""
 _STEP = 500
-"""Entries that are looked at in one step of a listing: a few milliseconds."""
+"""The entries in one step of a listing, which takes a few milliseconds."""
 _ROWS_AFTER_ACTIVE = (
     PendingState.IN_FLIGHT,
     PendingState.BACKOFF,
@@ -31,9 +31,10 @@ _ROWS_AFTER_ACTIVE = (
 
 
 class SubQueues:
-    """Written by `PendingQueue` alone. Every entry is in exactly one container, by its state.
+    """Holds every entry in exactly one container, chosen by its state. Only `PendingQueue` changes it.
 
-    What its place depends on (key, cures, times) changes only while it is out or in flight, or just before it leaves.
+    The fields that determine an entry's position (key, hints, times) may change only while it is in no container, while
+    it is in flight, or just before `leave`.
     """
 
     __slots__ = (
@@ -55,7 +56,7 @@ class SubQueues:
         self.entries: dict[str, Entry] = {}
         self._backoff: _Timers = LazyHeap()
         self._full_backoff: _Timers = LazyHeap()
-        """Of those that are never taken early: they are there for an error, or are groups."""
+        """The backoffs that never end early: those after an error, and those of groups."""
         self._retry_delay: _Timers = LazyHeap()
         self._active = ActiveQueue()
         self.waiting = UnschedulablePool()
@@ -63,7 +64,7 @@ class SubQueues:
         self.log = InFlightLog()
 
     def enter(self, entry: Entry, state: PendingState) -> None:
-        """Put in an entry that is in none."""
+        """Add an entry to the container for `state`. It must not be in any container."""
         entry.state = state
         key = entry.key
         match state:
@@ -76,7 +77,7 @@ class SubQueues:
                 self._retry_delay.push(key.uid, entry.order)
                 self._schedule_wakeup(entry.retry_at)
             case PendingState.UNSCHEDULABLE:
-                # Groups that are alike all wait out the backoff of the first: else each cure would try another one.
+                # Groups of one class share the backoff of the first. Otherwise each event would try another group.
                 self.waiting.add(key, entry.class_id, -inf if key.is_group else entry.backoff_until)
             case PendingState.IN_FLIGHT:
                 entry.attempt = next(self._attempt_ids)
@@ -84,7 +85,7 @@ class SubQueues:
                 self.log.look(entry.attempt)
 
     def leave(self, entry: Entry) -> None:
-        """Take an entry out. Its state still says where it was."""
+        """Remove an entry from its container, leaving `entry.state` unchanged."""
         uid = entry.key.uid
         match entry.state:
             case PendingState.ACTIVE:
@@ -101,10 +102,10 @@ class SubQueues:
                 self.log.end(entry.attempt)
 
     def take_next(self, besides: Container[str] = (), paused: Collection[str] = ()) -> Entry | None:
-        """Take out whose turn it is; while nothing is active, the earliest that backs off.
+        """Remove and return the next active entry or, if there is none, the entry whose backoff ends first.
 
-        Groups, and what backs off from an error, are never taken early. Of those `besides` the first in turn is taken
-        when there is no other. Keys of the `paused` kinds are left, and while there are such kinds nothing goes early.
+        Groups and keys that back off after an error are never taken early. A key in `besides` is taken only if there is
+        no other. Keys of the `paused` kinds are skipped, and no backoff ends early while any kind is paused.
         """
         passed: list[Entry] = []
         found = self._take_first(paused)
@@ -122,7 +123,7 @@ class SubQueues:
         return None if uid is None else self.entries[uid]
 
     def end_timers(self, now: float) -> None:
-        """Move to active what has waited long enough."""
+        """Activate the keys whose backoff or retry delay has ended."""
         for timers in (self._backoff, self._full_backoff, self._retry_delay):
             while _due(timers) <= now:
                 uid = timers.pop()
@@ -138,11 +139,11 @@ class SubQueues:
         return min(_due(self._full_backoff), _due(self._retry_delay)) <= now
 
     def next_due(self) -> float:
-        """When the next timer ends; infinity if there is none."""
+        """Return when the next backoff or retry delay ends, or infinity if there is none."""
         return min(_due(self._backoff), _due(self._full_backoff), _due(self._retry_delay))
 
     def row(self, entry: Entry, position: int, pool_position: int) -> PendingRow:
-        """Return one key for people. What waits with its class has the words of the last verdict on any of it."""
+        """Return the listing row of an entry. A key that waits with a class shows the class's reasons and message."""
         known = self.waiting.class_of(entry.key.uid)
         return PendingRow(
             key=entry.key,
@@ -157,10 +158,10 @@ class SubQueues:
         )
 
     def listed(self) -> Iterator[tuple[Entry, int, int] | None]:
-        """Yield every entry with its position in its state, and in its pool there, next first.
+        """Yield (entry, position in its state, position in its pool) for every entry, next first.
 
-        None stands where others may be let go on: each step is short. What changes meanwhile may be shown as it was or
-        as it is. Costs O(n log n) for all, and less for the first.
+        A None follows each short step, so that the caller can yield to the event loop. An entry that changes meanwhile
+        may appear in its old or its new state. A full listing costs O(n log n), and the first entries cost less.
         """
         others = [entry for entry in self.entries.values() if entry.state is not PendingState.ACTIVE]
         in_pool: Counter[PoolKey] = Counter()

@@ -1,11 +1,11 @@
-"""The keys that wait for a cure, class by class, found by the event that cures them.
+"""The unschedulable keys, grouped into classes and indexed by the events that can wake them.
 
-Keys of one class are equal in all that a filter looks at: what one of them comes to, all would. So an event clears a
-class and never touches its members, and one of them is tried for all: freeing a slot costs the same with ten that wait
-for it and with a hundred thousand.
+Keys of one class are equal in every field that filters read, so they all get the same result. An event therefore clears
+a class without touching its members, and one member is tried for all. Freeing a slot costs the same whether ten items
+or a hundred thousand wait for it.
 
-Classes of one pool (groups may have several) with the same cures are in one lot, and only lots are indexed: an event
-costs what it cures, however many others wait.
+Classes with the same pools and the same hints share a bucket (`_Lot`), and only buckets are indexed. The cost of an
+event thus depends only on the classes that it wakes.
 """
 
 from collections import Counter
@@ -21,46 +21,46 @@ from berth_server.queue.key import QueueKey
 
 NO_CURES: Final[frozenset[QueueingHint]] = frozenset()
 Signature = tuple[Hashable, ...] | None
-"""All that filters look at in an item; None: it is judged by something else."""
+"""All the fields of an item that filters read, or None if its result cannot be shared with other items."""
 ClassId = tuple[PoolKey, str | tuple[Hashable, ...]]
-"""The pool and the likeness, or the UID of a key that is like no other."""
+"""The pool and the signature, or the pool and the UID for a key in a class of its own."""
 _Pools = tuple[PoolKey, ...]
 _LotKey = tuple[_Pools, frozenset[QueueingHint]]
 
 
 @dataclass(slots=True, eq=False)
 class KeyClass:
-    """Keys that wait together, and the last verdict on one of them.
-
-    `pools`: where a cure must happen. `is_clear`: a cure happened since, so members are tried again, one after the
-    other until the next verdict. `newcomers`: who joined since then, and knows of no verdict. `trying`: the one whose
-    turn it is, who does not wait meanwhile. `rested`: members in queue order; `resting`: those whose backoff may not be
-    over, by its end (monotonic seconds), then in queue order.
-    """
+    """Keys that wait together, and the latest rejection of any of them."""
 
     id: ClassId
     pools: _Pools
+    """The pools in which a matching event must happen."""
     hints: frozenset[QueueingHint] = NO_CURES
     reasons: tuple[str, ...] = ()
     message: str = ""
     is_clear: bool = False
+    """Whether a matching event happened since the last rejection. If so, members are tried one by one."""
     newcomers: list[str] = field(default_factory=list)
+    """The members that joined while the class was clear, and have not had a status update yet."""
     trying: str = ""
+    """The UID of the member that is being tried, or empty. It is out of the unschedulable pool meanwhile."""
     rested: LazyHeap[str, tuple[int, int, str]] = field(default_factory=LazyHeap)
+    """The members whose backoff has ended, in queue order."""
     resting: LazyHeap[str, tuple[float, tuple[int, int, str]]] = field(default_factory=LazyHeap)
+    """The members whose backoff may not have ended, by its end (monotonic seconds), then in queue order."""
 
     @property
     def signature(self) -> Signature:
-        """What its members have in common."""
+        """The members' signature, or None for a class of one key."""
         return None if isinstance(self.id[1], str) else self.id[1]
 
     @property
     def members(self) -> Iterator[str]:
-        """Their UIDs, in no order."""
+        """The members' UIDs, unordered."""
         return chain(self.rested, self.resting)
 
     def next(self, now: float) -> str | None:
-        """Return the member to try next: the first in queue order whose backoff is over, else whose is over first."""
+        """Return the first member in queue order whose backoff has ended, or else the one whose backoff ends first."""
         while (head := self.resting.head()) is not None and head[0][0] <= now:
             (_, order), uid = head
             self.resting.discard(uid)
@@ -74,14 +74,14 @@ class KeyClass:
 
 @dataclass(slots=True, eq=False)
 class _Lot:
-    """Classes in the order in which they came."""
+    """A bucket of the classes that have the same pools and hints, in insertion order."""
 
     key: _LotKey
     classes: dict[KeyClass, None] = field(default_factory=dict)
 
 
 class UnschedulablePool:
-    """Written by `PendingQueue` alone. A key is in it at most once, and a class for as long as it has members."""
+    """Holds each waiting key once, and each class while it has members. Only `PendingQueue` changes it."""
 
     __slots__ = ("_class_of", "_classes", "_index", "_lots", "_pools")
 
@@ -89,16 +89,16 @@ class UnschedulablePool:
         self._classes: dict[ClassId, KeyClass] = {}
         self._class_of: dict[str, KeyClass] = {}
         self._pools: Counter[PoolKey] = Counter()
-        """How many classes wait in each; no zeros."""
+        """The number of waiting classes in each pool. Zero counts are removed."""
         self._lots: dict[_LotKey, _Lot] = {}
-        # By what is near, then by the name of the pool (None: cured from anywhere in the namespace).
+        # Keyed by `Near`, then by pool name. The name is None for hints whose scope is the namespace.
         self._index: dict[Near, dict[str | None, dict[_Lot, None]]] = {}
 
     def __len__(self) -> int:
         return len(self._class_of)
 
     def add(self, key: QueueKey, class_id: ClassId, not_before: float) -> KeyClass:
-        """Let a key that is not in wait with its class; it is not tried before `not_before` (monotonic seconds)."""
+        """Add a key that is not yet here to its class. It is not tried before `not_before` (monotonic seconds)."""
         known = self._classes.get(class_id)
         if known is None:
             known = self._classes[class_id] = KeyClass(class_id, (key.pool, *key.others))
@@ -109,7 +109,7 @@ class UnschedulablePool:
         return known
 
     def discard(self, uid: str) -> None:
-        """Take out a key that is in."""
+        """Remove a key, which must be present."""
         known = self._class_of.pop(uid)
         known.rested.discard(uid)
         known.resting.discard(uid)
@@ -121,7 +121,10 @@ class UnschedulablePool:
                 del self._pools[known.id[0]]
 
     def judge(self, known: KeyClass, hints: frozenset[QueueingHint], reasons: tuple[str, ...], message: str) -> None:
-        """Let a class wait for any of `hints`; none: until each of its members changes."""
+        """Record a rejection, and block the class until an event matches `hints`.
+
+        With no hints, each member waits until its own item changes.
+        """
         if hints != known.hints:
             self._delist(known)
             known.hints = hints
@@ -129,11 +132,11 @@ class UnschedulablePool:
         known.reasons, known.message, known.is_clear = reasons, message, False
 
     def has_pool(self, pool: PoolKey) -> bool:
-        """Whether anybody of that pool waits."""
+        """Whether any key of that pool waits."""
         return pool in self._pools
 
     def find(self, class_id: ClassId) -> KeyClass | None:
-        """Return a class that has members."""
+        """Return the class with this ID, or None if it has no members."""
         return self._classes.get(class_id)
 
     def class_of(self, uid: str) -> KeyClass | None:
@@ -141,7 +144,7 @@ class UnschedulablePool:
         return self._class_of.get(uid)
 
     def cured_by(self, event: ClusterEvent) -> list[KeyClass]:
-        """Return all classes that `event` can cure."""
+        """Return all classes with a hint that matches `event`."""
         places = self._index.get(near(event.kind, event.pool))
         if places is None:
             return []
@@ -150,7 +153,7 @@ class UnschedulablePool:
         return [known for lot in lots for known in lot.classes]
 
     def without_cure(self) -> Iterator[str]:
-        """Return the UIDs of those who wait for an event; not of those whose turn will come."""
+        """Return the UIDs of the keys that wait for an event, leaving out the members of cleared classes."""
         return chain.from_iterable(known.members for known in self._classes.values() if not known.is_clear)
 
     def _enlist(self, known: KeyClass) -> None:
@@ -177,7 +180,7 @@ class UnschedulablePool:
     def _close(self, lot: _Lot) -> None:
         pools, hints = lot.key
         for pool, hint in product(pools, hints):
-            # Cures from anywhere in a namespace are one place for all its pools.
+            # Pools of one namespace share the index entry of a namespace-wide hint, so it may be gone already.
             here, place = near(hint.kind, pool), _place(hint, pool)
             places = self._index.get(here, {})
             if lot not in places.get(place, {}):

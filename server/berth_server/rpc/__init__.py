@@ -1,1 +1,1 @@
-"""gRPC around placement: decode, call, encode. No decision is taken here, and no message leaves this package."""
+"""The gRPC layer: decodes requests, calls the service and encodes results. Protobuf messages stay in this package."""

@@ -1,6 +1,6 @@
-"""How many calls may be in progress, and whether new ones are let in at all.
+"""Limits the number of concurrent calls, and rejects new calls during shutdown.
 
-One event loop: no await between the check and the count.
+It needs no lock, because there is no await between the check and the increment.
 """
 
 from types import TracebackType
@@ -13,10 +13,10 @@ DEFAULT_LIMIT: Final = 256
 
 
 class Admission:
-    """Counts the calls of our services while they are in progress: `with admission: ...`.
+    """A context manager that counts a call while it is in progress: `with admission: ...`.
 
-    Entering raises PlacementError OVER_LIMIT when the limit is reached, and SHUTTING_DOWN after `close`.
-    A known caller gets three quarters of the limit at most, so that its waiting calls can't lock out the others.
+    Entering raises PlacementError OVER_LIMIT at the limit, and SHUTTING_DOWN after `close`. One authenticated caller
+    gets at most three quarters of the limit, so that its waiting calls cannot lock out other callers.
     """
 
     def __init__(self, limit: int = DEFAULT_LIMIT, what: str = "calls") -> None:
@@ -30,16 +30,16 @@ class Admission:
 
     @property
     def turned_away(self) -> int:
-        """How many calls came after `close`."""
+        """The number of calls rejected since `close`."""
         return self._turned_away
 
     @property
     def in_progress(self) -> int:
-        """How many calls are being answered now."""
+        """The number of calls in progress."""
         return self._in_progress
 
     def close(self) -> None:
-        """Let no further call in; those in progress go on."""
+        """Reject all new calls. Calls in progress continue."""
         self._closed = True
 
     def __enter__(self) -> Self:
@@ -73,5 +73,5 @@ class Admission:
 
 
 def shutting_down() -> PlacementError:
-    """Build what a caller hears from a server that drains."""
+    """Return the error that callers get from a draining server."""
     return PlacementError(Reason.SHUTTING_DOWN, "This server is shutting down: call another replica or try again.")

@@ -1,7 +1,7 @@
-"""The one table from a reason to what a caller sees: gRPC code and google.rpc details (AIP-193).
+"""Maps each error reason to a gRPC status code and google.rpc details (AIP-193).
 
-Everything else that is raised is a bug: the caller gets an id, the log gets the rest. Trailers have a limit (8 KiB by
-default), beyond which a client sees a transport error instead of ours: long texts and lists are cut to fit.
+Any exception other than PlacementError is a bug: it is logged, and the caller gets only an error ID. Long texts and
+lists are truncated, because trailers above the limit (8 KiB by default) reach the client as a transport error.
 """
 
 import uuid
@@ -25,12 +25,15 @@ _MAX_MESSAGE: Final = 1024  # bytes
 _MAX_VALUE: Final = 256  # bytes of one metadata value or one violation's text
 _MAX_VIOLATIONS: Final = 2048  # bytes of all violations together
 _log = structlog.get_logger(__name__)
-Detail = Any  # a message of google.rpc, which comes without types
+Detail = Any  # a google.rpc message; that package has no type stubs
 
 
 @dataclass(frozen=True, slots=True)
 class _Rule:
-    """What one reason becomes. `retry_after` in seconds, where the error itself gives none; None: no RetryInfo."""
+    """The status code and details of one reason.
+
+    `retry_after` is the delay in seconds for errors that set none. If neither sets one, the status has no RetryInfo.
+    """
 
     code: StatusCode
     detail: Callable[[PlacementError], Detail] | None = None
@@ -45,9 +48,9 @@ def _bad_request(error: PlacementError) -> Detail:
 
 
 def _resource_info(default_type: str, key: str, **by_kind: str) -> Callable[[PlacementError], Detail]:
-    """Name what is not there; `key`: the metadata value that holds its name.
+    """Return a builder of the ResourceInfo for a missing object. `key` is the metadata key of the object's name.
 
-    `by_kind`: its type for each kind of item that does not have the default one.
+    `by_kind` overrides `default_type` for the given kinds of item.
     """
 
     def build(error: PlacementError) -> Detail:
@@ -114,13 +117,13 @@ TABLE: Final[Mapping[Reason, _Rule]] = MappingProxyType(
 
 
 def status_of(error: PlacementError) -> grpc.Status:
-    """Return code, message and trailing metadata of what `error` says."""
+    """Convert an error to a gRPC status: code, message and trailing metadata."""
     converted: grpc.Status = rpc_status.to_status(message_of(error))
     return converted
 
 
 def message_of(error: PlacementError) -> Detail:
-    """Return what `error` says as a google.rpc.Status."""
+    """Convert an error to a google.rpc.Status."""
     rule = TABLE[error.reason]
     message = _cut(error.message, _MAX_MESSAGE)
     metadata = {key: _cut(value, _MAX_VALUE) for key, value in error.metadata.items()}
@@ -134,15 +137,15 @@ def message_of(error: PlacementError) -> Detail:
 
 
 def of_bug(error: Exception, **context: Any) -> PlacementError:
-    """Log an unexpected exception once, with `context`, and return INTERNAL with nothing but the id of that line."""
+    """Log an unexpected exception with `context`, and return an INTERNAL error with only the log line's ID."""
     error_id = uuid.uuid4().hex[:12]
     _log.error("unexpected error in a call", error_id=error_id, exc_info=error, **context)
-    message = f"Internal error {error_id}: report it with this id, the server's log has the rest."
+    message = f"Internal error {error_id}: report it with this id. The server's log has the details."
     return PlacementError(Reason.INTERNAL, message, metadata={"id": error_id})
 
 
 def plain_status(code: StatusCode, sentence: str) -> grpc.Status:
-    """Return a status without details: one that says of a call what gRPC itself says, in a sentence of ours."""
+    """Return a status without details, for a failure that gRPC itself could report, such as a deadline."""
     status: grpc.Status = rpc_status.to_status(status_pb2.Status(code=code.value[0], message=sentence))
     return status
 
@@ -160,7 +163,7 @@ def _packed(message: Detail) -> AnyMessage:
 
 
 def _fitting(violations: Sequence[FieldViolation]) -> list[Detail]:
-    """As many violations as the trailers take; the last one counts what is left out."""
+    """Return as many violations as fit in the trailers. If some are omitted, a last entry counts them."""
     fitting: list[Detail] = []
     room = _MAX_VIOLATIONS
     for index, violation in enumerate(violations):

@@ -1,4 +1,4 @@
-"""berth.v1.GroupService: decode, ask the service, encode. Nothing is decided here."""
+"""Implements berth.v1.GroupService: decodes each request, calls the service and encodes the result."""
 
 from collections.abc import Awaitable
 
@@ -13,7 +13,7 @@ from berth_server.rpc.deadlines import Deadlines
 
 
 class GroupServicer(GroupServiceServicer):
-    """Answers over the service that it is given. Raises what the service raises; the guard maps it."""
+    """Serves group RPCs from a `Service`. `CallGuard` converts the service's exceptions to statuses."""
 
     def __init__(self, service: Service, deadlines: Deadlines) -> None:
         self._service = service
@@ -24,7 +24,7 @@ class GroupServicer(GroupServiceServicer):
         request: pb.PlanGroupRequest,
         context: grpc.aio.ServicerContext[pb.PlanGroupRequest, Awaitable[pb.PlanGroupResponse]],
     ) -> pb.PlanGroupResponse:
-        """Decide on a whole tree of groups; reserve nothing."""
+        """Plan a whole tree of groups without reserving anything."""
         question = decode_groups.plan_group_question(request, deadline=self._deadlines.until(context))
         return encode_groups.plan_group_response(await self._service.plan_group(question))
 
@@ -33,7 +33,7 @@ class GroupServicer(GroupServiceServicer):
         request: pb.ReserveGroupRequest,
         context: grpc.aio.ServicerContext[pb.ReserveGroupRequest, Awaitable[pb.ReserveGroupResponse]],
     ) -> pb.ReserveGroupResponse:
-        """Take room for a whole tree, or for nobody."""
+        """Reserve capacity for a whole tree of groups, all or nothing."""
         question = decode_groups.reserve_group_question(
             request, identity=caller_of(context), deadline=self._deadlines.until(context)
         )
@@ -44,7 +44,7 @@ class GroupServicer(GroupServiceServicer):
         request: pb.BindGroupRequest,
         context: grpc.aio.ServicerContext[pb.BindGroupRequest, Awaitable[pb.BindGroupResponse]],
     ) -> pb.BindGroupResponse:
-        """Assign the members of a hold."""
+        """Bind the reserved members of a tree."""
         question = decode_groups.bind_group_question(
             request, identity=caller_of(context), deadline=self._deadlines.until(context)
         )
@@ -55,7 +55,7 @@ class GroupServicer(GroupServiceServicer):
         request: pb.ReleaseGroupRequest,
         context: grpc.aio.ServicerContext[pb.ReleaseGroupRequest, Awaitable[pb.ReleaseGroupResponse]],
     ) -> pb.ReleaseGroupResponse:
-        """Give a hold back."""
+        """Release the reservations of a tree."""
         question = decode_groups.release_group_question(
             request, identity=caller_of(context), deadline=self._deadlines.until(context)
         )

@@ -1,8 +1,8 @@
-"""What every call passes through: admission, deadline, error mapping, metrics, trace. It must not know any message.
+"""Middleware for every call: authentication, admission, deadlines, error mapping, metrics and tracing.
 
-Handlers are wrapped where they are registered. An interceptor of gRPC would do the same for every call anew, at a third
-of what the call itself costs. Health and reflection are not held to the limit and stay open while the server drains: a
-probe must get its answer.
+Handlers are wrapped once, because a gRPC interceptor would wrap them for every call, at a third of the cost of the call
+itself. Health and reflection are exempt from the concurrency limit and stay open while the server drains, so that
+probes always get a response. This module must not depend on any message type.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ from berth_server.rpc.read_throttle import ReadThrottle
 DEADLINE_KEY: Final = "berth-deadline-seconds"
 MAX_STREAMS: Final = 1024
 _OURS: Final = "/berth."
-_DRAIN_SECONDS: Final = 0.2  # a watcher of health gets to see NOT_SERVING before its stream ends
+_DRAIN_SECONDS: Final = 0.2  # lets a health watcher see NOT_SERVING before its stream ends
 
 Context = grpc.aio.ServicerContext[Any, Any]
 Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"  # generic in the stubs only
@@ -41,10 +41,10 @@ _OPEN: Final[AbstractContextManager[Any]] = nullcontext()
 
 
 class CallGuard:
-    """Wraps the handler of every method that is registered through it. Unknown methods are nobody's, and uncounted.
+    """Wraps the handler of every method that is registered through it. Calls to unknown methods are not counted.
 
-    It stands for the server where services are added: `add_XServicer_to_server(servicer, guard)`. Without a `tracer`
-    nobody looks at the metadata of a call.
+    Pass it in place of the server when adding a service: `add_XServicer_to_server(servicer, guard)`. Without a
+    `tracer`, a call's trace metadata is not read.
     """
 
     def __init__(
@@ -66,16 +66,16 @@ class CallGuard:
         self._authenticator = authenticator
         self._open_to_all = open_to_all
         self.pace = RateLimiter(deadlines.clock)
-        """What calls are counted by, also those within a stream."""
+        """The rate limiter for calls, shared with the calls inside streams."""
         self.turns = ReadThrottle(deadlines.clock)
-        """What reads wait for, also those within a stream."""
+        """The throttle for reads, shared with the reads inside streams."""
         self._now = deadlines.clock.monotonic
         self._streams: set[asyncio.Timeout] = set()
         self._open_streams = Admission(MAX_STREAMS, "streams")
         self._draining = False
 
     def add_generic_rpc_handlers(self, handlers: Sequence[grpc.GenericRpcHandler]) -> None:
-        """Register services, wrapped. Called by generated code."""
+        """Wrap and register the handlers of a service. Called by generated code."""
         self._server.add_generic_rpc_handlers([_Guarded(handler, self._wrap) for handler in handlers])
 
     def add_registered_method_handlers(self, service: str, handlers: Mapping[str, Any]) -> None:
@@ -87,7 +87,7 @@ class CallGuard:
         return self._admission.turned_away
 
     def drain(self) -> None:
-        """Refuse new calls of our services with SHUTTING_DOWN, and end streams with it. Unary calls go on."""
+        """Reject new Berth calls and end open streams, both with SHUTTING_DOWN. Unary calls in progress continue."""
         self._draining = True
         self._admission.close()
         end = asyncio.get_running_loop().time() + _DRAIN_SECONDS
@@ -101,7 +101,7 @@ class CallGuard:
         observe = self._metrics.call_observer(service, name)
         work = (self._streaming if handler.response_streaming else self._unary)(method, handler, authenticator)
 
-        # grpc.aio asks whether this is a coroutine function, so it can be no partial and no callable object.
+        # grpc.aio requires a coroutine function here, so this cannot be a partial or a callable object.
         async def answer(request: Any, context: Context) -> Any:
             return await self._observed(method, observe, context, work(request, context))
 
@@ -125,7 +125,7 @@ class CallGuard:
             behaviour = one_at_a_time(behaviour)
 
         async def admitted(request: Any, context: Context) -> Any:
-            # Before anything else: of a stranger not even the message is read, and none takes the place of a caller.
+            # Authenticate first, so that an unauthenticated call is never decoded and takes no admission slot.
             if authenticator is not None:
                 await self._admit(authenticator, context, request)
             with gate:
@@ -161,7 +161,7 @@ class CallGuard:
                 self.pace.charge(caller.identity, len(request))
 
     async def _in_time(self, behaviour: Behaviour, request: Any, context: Context) -> Any:
-        """Call with the server's own deadline if the client set none (else gRPC itself cancels in time)."""
+        """Apply the server's default deadline if the client set none. gRPC enforces a client's deadline itself."""
         if time_remaining(context) is not None:
             return await behaviour(request, context)
         limit = f"{self._deadlines.default:g}"
@@ -194,26 +194,26 @@ class CallGuard:
         try:
             return await work
         except grpc.aio.BaseError:  # aborted by the handler, or the transport is gone
-            # The stubs say StatusCode; the implementation answers None when nobody set one.
+            # The type stubs declare StatusCode, but gRPC returns None if no code was set.
             aborted_with: StatusCode | None = context.code()
             code = StatusCode.CANCELLED if aborted_with is None else aborted_with
             raise
         except asyncio.CancelledError:
             code = StatusCode.DEADLINE_EXCEEDED if time_remaining(context) == 0 else StatusCode.CANCELLED
             raise
-        except Exception as error:  # noqa: BLE001 - this is where bugs end
+        except Exception as error:  # noqa: BLE001 - any bug becomes an INTERNAL status
             status = _status(error, method, context)
             code = status.code
         finally:
             observe(code.name, self._now() - started)
-        # Sent last, so that whoever has the answer finds it counted.
+        # Send the error last, so that the metrics include the call by the time the client sees it.
         return await context.abort(
             status.code, status.details, (*context.trailing_metadata(), *status.trailing_metadata)
         )
 
 
 class _Guarded(grpc.GenericRpcHandler):
-    """Finds the handler of a call, wrapped once for each method."""
+    """Looks up the handler of a call, and caches one wrapped handler for each method."""
 
     def __init__(self, handlers: grpc.GenericRpcHandler, wrap: Callable[[str, Handler], Handler]) -> None:
         self._handlers = handlers
@@ -221,7 +221,7 @@ class _Guarded(grpc.GenericRpcHandler):
         self._wrapped: dict[str, Handler] = {}  # bounded by the methods that the server has
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> "Handler | None":
-        """Return the wrapped handler; None: another service may have it."""
+        """Return the wrapped handler, or None if this service does not have the method."""
         method = handler_call_details.method
         known = self._wrapped.get(method)
         if known is None:
@@ -233,7 +233,7 @@ class _Guarded(grpc.GenericRpcHandler):
 
 
 def _joining(tracer: OtelTracer, answer: Behaviour) -> Behaviour:
-    """Answer in the trace that the caller's metadata names."""
+    """Wrap a handler so that it joins the trace in the call's metadata."""
 
     async def joined(request: Any, context: Context) -> Any:
         with tracer.join(context.invocation_metadata() or ()):
@@ -243,7 +243,7 @@ def _joining(tracer: OtelTracer, answer: Behaviour) -> Behaviour:
 
 
 class _OutOfTimeError(Exception):
-    """The server's own deadline is over."""
+    """The server's default deadline expired."""
 
 
 async def _write_all(messages: AsyncGenerator[Any, Any], context: Context) -> None:
@@ -253,7 +253,7 @@ async def _write_all(messages: AsyncGenerator[Any, Any], context: Context) -> No
 
 
 def _decoded(handler: Handler, request: Any) -> Any:
-    """Decode here and not in gRPC, which would answer UNKNOWN with the text of the exception."""
+    """Decode a request. If gRPC decoded it, a malformed one would get UNKNOWN with the text of the exception."""
     if handler.request_deserializer is None:
         return request
     if handler.request_streaming:

@@ -1,4 +1,4 @@
-"""berth.v1.InspectionService: decode, ask the inspection, encode. Nothing is decided here."""
+"""Implements berth.v1.InspectionService: decodes each request, calls `Inspection` and encodes the result."""
 
 from collections.abc import AsyncIterator, Awaitable
 from contextlib import aclosing
@@ -32,7 +32,7 @@ MAX_DUMPS: Final = 2
 
 
 class InspectionServicer(InspectionServiceServicer):
-    """Answers over the inspection that it is given. Raises what that raises; the guard maps it."""
+    """Serves inspection RPCs from an `Inspection`. `CallGuard` converts its exceptions to statuses."""
 
     def __init__(self, inspection: Inspection, deadlines: Deadlines, audit: Log) -> None:
         self._inspection = inspection
@@ -46,7 +46,7 @@ class InspectionServicer(InspectionServiceServicer):
         request: pb.ExplainRequest,
         context: grpc.aio.ServicerContext[pb.ExplainRequest, Awaitable[pb.ExplainResponse]],
     ) -> pb.ExplainResponse:
-        """Say why an item is where it is."""
+        """Explain an item's scheduling state."""
         question = decode_inspection.explain_question(request, deadline=self._deadlines.until(context))
         return encode_advice.explain_response(await self._inspection.explain(question))
 
@@ -55,7 +55,7 @@ class InspectionServicer(InspectionServiceServicer):
         request: SimulateRequest,
         context: grpc.aio.ServicerContext[SimulateRequest, Awaitable[SimulateResponse]],
     ) -> SimulateResponse:
-        """Say what would happen."""
+        """Simulate placements on a copy of the cluster."""
         question = simulation.simulate_question(request, deadline=self._deadlines.until(context))
         return simulation.simulate_response(await self._inspection.simulate(question))
 
@@ -64,7 +64,7 @@ class InspectionServicer(InspectionServiceServicer):
         request: pb.ListRunsRequest,
         context: grpc.aio.ServicerContext[pb.ListRunsRequest, Awaitable[pb.ListRunsResponse]],  # noqa: ARG002
     ) -> pb.ListRunsResponse:
-        """List the Runs in view."""
+        """List the known Runs."""
         page = decode_inspection.runs_page(request)
         return encode_inspection.runs_response(await self._inspection.list_items(**page._asdict()))
 
@@ -73,7 +73,7 @@ class InspectionServicer(InspectionServiceServicer):
         request: pb.ListPodsRequest,
         context: grpc.aio.ServicerContext[pb.ListPodsRequest, Awaitable[pb.ListPodsResponse]],  # noqa: ARG002
     ) -> pb.ListPodsResponse:
-        """List the Pods in view."""
+        """List the known Pods."""
         page = decode_inspection.pods_page(request)
         return encode_inspection.pods_response(await self._inspection.list_items(**page._asdict()))
 
@@ -82,7 +82,7 @@ class InspectionServicer(InspectionServiceServicer):
         request: pb.ListGroupsRequest,
         context: grpc.aio.ServicerContext[pb.ListGroupsRequest, Awaitable[pb.ListGroupsResponse]],  # noqa: ARG002
     ) -> pb.ListGroupsResponse:
-        """List the groups in view."""
+        """List the known groups."""
         page = decode_inspection.groups_page(request)
         return encode_groups.groups_response(await self._inspection.list_groups(**page._asdict()))
 
@@ -91,7 +91,7 @@ class InspectionServicer(InspectionServiceServicer):
         request: pb.ListCandidatesRequest,
         context: grpc.aio.ServicerContext[pb.ListCandidatesRequest, Awaitable[pb.ListCandidatesResponse]],  # noqa: ARG002
     ) -> pb.ListCandidatesResponse:
-        """List the Runtime Pods or Nodes in view."""
+        """List the known Runtime Pods or Nodes."""
         page = decode_inspection.candidates_page(request)
         return encode_inspection.candidates_response(await self._inspection.list_candidates(**page._asdict()))
 
@@ -100,7 +100,7 @@ class InspectionServicer(InspectionServiceServicer):
         request: pb.ListReservationsRequest,
         context: grpc.aio.ServicerContext[pb.ListReservationsRequest, Awaitable[pb.ListReservationsResponse]],  # noqa: ARG002
     ) -> pb.ListReservationsResponse:
-        """List the room that is taken and not yet seen as assigned."""
+        """List the reservations."""
         page = decode_inspection.namespace_page(request)
         return encode_inspection.reservations_response(await self._inspection.list_reservations(**page._asdict()))
 
@@ -109,7 +109,7 @@ class InspectionServicer(InspectionServiceServicer):
         request: pb.ListPendingRequest,
         context: grpc.aio.ServicerContext[pb.ListPendingRequest, Awaitable[pb.ListPendingResponse]],  # noqa: ARG002
     ) -> pb.ListPendingResponse:
-        """List what waits in the queue."""
+        """List the items in the queue."""
         page = decode_inspection.namespace_page(request)
         return encode_inspection.pending_response(await self._inspection.list_pending(**page._asdict()))
 
@@ -118,7 +118,7 @@ class InspectionServicer(InspectionServiceServicer):
         request: pb.GetServerInfoRequest,  # noqa: ARG002 - it has no fields
         context: grpc.aio.ServicerContext[pb.GetServerInfoRequest, Awaitable[pb.GetServerInfoResponse]],  # noqa: ARG002
     ) -> pb.GetServerInfoResponse:
-        """Tell who answers."""
+        """Return the server's identity and status."""
         return encode_inspection.server_info_response(await self._inspection.server_info())
 
     async def WatchDecisions(  # noqa: N802 - named in the proto
@@ -141,7 +141,7 @@ class InspectionServicer(InspectionServiceServicer):
         request: history_pb.DumpRequest,
         context: grpc.aio.ServicerContext[Any, Any],  # noqa: ARG002
     ) -> AsyncIterator[history_pb.DumpResponse]:
-        """Stream the whole state. It is the one read that is audited."""
+        """Stream the whole state. This is the only read that is audited."""
         line = {"verb": "dump", "caller": audited_caller(), "redacted": not request.unredacted}
         try:
             with self._dumps:

@@ -1,8 +1,8 @@
-"""Opens the server's ports and sockets, and says in one sentence why one can't be opened.
+"""Opens the server's ports and unix sockets, with a clear error for an address that cannot be opened.
 
-gRPC would say "failed to bind" and no more, and would take a live unix socket away from its owner: so each address is
-tried with a plain socket first. Between that try and gRPC's own bind another process may win: then gRPC's refusal is
-what the operator reads.
+gRPC reports only "failed to bind", and would take over a unix socket that another server is using. Each address is
+therefore probed with a plain socket first. If another process takes the address between the probe and gRPC's bind, the
+operator gets a generic error.
 """
 
 import errno
@@ -22,11 +22,11 @@ _NOT_HERE: Final = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
 
 
 class ListenError(Exception):
-    """An address can't be listened on. The message is one sentence for the operator."""
+    """The server cannot listen on an address. The message is one sentence for the operator."""
 
 
 def check_addresses(addresses: Iterable[ListenAddress], *, authenticated: bool = False) -> None:
-    """Try every address before any is opened; remove a socket file that nobody listens on. Raises ListenError."""
+    """Probe every address before any is opened, and remove stale socket files. Raises ListenError."""
     for address in addresses:
         if isinstance(address, UnixAddress):
             _check_unix(address)
@@ -34,7 +34,7 @@ def check_addresses(addresses: Iterable[ListenAddress], *, authenticated: bool =
         if not authenticated and not address.is_loopback:
             raise ListenError(
                 f"cannot listen on {address}: without authentication only loopback addresses and unix sockets are"
-                f" allowed, such as 127.0.0.1:{address.port}, or TLS with callers who are known: --tls-client-ca-file"
+                f" allowed, such as 127.0.0.1:{address.port}; for other addresses, use TLS with --tls-client-ca-file"
                 " or --auth kubernetes"
             )
         _check_tcp(address)
@@ -43,9 +43,9 @@ def check_addresses(addresses: Iterable[ListenAddress], *, authenticated: bool =
 def open_address(
     server: grpc.aio.Server, address: ListenAddress, credentials: grpc.ServerCredentials | None = None
 ) -> ListenAddress:
-    """Let `server` listen on `address` and return it with its real port. Raises ListenError.
+    """Make `server` listen on `address`, and return the address with its actual port. Raises ListenError.
 
-    `credentials`: for TLS, on ports alone: a socket is guarded by its mode.
+    `credentials` enable TLS on TCP ports only. A unix socket is protected by its file mode.
     """
     try:
         if credentials is None or isinstance(address, UnixAddress):
@@ -72,7 +72,7 @@ def _check_tcp(address: TcpAddress) -> None:
                 probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                 probe.bind(where)
         except OSError as error:
-            # A name such as localhost may stand for an address family that this machine lacks.
+            # A name such as localhost may also resolve to an address family that this machine lacks.
             absent += error.errno in _NOT_HERE
             if error.errno not in _NOT_HERE or absent == len(found):
                 raise _refusal(address, error) from error
@@ -93,9 +93,9 @@ def _remove_dead_socket(address: UnixAddress) -> None:
     try:
         mode = path.lstat().st_mode
     except OSError:
-        return  # it does not exist, or binding will say what is wrong with the way to it
+        return  # it does not exist, or the probe's bind will report the bad path
     if not stat.S_ISSOCK(mode):
-        raise ListenError(f"cannot listen on {address}: a file that is no socket is there")
+        raise ListenError(f"cannot listen on {address}: the path exists and is not a socket")
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
         probe.settimeout(_PROBE_SECONDS)
         try:

@@ -1,6 +1,7 @@
-"""Runs the long calls of one caller one at a time. It must not look at a message.
+"""Runs each caller's long calls one at a time, without reading their messages.
 
-A long call takes a step of 10 ms in every turn of the loop, so a hundred at once would make each turn last a second.
+A long call runs a 10 ms step in every iteration of the event loop, so a hundred at once would stretch each iteration to
+a second.
 """
 
 import asyncio
@@ -14,7 +15,7 @@ LONG_CALLS: Final = frozenset({"PlanBatch", "PlanGroup", "Explain", "Simulate", 
 
 
 def one_at_a_time(behaviour: Callable[[Any, Any], Awaitable[Any]]) -> Callable[[Any, Any], Awaitable[Any]]:
-    """Wrap the handler of one RPC. Calls of a known caller wait for its earlier ones; trusted callers do not wait."""
+    """Wrap one RPC's handler so that each authenticated caller's calls run in turn. Trusted callers do not wait."""
     locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     async def in_order(request: Any, context: Any) -> Any:

@@ -1,4 +1,4 @@
-"""berth.v1.PlacementService: decode, ask the service, encode. Nothing is decided here."""
+"""Implements berth.v1.PlacementService: decodes each request, calls the service and encodes the result."""
 
 from collections.abc import Awaitable
 
@@ -13,7 +13,7 @@ from berth_server.rpc.deadlines import Deadlines
 
 
 class PlacementServicer(PlacementServiceServicer):
-    """Answers over the service that it is given. Raises what the service raises; the guard maps it."""
+    """Serves placement RPCs from a `Service`. `CallGuard` converts the service's exceptions to statuses."""
 
     def __init__(self, service: Service, deadlines: Deadlines) -> None:
         self._service = service
@@ -24,7 +24,7 @@ class PlacementServicer(PlacementServiceServicer):
         request: pb.FilterRequest,
         context: grpc.aio.ServicerContext[pb.FilterRequest, Awaitable[pb.FilterResponse]],
     ) -> pb.FilterResponse:
-        """Judge every candidate."""
+        """Run the filters on every candidate."""
         question = decode.filter_question(request, deadline=self._deadlines.until(context))
         return encode.filter_response(await self._service.filter(question))
 
@@ -42,7 +42,7 @@ class PlacementServicer(PlacementServiceServicer):
         request: pb.PlanRequest,
         context: grpc.aio.ServicerContext[pb.PlanRequest, Awaitable[pb.PlanResponse]],
     ) -> pb.PlanResponse:
-        """Decide, and reserve unless it is a dry run."""
+        """Choose a candidate, and reserve it unless this is a dry run."""
         question = decode.plan_question(request, identity=caller_of(context), deadline=self._deadlines.until(context))
         return encode.plan_response(await self._service.plan(question))
 
@@ -51,7 +51,7 @@ class PlacementServicer(PlacementServiceServicer):
         request: pb.PlanBatchRequest,
         context: grpc.aio.ServicerContext[pb.PlanBatchRequest, Awaitable[pb.PlanBatchResponse]],
     ) -> pb.PlanBatchResponse:
-        """Plan one after another; a failed one does not end the others."""
+        """Plan several items in order. A failed plan does not stop the others."""
         batch = decode.plan_batch(request, identity=caller_of(context), deadline=self._deadlines.until(context))
         results = await self._service.plan_batch(batch, independent=request.independent)
         return encode.plan_batch_response(results)
@@ -61,7 +61,7 @@ class PlacementServicer(PlacementServiceServicer):
         request: pb.ReserveRequest,
         context: grpc.aio.ServicerContext[pb.ReserveRequest, Awaitable[pb.ReserveResponse]],
     ) -> pb.ReserveResponse:
-        """Take room on one named candidate."""
+        """Reserve capacity on the given candidate."""
         question = decode.reserve_question(
             request, identity=caller_of(context), deadline=self._deadlines.until(context)
         )
@@ -72,7 +72,7 @@ class PlacementServicer(PlacementServiceServicer):
         request: pb.ReleaseRequest,
         context: grpc.aio.ServicerContext[pb.ReleaseRequest, Awaitable[pb.ReleaseResponse]],
     ) -> pb.ReleaseResponse:
-        """Give room back."""
+        """Release a reservation."""
         question = decode.release_question(request, identity=caller_of(context))
         return pb.ReleaseResponse(released=await self._service.release(question))
 
@@ -81,6 +81,6 @@ class PlacementServicer(PlacementServiceServicer):
         request: pb.BindRequest,
         context: grpc.aio.ServicerContext[pb.BindRequest, Awaitable[pb.BindResponse]],
     ) -> pb.BindResponse:
-        """Assign, and answer when the outcome is known."""
+        """Bind an item, and respond once the outcome of the write is known."""
         question = decode.bind_question(request, identity=caller_of(context), deadline=self._deadlines.until(context))
         return encode.bind_response(await self._service.bind(question))

@@ -1,4 +1,4 @@
-"""berth.v1.QueueService: decode, ask the service, encode. Nothing is decided here."""
+"""Implements berth.v1.QueueService: decodes each request, calls the service and encodes the result."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable
@@ -18,7 +18,7 @@ from berth_server.rpc.stream.verbs import ANSWER_SECONDS
 
 
 class QueueServicer(QueueServiceServicer):
-    """Answers over the service and the inspection that it is given. Raises what they raise; the guard maps it."""
+    """Serves queue RPCs from a `Service` and an `Inspection`. `CallGuard` converts their exceptions to statuses."""
 
     def __init__(self, service: Service, inspection: Inspection, deadlines: Deadlines, rules: Rules) -> None:
         self._service = service
@@ -29,7 +29,7 @@ class QueueServicer(QueueServiceServicer):
     async def Pop(  # noqa: N802 - named in the proto
         self, request: pb.PopRequest, context: grpc.aio.ServicerContext[pb.PopRequest, Awaitable[pb.PopResponse]]
     ) -> pb.PopResponse:
-        """Take what is next."""
+        """Pop the next items from the queue."""
         clock, asked = self._deadlines.clock, queue.pop_arguments(request)
         left = self._deadlines.until(context) - clock.monotonic() - ANSWER_SECONDS
         wait = max(min(asked.wait, left), 0.0)
@@ -50,7 +50,7 @@ class QueueServicer(QueueServiceServicer):
         request: pb.WatchQueueStatsRequest,
         context: grpc.aio.ServicerContext[Any, Any],  # noqa: ARG002
     ) -> AsyncIterator[pb.WatchQueueStatsResponse]:
-        """Tell the counts, and again when they have changed."""
+        """Stream the queue's statistics: once at the start, then after each interval in which they changed."""
         interval, told = queue.stats_interval(request), None
         while True:
             stats = await self._inspection.queue_stats()
@@ -62,6 +62,6 @@ class QueueServicer(QueueServiceServicer):
     def Drive(  # noqa: N802 - named in the proto
         self, request_iterator: AsyncIterator[pb.DriveRequest], context: grpc.aio.ServicerContext[Any, Any]
     ) -> AsyncGenerator[pb.DriveResponse, None]:
-        """Answer calls until their stream ends."""
+        """Serve the calls on a stream until it ends."""
         conversation = StreamSession(self._service, self._rules, caller_of(context), has_quota=bool(known_caller()))
         return conversation.hold(request_iterator)

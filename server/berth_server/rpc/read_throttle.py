@@ -1,8 +1,8 @@
-"""One read begins in each turn of the event loop, so that a burst of them holds up neither the driver nor each other.
+"""Starts at most one read in each iteration of the event loop, so that a burst of reads cannot stall the driver.
 
-Everything runs on one loop. Reads that come together would all be answered in one turn, and whatever else is due, a
-bind's answer or a lease's renewal, would wait for the last of them. When turns are long all the same, those that would
-only wait are sent away, and told when to come again. It knows no message and no caller; writes never pass here.
+Without the throttle, reads that arrive together would all run in one iteration and delay other work, such as a bind or
+a lease renewal. If iterations are slow anyway, reads that would have to wait are rejected with a retry delay. The
+throttle treats all callers alike, and writes bypass it.
 """
 
 import asyncio
@@ -13,15 +13,15 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.objects.clock import Clock
 
 LATE_SECONDS: Final = 0.05
-"""A turn of the loop that takes longer than this leaves no time for reads."""
+"""While an iteration of the event loop takes longer than this, reads are rejected instead of queued."""
 MOST_WAITING: Final = 256
 RETRY_SECONDS: Final = 0.1
 
 
 class ReadThrottle:
-    """`await turns.take()` before a read. Belongs to one event loop.
+    """Call `await throttle.take()` before each read. An instance belongs to one event loop.
 
-    A read that waits for something itself, as for a version that it asked for, keeps no other one waiting.
+    Only the start is throttled: a read that then waits, for example for a resourceVersion, blocks no other read.
     """
 
     def __init__(
@@ -34,19 +34,19 @@ class ReadThrottle:
         self._taken = False
         self._waiting: deque[asyncio.Future[None]] = deque()
         self._took = 0.0
-        """Seconds of the last turn in which a read began."""
+        """The duration in seconds of the last iteration in which a read started."""
 
     async def take(self) -> None:
-        """Return when this read may begin, in the order in which they came.
+        """Wait until this read may start. Reads start in order of arrival.
 
-        Raises PlacementError OVER_LIMIT instead of waiting, while turns are long or too many wait already.
+        Raises PlacementError OVER_LIMIT instead of waiting if iterations are slow or too many reads are waiting.
         """
         if self._taken:
             if self._took > self._late or len(self._waiting) >= self._most:
                 raise self._refusal()
             turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
             self._waiting.append(turn)
-            # One that is cancelled as its turn comes has not used it; the next turn is on its way all the same.
+            # If this read is cancelled just as its turn comes, `_end` is already scheduled and wakes the next one.
             await turn
             return
         self._begin()
@@ -56,7 +56,7 @@ class ReadThrottle:
         asyncio.get_running_loop().call_soon(self._end, self._now())
 
     def _end(self, began: float) -> None:
-        """All others that were due have had their turn since."""
+        """Wake the next waiting read. This runs one iteration of the event loop after `_begin`."""
         self._took = self._now() - began
         while self._waiting:
             turn = self._waiting.popleft()
@@ -69,7 +69,7 @@ class ReadThrottle:
     def _refusal(self) -> PlacementError:
         return PlacementError(
             Reason.OVER_LIMIT,
-            f"{len(self._waiting) + 1} reads are before this one, and the server has other work: try again in"
+            f"The server is busy, with {len(self._waiting) + 1} reads ahead of this one: try again in"
             f" {self._retry:g} s.",
             metadata={"limit": str(self._most), "subject": "reads"},
             retry_after=self._retry,

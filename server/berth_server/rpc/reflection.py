@@ -1,4 +1,4 @@
-"""Serves reflection, so that grpcurl needs no proto files. It must not list what clients are not to call."""
+"""Serves gRPC reflection, so that grpcurl needs no proto files. It lists only the services that clients may call."""
 
 from collections.abc import Sequence
 from typing import Any, Final
@@ -14,9 +14,9 @@ _V1: Final = "grpc.reflection.v1.ServerReflection"
 
 
 class _Pool:
-    """The pool of this process, in which methods are found too: protobuf's own search does not know their names.
+    """Wraps the default descriptor pool so that symbol lookup also finds methods, which protobuf's lookup does not.
 
-    `grpcurl describe service.Method` asks for them.
+    `grpcurl describe service.Method` needs this.
     """
 
     def __init__(self) -> None:
@@ -26,7 +26,7 @@ class _Pool:
         return getattr(self._pool, name)
 
     def FindFileContainingSymbol(self, symbol: str) -> FileDescriptor:  # noqa: N802 -- protobuf's name
-        """Return the file. Raises KeyError."""
+        """Return the file that defines a symbol or a method. Raises KeyError."""
         try:
             return self._pool.FindFileContainingSymbol(symbol)
         except KeyError:
@@ -34,7 +34,7 @@ class _Pool:
 
 
 def add_reflection(server: grpc.aio.Server, services: Sequence[str]) -> None:
-    """Serve v1alpha, and under the name of v1 the same handler: the messages are the same on the wire."""
+    """Serve reflection as both v1alpha and v1. One handler serves both, because their wire format is the same."""
     pool: Any = _Pool()
     servicer: Any = reflection.aio.ReflectionServicer(services, pool)
     reflection_pb2_grpc.add_ServerReflectionServicer_to_server(servicer, server)

@@ -1,7 +1,7 @@
-"""The part of placement that a driver needs, over a channel: the same driver, with no access to the cluster.
+"""Implements the driver's `Placing` port over gRPC, so that the same driver can run without access to the cluster.
 
-Items are named as the server named them, and what comes back is what the driver looks at. While nobody answers, `pop`
-waits and tries again: whatever this process had taken is given back by the server when its leases end.
+Results contain only the fields that the driver reads. While no server responds, `pop` waits and retries. The server
+requeues the items that this process had popped when their leases expire.
 """
 
 import asyncio
@@ -33,10 +33,10 @@ from berth_server.observability.logging import Log
 from berth_server.rpc.codec.manifest import POD, RUN
 
 PAUSES: Final = (1.0, 2.0, 5.0, 10.0)
-"""Seconds between tries while nobody answers; the last one goes on."""
+"""The seconds between retries while no server responds. The last value repeats."""
 _KNOWN: Final = {reason.value: reason for reason in Reason}
 _WRONG: Final = {Reason.UNAUTHENTICATED, Reason.PERMISSION_DENIED, Reason.INVALID_FIELD}
-"""What no waiting mends."""
+"""Errors that a retry cannot fix."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,14 +50,14 @@ class RemotePlacing:
     """Implements `ports.Placing` over an open client. Belongs to one event loop."""
 
     def __init__(self, client: berth.Client, clock: Clock, log: Log, *, lease: float) -> None:
-        """`lease`: seconds after which the server gives an attempt to somebody else."""
+        """`lease` is the seconds after which the server requeues an unfinished attempt."""
         self._client = client
         self._clock = clock
         self._log = log
         self._lease = lease
 
     async def pop(self, *, max_items: int, wait: float) -> Sequence[PoppedItem]:
-        """See ports.Placing. Tries for as long as nobody answers; raises PlacementError for what that does not mend."""
+        """See ports.Placing. Retries until a server responds. Raises PlacementError if a retry cannot help."""
         tries = 0
         while True:
             try:
@@ -67,7 +67,7 @@ class RemotePlacing:
                 if failure.reason in _WRONG:
                     raise failure from None
                 if not tries:
-                    self._log.warning("waiting for a server that hands out work", reason=str(error))
+                    self._log.warning("cannot pop from the server; retrying", reason=str(error))
                 await asyncio.sleep(PAUSES[min(tries, len(PAUSES) - 1)])
                 tries += 1
             else:
@@ -85,7 +85,7 @@ class RemotePlacing:
         return _Decided(answer.reserved.id or answer.already_reserved.id)
 
     async def bind(self, request: BindRequest) -> object:
-        """See ports.Placing. By reservation alone, as a driver does."""
+        """See ports.Placing. Supports only binding by reservation ID, which is all that a driver uses."""
         assert isinstance(request.what, str)
         try:
             return await self._client.bind(request.what, attempt_id=request.attempt_id, owner_token=request.owner)
@@ -102,7 +102,7 @@ class RemotePlacing:
             raise _failure(error) from None
 
     async def bind_group(self, request: BindGroupRequest) -> object:
-        """See ports.Placing. Asks again until the attempt is over: Done would give back what is not yet written."""
+        """See ports.Placing. Retries after a deadline, because Done would release the members not yet bound."""
         while True:
             try:
                 return await self._client.bind_group(
@@ -142,6 +142,6 @@ def _group(root: GroupRef | ExistingItem) -> GroupLike:
 
 
 def _failure(error: berth.BerthError) -> PlacementError:
-    """Return what the server said; of the way to it: that nobody leads there, as far as can be seen from here."""
+    """Convert an SDK error to a PlacementError. A transport error, which has no known reason, becomes NO_LEADER."""
     reason = _KNOWN.get(error.reason, Reason.NO_LEADER)
     return PlacementError(reason, error.message, metadata=error.metadata)

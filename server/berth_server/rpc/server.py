@@ -1,4 +1,4 @@
-"""Builds the gRPC server: services, health, reflection, options, listeners. It must not decide what is healthy."""
+"""Builds the gRPC server: services, health, reflection, options and listeners. `app` sets the health status."""
 
 import asyncio
 from collections.abc import Sequence
@@ -43,7 +43,7 @@ PLACEMENT: Final = placement_service_pb2.DESCRIPTOR.services_by_name["PlacementS
 GROUPS: Final = group_service_pb2.DESCRIPTOR.services_by_name["GroupService"].full_name
 INSPECTION: Final = inspection_service_pb2.DESCRIPTOR.services_by_name["InspectionService"].full_name
 QUEUE: Final = queue_service_pb2.DESCRIPTOR.services_by_name["QueueService"].full_name
-WRITER: Final = "berth.v1.Writer"  # no service: the health of the one replica that decides
+WRITER: Final = "berth.v1.Writer"  # only a health check name, SERVING on the leader
 DRAIN_QUIET: Final = 0.1
 DRAIN_LIMIT: Final = 2.0
 _MINUTE: Final = 60_000
@@ -51,7 +51,7 @@ _MINUTE: Final = 60_000
 OPTIONS: Final = (
     ("grpc.so_reuseport", 0),  # else a second server shares the port without an error
     ("grpc.max_receive_message_length", MAX_REQUEST_BYTES),
-    # Beyond these a port takes no more: idle ones cost 40 KiB each, and files are counted by the system.
+    # Limit the connections of a port: an idle one costs 40 KiB and a file descriptor.
     ("grpc.max_allowed_incoming_connections", MAX_CONNECTIONS),
     ("grpc.max_send_message_length", MAX_RESPONSE_BYTES),
     # Go clients ping every 10 s; the default minimum of 5 min would end their connections with too_many_pings.
@@ -59,16 +59,16 @@ OPTIONS: Final = (
     ("grpc.keepalive_permit_without_calls", 1),
     ("grpc.keepalive_time_ms", _MINUTE),
     ("grpc.keepalive_timeout_ms", 20_000),
-    # Connections end now and then, so that clients find new replicas.
+    # Close connections periodically, so that clients find new replicas.
     ("grpc.max_connection_age_ms", 30 * _MINUTE),
     ("grpc.max_connection_age_grace_ms", _MINUTE),
 )
 
 
 class RpcServer:
-    """The gRPC side of one process: started once, stopped once. Health follows what `set_synced` and `set_writer` say.
+    """The gRPC server of one process. It is started once and stopped once.
 
-    Health of "" is SERVING from start to stop; of the services not before `set_synced(True)`.
+    The health of the service "" is SERVING from start to stop. `set_synced` and `set_writer` set that of the others.
     """
 
     def __init__(
@@ -78,9 +78,9 @@ class RpcServer:
         addresses: Sequence[ListenAddress],
         health_address: TcpAddress | None = None,
     ) -> None:
-        """Wire health into `server`. `addresses`: what it listens on, with real ports.
+        """Add the health service to `server`. `addresses` are its listen addresses, with their actual ports.
 
-        `health_address`: where health alone is served, by a server of its own. Raises ListenError.
+        With `health_address`, a second server serves only health checks there. Raises ListenError.
         """
         self.addresses = tuple(addresses)
         self._server = server
@@ -95,7 +95,7 @@ class RpcServer:
             self.health_address = open_address(self._health_server, health_address)
 
     async def start(self) -> None:
-        """Serve. The services are NOT_SERVING until told otherwise."""
+        """Start serving. Berth's services report NOT_SERVING until `set_synced` and `set_writer` change that."""
         await self.set_synced(synced=False)
         await self.set_writer(writer=False)
         await self._server.start()
@@ -103,19 +103,19 @@ class RpcServer:
             await self._health_server.start()
 
     async def set_synced(self, *, synced: bool) -> None:
-        """Say whether the view is complete, that is, whether the services can answer."""
+        """Set the health of Berth's services, which can respond once the state is synced with the cluster."""
         for service in (PLACEMENT, GROUPS, QUEUE, INSPECTION):
             await self._set_health(service, serving=synced)
 
     async def set_writer(self, *, writer: bool) -> None:
-        """Say whether this process decides: it leads, with a fresh view."""
+        """Set the health of `berth.v1.Writer`: whether this process is the leader and its state is fresh."""
         await self._set_health(WRITER, serving=writer)
 
     async def drain(self) -> None:
-        """Say NOT_SERVING and refuse new calls, until for a moment none has come; at most DRAIN_LIMIT seconds.
+        """Report NOT_SERVING and reject new calls. Return when calls stop arriving, or after DRAIN_LIMIT seconds.
 
-        gRPC cancels, as if it had been begun, a call that comes at the moment at which it stops. A call that is refused
-        here can safely be sent to another replica.
+        gRPC cancels a call that arrives just as the server stops, and the client cannot know whether it ran. A call
+        that is rejected here can safely be retried on another replica.
         """
         await self._health.enter_graceful_shutdown()
         self._guard.drain()
@@ -127,7 +127,7 @@ class RpcServer:
                     await asyncio.sleep(DRAIN_QUIET)
 
     async def stop(self, grace: float) -> None:
-        """Say NOT_SERVING, refuse new calls, let those in progress end for `grace` seconds, then cancel them."""
+        """Report NOT_SERVING, reject new calls, and give calls in progress `grace` seconds before cancelling them."""
         await self._health.enter_graceful_shutdown()
         self._guard.drain()
         await self._server.stop(grace)
@@ -166,7 +166,7 @@ def build_server(
         addresses, authenticated=certificates is not None and (certificates.authenticates or access is not None)
     )
     if health_address is not None:
-        check_addresses([health_address], authenticated=True)  # nothing of the cluster is told there
+        check_addresses([health_address], authenticated=True)  # this port exposes no cluster data
     deadlines = deadlines or Deadlines()
     server = grpc.aio.server(options=OPTIONS)
     open_to_all = () if health_address is not None else (health.SERVICE_NAME,)
@@ -180,7 +180,7 @@ def build_server(
     audit = audit or structlog.get_logger(__name__).bind()  # bound: a lazy logger is built anew for each line
     service = AuditedService(service, audit)
     rules = Rules(admission, guard.pace, guard.turns, metrics, deadlines)
-    # The generated code asks a server only to add handlers.
+    # The guard can replace the server here, because generated code only calls its methods that add handlers.
     registrar = cast("grpc.aio.Server", guard)
     add_PlacementServiceServicer_to_server(PlacementServicer(service, deadlines), registrar)
     add_GroupServiceServicer_to_server(GroupServicer(service, deadlines), registrar)

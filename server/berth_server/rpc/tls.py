@@ -1,7 +1,7 @@
-"""TLS of the server: certificates from files, read again when the files change, and callers' certificates checked.
+"""Server TLS: loads certificates from files, reloads them when the files change, and verifies client certificates.
 
-gRPC asks for the certificate before each handshake, in a thread of its own. What can't be used (a pair that is half
-written, a file that is gone for a moment) leaves the old one in force. TLS is 1.2 or 1.3, as gRPC has it.
+gRPC fetches the certificate before each handshake, in its own thread. If the files are unusable, for example half
+written or briefly missing, the previous certificate stays in use. gRPC supports TLS 1.2 and 1.3.
 """
 
 import ssl
@@ -18,7 +18,7 @@ _Stamp = tuple[tuple[int, int, int], ...]
 
 
 class TlsError(Exception):
-    """The files can't be used. The message is one sentence for the operator."""
+    """The certificate files are unusable. The message is one sentence for the operator."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,10 +29,10 @@ class _Content:
 
 
 class Certificates:
-    """The files, and what of them is in force."""
+    """The certificate files, and the last valid content that was read from them."""
 
     def __init__(self, files: TlsFiles, log: Log) -> None:
-        """Read them. Raises TlsError."""
+        """Read the files. Raises TlsError."""
         self._files = files
         self._log = log
         self._lock = threading.Lock()
@@ -42,19 +42,19 @@ class Certificates:
 
     @property
     def authenticates(self) -> bool:
-        """Whether callers must have a certificate."""
+        """Whether clients must present a certificate."""
         return self._files.client_ca is not None
 
     def credentials(self) -> grpc.ServerCredentials:
-        """Return what a port is opened with."""
+        """Return the credentials for a TLS port."""
         return grpc.dynamic_ssl_server_credentials(
             _configuration(self._content),
-            self.fetch,  # type: ignore[arg-type] # None means that nothing is new, which the stubs do not know
+            self.fetch,  # type: ignore[arg-type] # the stubs do not allow None, which means unchanged
             require_client_authentication=self.authenticates,
         )
 
     def fetch(self) -> grpc.ServerCertificateConfiguration | None:
-        """Return what the files have now; None: what is in force stays. Never raises."""
+        """Return the new configuration if the files changed, or None to keep the current one. Never raises."""
         with self._lock:
             try:
                 stamp = self._stamps()
@@ -64,13 +64,13 @@ class Certificates:
             except TlsError as error:
                 if str(error) != self._said:
                     self._said = str(error)
-                    self._log.warning("the certificate in force stays", reason=str(error))
+                    self._log.warning("cannot reload the certificate; keeping the old one", reason=str(error))
                 return None
             self._stamp, self._said = stamp, ""
             if content == self._content:
                 return None
             self._content = content
-            self._log.info("a new certificate is in force", file=str(self._files.certificate))
+            self._log.info("loaded a new certificate", file=str(self._files.certificate))
             return _configuration(content)
 
     def _stamps(self) -> _Stamp:
@@ -86,11 +86,11 @@ class Certificates:
         content = _Content(
             _bytes(files.certificate), _bytes(files.key), None if files.client_ca is None else _bytes(files.client_ca)
         )
-        # gRPC would take a pair that does not fit together, and then fail every handshake.
+        # gRPC would accept a key that does not match the certificate, and then fail every handshake.
         try:
             ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(files.certificate, files.key)
         except (ssl.SSLError, OSError) as error:
-            raise TlsError(f"{files.certificate} and {files.key} are no certificate and its key: {error}") from None
+            raise TlsError(f"{files.certificate} and {files.key} are not a valid key pair: {error}") from None
         if files.client_ca is not None:
             try:
                 ssl.create_default_context(cafile=str(files.client_ca))
@@ -113,7 +113,7 @@ def _bytes(path: Path) -> bytes:
 
 
 def _stamp(path: Path) -> tuple[int, int, int]:
-    """Return what changes with a file, also when it is a link that Kubernetes moves."""
+    """Return a fingerprint that changes with the file, including when Kubernetes swaps a symlink to it."""
     try:
         found = path.stat()
     except OSError as error:

@@ -1,5 +1,6 @@
-"""What Berth believes of the cluster, kept up to date event by event.
+"""Berth's model of the cluster, updated event by event.
 
-The ledger (use per candidate UID) is the truth; the pools' columns are its projection. A rebuild from the objects gives
-the same state, whatever the order of events. No I/O, no clock: time comes in as arguments.
+The ledger, which has the use of each candidate by UID, is the source of truth, and the pools' columns mirror it.
+Rebuilding the state from a list of the objects gives the same result, whatever the order of events. This package does
+no I/O and reads no clock: callers pass in the time.
 """

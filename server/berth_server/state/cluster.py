@@ -1,7 +1,7 @@
-"""All that Berth believes of one cluster: items, candidates, related objects, and who occupies what.
+"""The state of one cluster: items, candidates, groups, related objects, and which items occupy which candidates.
 
-`placement` alone feeds it, with observations and reservations. Every method is synchronous and leaves the state whole.
-Identity is the UID: another UID under a known name is a deletion and an addition.
+Only `placement` updates it, with watch events and reservations. Every method is synchronous and leaves the state
+consistent. Objects are identified by UID, so a new UID under a known name is a deletion followed by an addition.
 """
 
 from collections.abc import Set as AbstractSet
@@ -26,19 +26,19 @@ from berth_server.state.view import SharedState, View
 
 
 class ClusterState:
-    """The state. Read its attributes freely; change it through its methods alone."""
+    """The cluster state. Its attributes may be read directly, but only its methods may change them."""
 
     def __init__(self, standing_at: int | None = None, schedule_wakeup: ScheduleWakeup = ignored) -> None:
-        """`standing_at`: wall microseconds at which the clock of a cluster from files stands still.
+        """`standing_at` freezes the clock at that time, in wall microseconds, for a cluster loaded from files.
 
-        `schedule_wakeup` is told when anything here changes by itself.
+        `schedule_wakeup` is called with each time at which a heartbeat may expire or become valid.
         """
         self.generation = 0
-        """Rises with every change of anything."""
+        """Incremented by every change."""
         self.journal = Journal()
         self.items: dict[str, Item] = {}
         self.item_uids: dict[Named, str] = {}
-        """By (kind, namespace, name), as all names here."""
+        """Item UIDs by (kind, namespace, name)."""
         self.candidates: dict[str, Candidate] = {}
         self.candidate_uids: dict[Named, str] = {}
         self.related: dict[RelatedKey, Related] = {}
@@ -46,9 +46,9 @@ class ClusterState:
         self.pools: dict[PoolKey, Pool] = {}
         self.heartbeats = Heartbeats(standing_at, schedule_wakeup)
         self.holds: dict[str, str] = {}
-        """item UID -> UID of the candidate that it is reserved on."""
+        """Item UID -> UID of the candidate that it is reserved on."""
         self._hold_names: dict[str, Named] = {}
-        """Of holds whose write names a candidate by its name: it lands on whoever bears that by then."""
+        """Item UID -> candidate name, for reservations that bind by name and so follow a recreated candidate."""
         self.nominations = Nominations(self.groups.priority_of)
         self.occupancy = Occupancy(self.candidate_uids.get, self._occupied)
         self.overcommits = Overcommits()
@@ -58,7 +58,7 @@ class ClusterState:
     # --- observations ---------------------------------------------------------------------------------------------
 
     def put_item(self, item: Item) -> None:
-        """The item was observed, first or again."""
+        """Add or update an item."""
         name = (item.kind, item.namespace, item.name)
         known = self.item_uids.get(name)
         if known is not None and known != item.uid:
@@ -72,7 +72,7 @@ class ClusterState:
         self._keep_room(item)
 
     def remove_item(self, uid: str) -> None:
-        """The item is gone, and with it whatever it occupied. A reservation must have been released before."""
+        """Remove an item and free its capacity. Release its reservation first."""
         item = self.items.pop(uid, None)
         if item is not None:
             self._changing(Table.ITEMS, uid, item)
@@ -82,7 +82,7 @@ class ClusterState:
             self._tell_of_room(self.nominations.forget(uid))
 
     def put_candidate(self, candidate: Candidate, *, monotonic: float, wall: int, pulse: Pulse | None = None) -> None:
-        """The candidate was observed, first or again. `pulse`: the verdict on its heartbeat, if a dump has it."""
+        """Add or update a candidate. `pulse` fixes the status of its heartbeat, when it is loaded from a dump."""
         key = _name_of(candidate)
         known = self.candidate_uids.get(key)
         if known is not None and (known != candidate.uid or self.candidates[known].pool != candidate.pool):
@@ -99,7 +99,7 @@ class ClusterState:
             self.heartbeats.observe(candidate.uid, candidate.stamp, monotonic=monotonic, wall=wall)
         now = self.availability(candidate)
         if before is not None and was == now and not _differ(before, candidate):
-            # A heartbeat, as nearly every observation is.
+            # Fast path: only the heartbeat changed, as in nearly every update.
             self.generation += 1
             return
         self._changing(Table.CANDIDATES, candidate.uid, None if before is None else (before, was))
@@ -114,7 +114,7 @@ class ClusterState:
             self._follow_name(key)
 
     def remove_candidate(self, uid: str) -> None:
-        """The candidate is gone or is none any more. What it is used for stays in the ledger under its UID."""
+        """Remove a candidate that was deleted or no longer qualifies. The ledger keeps its use under its UID."""
         candidate = self.candidates.get(uid)
         if candidate is not None:
             self._withdraw(uid)
@@ -122,7 +122,7 @@ class ClusterState:
             self._follow_name(_name_of(candidate))
 
     def put_related(self, related: Related) -> None:
-        """The object was observed, first or again."""
+        """Add or update a related object."""
         before = self.related.get(related.key)
         self._changing(Table.RELATED, related.key, before)
         self.related[related.key] = related
@@ -131,7 +131,7 @@ class ClusterState:
         self._events.append(StateEvent(ChangeKind.RELATED_CHANGED, related.near, related.uid))
 
     def remove_related(self, key: RelatedKey) -> None:
-        """The object is gone."""
+        """Remove a related object."""
         related = self.related.pop(key, None)
         if related is not None:
             self._changing(Table.RELATED, key, related)
@@ -140,7 +140,7 @@ class ClusterState:
             self._events.append(StateEvent(ChangeKind.RELATED_CHANGED, related.near, related.uid))
 
     def put_group(self, group: Group) -> None:
-        """The group was observed, first or again."""
+        """Add or update a group."""
         known = self.groups.named(group.kind, group.namespace, group.name)
         self._changing(Table.GROUPS, group.uid, known)
         self.groups.put(group)
@@ -148,7 +148,7 @@ class ClusterState:
             self._reprioritized(group)
 
     def remove_group(self, uid: str) -> None:
-        """The group is gone. Its members stay what they are."""
+        """Remove a group. Its members are not changed."""
         known = self.groups.get(uid)
         self._changing(Table.GROUPS, uid, known)
         if known is not None:
@@ -156,7 +156,7 @@ class ClusterState:
         self.groups.remove(uid)
 
     def advance(self, *, monotonic: float, wall: int) -> None:
-        """Time moved on: heartbeats may have expired."""
+        """Advance the time, and update the availability of candidates whose heartbeat status changed."""
         for uid in self.heartbeats.advance(monotonic=monotonic, wall=wall):
             candidate = self.candidates[uid]
             now = self.availability(candidate)
@@ -168,9 +168,9 @@ class ClusterState:
     # --- reservations ---------------------------------------------------------------------------------------------
 
     def hold(self, item: Item, candidate_uid: str, by_name: str = "") -> None:
-        """Room on that candidate is reserved for `item`, in place of any room reserved before.
+        """Reserve capacity for `item` on a candidate, replacing any previous reservation.
 
-        `by_name`: the candidate's name, if the room is of whoever bears it.
+        `by_name` is the candidate's name, if the reservation should pass to a new candidate with that name.
         """
         self._changing(Table.HOLDS, item.uid, self._hold_of(item.uid))
         self.holds[item.uid] = candidate_uid
@@ -180,7 +180,7 @@ class ClusterState:
         self._tell_of_room(self.nominations.forget(item.uid))
 
     def unhold(self, item_uid: str) -> None:
-        """The reservation ended, by hand-over (the item is seen assigned) or by being dropped."""
+        """End an item's reservation, because it was dropped or because the watch showed the assignment."""
         if item_uid not in self.holds:
             return
         self._changing(Table.HOLDS, item_uid, self._hold_of(item_uid))
@@ -196,30 +196,30 @@ class ClusterState:
     # --- reads ----------------------------------------------------------------------------------------------------
 
     def view(self, item: Item, besides: AbstractSet[str] = frozenset()) -> View:
-        """Return what a decision on `item` looks at, as of now. `besides`: see View."""
+        """Return the current view for a decision on `item`. See View for `besides`."""
         return View(self._around, self.pools.get(item.pool) or Pool(item.pool), item, self.generation, besides)
 
     def availability(self, candidate: Candidate) -> int:
-        """Return the code of why the candidate's own state keeps it from taking anything; 0: it does not."""
+        """Return the code for why the candidate is unavailable, considering its heartbeat, or 0 if it is available."""
         if candidate.silent is None:
             return candidate.unavailable
         pulse = self.heartbeats.pulse(candidate.uid)
         return candidate.unavailable if pulse is Pulse.FRESH else candidate.silent[pulse - 1]
 
     def candidate_named(self, near: PoolKey, name: str) -> Candidate | None:
-        """Return the candidate in view that has that name, in the pool or beside it in its namespace."""
+        """Return the candidate with that name in any pool with the kind and namespace of `near`, or None."""
         uid = self.candidate_uids.get((near.kind, near.namespace, name))
         return None if uid is None else self.candidates[uid]
 
     def take_events(self) -> list[StateEvent]:
-        """Return what changed since this was last asked, oldest first."""
+        """Return and clear the pending events, oldest first."""
         events, self._events = self._events, []
         return events
 
-    # --- inner ----------------------------------------------------------------------------------------------------
+    # --- internals ------------------------------------------------------------------------------------------------
 
     def _changing(self, table: Table, key: object, before: object) -> None:
-        """Start a new generation. Every change that a decision can see must pass here, or replays go wrong."""
+        """Journal a change and start a new generation. Replays need this for every change that a decision can see."""
         self.journal.append((self.generation, table, key, before))
         self.generation += 1
 
@@ -239,7 +239,7 @@ class ClusterState:
         self._events.append(StateEvent(ChangeKind.CANDIDATE_REMOVED, candidate.pool, uid))
 
     def _relabelled(self, kind: str) -> None:
-        """The labels of a Node changed, and with them the domains of the candidates on it."""
+        """Drop the cached topology domains of a kind's pools, because a Node's labels changed."""
         for key, pool in self.pools.items():
             if key.kind == kind:
                 pool.forget_facets()
@@ -250,12 +250,12 @@ class ClusterState:
             self.occupancy.place(self.items[uid], self._reserved_on(uid))
 
     def _keep_room(self, item: Item) -> None:
-        """What room is kept for the item may have changed: only one that has none of its own anywhere needs it."""
+        """Update the item's nomination. An item that has a reservation needs none."""
         freed = self.nominations.forget(item.uid) if item.uid in self.holds else self.nominations.follow(item)
         self._tell_of_room(freed)
 
     def _reprioritized(self, group: Group) -> None:
-        """The members of a group have another priority now, so room that is kept for them may be open to others."""
+        """Emit CAPACITY_RELEASED where the group's members are nominated, because their priority changed."""
         for name in self.nominations.where(self.groups.linked(group)):
             self._tell_of_room(name)
 
@@ -289,7 +289,7 @@ class ClusterState:
         if before is None:
             kinds.append(ChangeKind.CANDIDATE_ADDED)
         else:
-            # Both, when both changed at once: who was rejected for one of them waits for no news of the other.
+            # Emit one event for each aspect that changed, because a rejected item waits for only some of them.
             if was != now:
                 kinds.append(ChangeKind.CANDIDATE_UNAVAILABLE if now else ChangeKind.CANDIDATE_AVAILABLE)
             if before.capacity != candidate.capacity:
@@ -304,11 +304,11 @@ def _name_of(candidate: Candidate) -> Named:
 
 
 def _differ(before: Candidate, after: Candidate) -> bool:
-    """Whether anything changed that a decision looks at, besides availability."""
+    """Whether any field that decisions read has changed, other than availability."""
     return (before.capacity, before.traits, before.tallied) != (after.capacity, after.traits, after.tallied)
 
 
 def _less(before: Presence, after: Presence | None) -> bool:
-    """Whether less of anything is taken than before."""
+    """Whether `after` requests less of any resource than `before`."""
     left = dict(after.requests) if after is not None else {}
     return any(left.get(resource, 0) < amount for resource, amount in before.requests)

@@ -1,6 +1,6 @@
-"""Topology domains of a pool: which value of a label every row has, as small integers.
+"""The topology domains of a pool: each row's value of a label, encoded as a small integer.
 
-Computed once for a key and kept while no candidate's labels change. Nothing here knows what a domain is used for.
+Views compute the domains once for each label key, and cache them until a candidate's labels change.
 """
 
 from collections.abc import Mapping, Sequence
@@ -19,20 +19,22 @@ ABSENT = -1
 
 @dataclass(frozen=True, slots=True)
 class Domains:
-    """`codes` int32[N]: the code of each row's value, ABSENT where the label is missing. `values`: value to code."""
+    """The domains of one label key."""
 
     codes: NDArray[np.int32]
+    """int32[N]: the code of each row's label value, or ABSENT if the label is missing."""
     values: Mapping[str, int]
+    """Label value -> code."""
 
     @property
     def present(self) -> NDArray[np.bool_]:
-        """Rows that have the label."""
+        """A mask of the rows that have the label."""
         return self.codes >= 0
 
     def sums(self, amounts: Int64s, included: NDArray[np.bool_] | None = None) -> Int64s:
         """Return the sum of `amounts` by domain, over the rows that have the label and are `included`."""
         rows = self.codes >= 0 if included is None else (self.codes >= 0) & included
-        # Counts are far below 2^53, so the float64 that bincount sums in is exact.
+        # bincount sums in float64, which is exact here because counts are far below 2^53.
         return np.bincount(self.codes[rows], amounts[rows], len(self.values)).astype(np.int64)
 
     def spread(self, by_domain: Int64s) -> Int64s:
@@ -48,7 +50,7 @@ def domains_of(candidates: Sequence[Candidate], key: str) -> Domains:
 
 
 def domains_by(values: Sequence[str | None]) -> Domains:
-    """Return the domains of rows whose values are known; None: the row is in none."""
+    """Return the domains for one label value per row. A row whose value is None is in no domain."""
     index: dict[str, int] = {}
     codes = np.full(len(values), ABSENT, np.int32)
     for row, value in enumerate(values):
@@ -58,9 +60,9 @@ def domains_by(values: Sequence[str | None]) -> Domains:
 
 
 def topology_value(candidate: Candidate, key: str, related: Mapping[RelatedKey, Related]) -> str | None:
-    """Return the topology domain that a candidate is in: by its Node's label, else by its own; None: in none.
+    """Return a candidate's topology domain from its Node's label, else from its own label, else None.
 
-    An empty value is no domain (kube-scheduler 1.38).
+    An empty label value counts as missing, as in kube-scheduler 1.38.
     """
     node = related.get((candidate.pool.kind, Node.kind, "", candidate.node))
     value = None if node is None else node.value.get(key)

@@ -1,6 +1,6 @@
-"""What changed in the state, in the words of those who wait for it. The queue turns facts into activations.
+"""The events that the state emits. `placement` passes them to the queue, which activates waiting items.
 
-A fact says only what may help or concern somebody; an observation that changes nothing of use makes none.
+An update that cannot affect any decision emits no event.
 """
 
 from msgspec import Struct
@@ -10,7 +10,10 @@ from berth_server.objects.changes import ChangeKind
 
 
 class StateEvent(Struct, frozen=True):
-    """One change. A `pool` without a name: all of that kind in the namespace. `subject`: the UID of what changed."""
+    """One change. `subject` is the UID of the object that changed.
+
+    If `pool` has no name, the change affects all pools of that kind in the namespace.
+    """
 
     change: ChangeKind
     pool: PoolKey
@@ -18,5 +21,5 @@ class StateEvent(Struct, frozen=True):
 
     @staticmethod
     def of_namespace(change: ChangeKind, pool: PoolKey, subject: str) -> "StateEvent":
-        """Return a fact about everything that is near to a pool."""
+        """Return an event that affects every pool with the kind and namespace of `pool`."""
         return StateEvent(change, PoolKey(pool.kind, pool.namespace, ""), subject)

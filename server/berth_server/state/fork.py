@@ -16,16 +16,19 @@ from berth_server.state.occupancy import Presence
 
 
 class Fork(ClusterState):
-    """Change its items through the methods below alone: it keeps no index of their names. `close` it after use."""
+    """A writable copy of the state. Call `close` after use.
+
+    It keeps no index of item names, so change its items only through the methods of this class.
+    """
 
     def __init__(self) -> None:
         super().__init__()
         self._serial = count()
 
     def copy_from(self, state: ClusterState, namespaces: AbstractSet[str]) -> Iterator[None]:
-        """Capture the pools of these namespaces as they are now, and return the work of indexing them.
+        """Capture the pools of these namespaces now, and return an iterator that indexes them step by step.
 
-        The fork is ready when the iterator is exhausted. Each of its steps is short, and `state` may change meanwhile.
+        The fork is ready when the iterator is exhausted. Each step is short, and `state` may change between steps.
         """
         candidates = [
             each
@@ -58,7 +61,7 @@ class Fork(ClusterState):
         return index()
 
     def set_candidate(self, candidate: Candidate) -> None:
-        """Add or replace a candidate that gives no heartbeats."""
+        """Add or replace a candidate. It must not have heartbeats."""
         self.put_candidate(candidate, monotonic=0.0, wall=0)
         self.take_events()
 
@@ -69,7 +72,7 @@ class Fork(ClusterState):
         self.take_events()
 
     def place_copy(self, presence: Presence, candidate: str) -> None:
-        """Put a nameless item there. It costs less than `place`, and nothing can refer to it later."""
+        """Place an anonymous item on a candidate. It is cheaper than `place`, but cannot be referred to later."""
         self.generation += 1
         self.occupancy.occupy(f"copy:{next(self._serial)}", {candidate: presence})
         self.take_events()
@@ -92,7 +95,7 @@ class Fork(ClusterState):
         self.take_events()
 
     def close(self) -> None:
-        """Free the memory now: a state is a reference cycle, and the server rarely collects old cycles."""
+        """Free the memory now. A state has reference cycles, and the server rarely runs a full garbage collection."""
         vars(self).clear()
 
     def _know(self, item: Item) -> None:

@@ -1,8 +1,8 @@
-"""Whether a Runtime Pod's heartbeat is fresh, and when that answer changes without any event.
+"""Decides whether a Runtime Pod's heartbeat is fresh, and when that result will change without an event.
 
-A stamp is a token: it is trusted because *we* saw it change a short while ago, not because of the value that another
-machine's clock gave it. The value is only held against gross skew, because the reaper of kruntimes judges by it. No
-clock is read here, and a stamp in the future never extends trust.
+A heartbeat is trusted because Berth recently saw its timestamp change, not because of the timestamp's value, which
+comes from another machine's clock. That value is checked only for large skew, because the kruntimes reaper relies on
+it. A timestamp in the future never extends trust. Callers pass in the time.
 """
 
 import math
@@ -12,13 +12,13 @@ from enum import IntEnum
 from berth_server.objects.clock import SECOND
 
 TRUST_SECONDS = 15.0
-"""Inclusive: a heartbeat is fresh at 15.000 s."""
+"""How long a heartbeat stays fresh. The bound is inclusive: it is still fresh at 15.000 s."""
 MAX_SKEW_SECONDS = 30.0
-"""Inclusive, against our wall clock; where the reaper of kruntimes gives a Pod up."""
+"""The largest allowed skew from Berth's wall clock, inclusive. Beyond it the kruntimes reaper gives up on a Pod."""
 
 
 class Pulse(IntEnum):
-    """The judgement."""
+    """The status of a heartbeat."""
 
     FRESH = 0
     STALE = 1
@@ -27,19 +27,22 @@ class Pulse(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Heartbeat:
-    """A stamp (wall microseconds, None: none or unparsable), and when we saw it (monotonic seconds)."""
+    """The last observed heartbeat of one candidate."""
 
     stamp: int | None
+    """The timestamp in wall microseconds, or None if it is missing or invalid."""
     seen_at: float
+    """When Berth first saw this timestamp, in monotonic seconds."""
     moved: bool
-    """We saw it change. Else `trusted_for` (seconds, negative: not at all) says how far a first sight is trusted."""
+    """Whether Berth saw the timestamp change. If not, `trusted_for` applies."""
     trusted_for: float = TRUST_SECONDS
+    """The seconds after `seen_at` for which a first heartbeat is trusted. Negative means not at all."""
     skewed: bool = False
-    """At first sight it was further ahead than any clock should be."""
+    """Whether the first observed timestamp was more than MAX_SKEW_SECONDS in the future."""
 
 
 def first_sight(stamp: int | None, *, monotonic: float, wall: int) -> Heartbeat:
-    """Judge a stamp that nothing is known of: trust it for what is left of 15 s by its own account."""
+    """Record a candidate's first heartbeat, which is trusted for 15 s minus the age of its timestamp."""
     if stamp is None:
         return Heartbeat(None, monotonic, moved=False, trusted_for=-1.0)
     age = (wall - stamp) / SECOND
@@ -49,14 +52,14 @@ def first_sight(stamp: int | None, *, monotonic: float, wall: int) -> Heartbeat:
 
 
 def observe(before: Heartbeat, stamp: int | None, *, monotonic: float) -> Heartbeat:
-    """Take note of the stamp of a later observation; the same stamp changes nothing."""
+    """Record a later heartbeat. An unchanged timestamp has no effect."""
     if stamp == before.stamp:
         return before
     return Heartbeat(stamp, monotonic, moved=stamp is not None, trusted_for=-1.0 if stamp is None else TRUST_SECONDS)
 
 
 def judge(heartbeat: Heartbeat, *, monotonic: float, wall: int) -> tuple[Pulse, float]:
-    """Return the pulse, and the monotonic time just after which it may differ (infinity: never by itself)."""
+    """Return the pulse, and the monotonic time after which it may change without an event (infinity if never)."""
     if not heartbeat.moved:
         left = heartbeat.seen_at + heartbeat.trusted_for - monotonic
         if heartbeat.skewed:
@@ -68,7 +71,7 @@ def judge(heartbeat: Heartbeat, *, monotonic: float, wall: int) -> tuple[Pulse, 
     assert heartbeat.stamp is not None
     ahead = (heartbeat.stamp - wall) / SECOND
     if abs(ahead) > MAX_SKEW_SECONDS:
-        # A stamp that is ahead comes within bounds by itself as the wall clock moves on.
+        # A future timestamp comes back within the bound as the wall clock advances.
         back_in = ahead - MAX_SKEW_SECONDS if ahead > 0 else math.inf
         return Pulse.SKEWED, monotonic + min(left, back_in)
     return Pulse.FRESH, monotonic + min(left, ahead + MAX_SKEW_SECONDS)

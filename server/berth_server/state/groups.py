@@ -1,7 +1,7 @@
-"""Which groups there are, and who is in them: PodGroups, CompositePodGroups, and the items that name a PodGroup.
+"""An index of PodGroups and CompositePodGroups, with their children and members.
 
-Members and children are found by the name that they give, whichever was seen first. Whether what comes of it is a tree
-that can be placed is not asked here. Written by `ClusterState` alone.
+Members and children refer to their group by name, so they may be observed before or after it. This module does not
+validate the resulting trees. Only `ClusterState` changes the index.
 """
 
 from collections.abc import Iterator
@@ -15,7 +15,7 @@ _Named = tuple[str, str]
 
 
 class Groups:
-    """By UID, by name, and what is below each."""
+    """Looks up groups by UID or by name, and finds their children and members."""
 
     __slots__ = ("_by_name", "_by_uid", "_children", "_members")
 
@@ -26,7 +26,7 @@ class Groups:
         self._members: dict[_Named, set[str]] = {}
 
     def put(self, group: Group) -> None:
-        """The group was observed, first or again. Another UID under a known name takes the place of that one."""
+        """Add or update a group. A new UID under a known name replaces the old group."""
         name = (group.kind, group.namespace, group.name)
         self.remove(self._by_name.get(name, ""))
         self.remove(group.uid)
@@ -36,7 +36,7 @@ class Groups:
             self._children.setdefault((group.namespace, group.parent), set()).add(group.uid)
 
     def remove(self, uid: str) -> None:
-        """The group is gone; of one that is not known, nothing."""
+        """Remove a group. Do nothing if it is unknown."""
         group = self._by_uid.pop(uid, None)
         if group is not None:
             del self._by_name[group.kind, group.namespace, group.name]
@@ -44,50 +44,50 @@ class Groups:
                 _discard(self._children, (group.namespace, group.parent), uid)
 
     def follow(self, before: Item | None, after: Item | None) -> None:
-        """An item was observed, or is gone: follow the link that it has."""
+        """Update the membership of an item. `before` is None for a new item, and `after` for a deleted one."""
         if before is not None and before.group and (after is None or after.group != before.group):
             _discard(self._members, (before.namespace, before.group), before.uid)
         if after is not None and after.group:
             self._members.setdefault((after.namespace, after.group), set()).add(after.uid)
 
     def get(self, uid: str) -> Group | None:
-        """Return the group of that UID."""
+        """Return the group with that UID, or None."""
         return self._by_uid.get(uid)
 
     def by_uid(self, uid: str) -> Group:
-        """Return the group of a UID that is there."""
+        """Return the group with that UID. Raises KeyError if it is unknown."""
         return self._by_uid[uid]
 
     def named(self, kind: str, namespace: str, name: str) -> Group | None:
-        """Return the group of that name."""
+        """Return the group with that name, or None."""
         return self._by_uid.get(self._by_name.get((kind, namespace, name), ""))
 
     def parent(self, group: Group) -> Group | None:
-        """Return the composite that a group names; None: it names none, or that is not there."""
+        """Return a group's parent, or None if it is a root or its parent does not exist."""
         return self.named(COMPOSITE_POD_GROUP, group.namespace, group.parent) if group.parent else None
 
     def children(self, group: Group) -> list[Group]:
-        """Return the groups that name a composite, as they are placed: oldest first, then by name."""
+        """Return the children of a CompositePodGroup in placement order: oldest first, then by name."""
         if group.kind != COMPOSITE_POD_GROUP:
             return []
         found = (self._by_uid[uid] for uid in self._children.get((group.namespace, group.name), ()))
         return sorted(found, key=lambda each: (each.arrival, each.name, each.kind))
 
     def members(self, group: Group) -> list[str]:
-        """Return the UIDs of the items that name a PodGroup."""
+        """Return the sorted UIDs of a PodGroup's members."""
         return sorted(self.linked(group))
 
     def linked(self, group: Group) -> AbstractSet[str]:
-        """Return the same in no order and at no cost. Live until the next await."""
+        """Return the UIDs of a PodGroup's members without copying. The set is valid until the next await."""
         return self._members.get((group.namespace, group.name), frozenset()) if group.kind == POD_GROUP else frozenset()
 
     def priority_of(self, item: Item) -> int:
-        """Return the priority that counts for an item: its PodGroup's if that is known, else its own."""
+        """Return an item's effective priority: that of its PodGroup if the group is known, else its own."""
         group = self.named(POD_GROUP, item.namespace, item.group) if item.group else None
         return item.priority if group is None else group.priority
 
     def size(self, group: Group) -> int:
-        """Count the items that name a PodGroup, whatever has become of them."""
+        """Count a PodGroup's members, in any phase."""
         return len(self._members.get((group.namespace, group.name), ()))
 
     def __iter__(self) -> Iterator[Group]:

@@ -1,8 +1,7 @@
-"""The heartbeats of all candidates, and the moment at which each verdict on them changes without an event.
+"""Tracks the heartbeats of all candidates, and when each one's status changes without an event.
 
-A writer that died sends nothing at the moment its heartbeat expires, so expiry is a timer. A cluster that comes from
-files has a clock that stands still: there every stamp is judged as at first sight and nothing expires. Written by
-`ClusterState` alone.
+A dead Pod sends no event when its heartbeat expires, so expiry needs a timer. A cluster loaded from files has a frozen
+clock: every timestamp is treated as a first observation, and nothing expires. Only `ClusterState` changes this.
 """
 
 import heapq
@@ -12,7 +11,7 @@ from berth_server.objects.clock import SECOND, ScheduleWakeup, ignored
 from berth_server.state.freshness import Heartbeat, Pulse, first_sight, judge, observe
 
 _CLOCK_STEP_SECONDS = 0.5
-"""A wall clock that moved this much against the monotonic one was stepped: every verdict is taken anew."""
+"""A larger shift between the wall and monotonic clocks is a clock step, after which all heartbeats are re-evaluated."""
 
 
 class Heartbeats:
@@ -21,9 +20,9 @@ class Heartbeats:
     __slots__ = ("_due", "_heartbeats", "_offset", "_pulses", "_schedule_wakeup", "_standing_at")
 
     def __init__(self, standing_at: int | None = None, schedule_wakeup: ScheduleWakeup = ignored) -> None:
-        """`standing_at`: the wall time, in microseconds, of a clock that stands still; None: time moves.
+        """`standing_at` is the time of a frozen clock in wall microseconds, or None if time advances.
 
-        `schedule_wakeup` is told of every moment at which a verdict may change.
+        `schedule_wakeup` is called with each time at which a pulse may change.
         """
         self._schedule_wakeup = schedule_wakeup
         self._standing_at = standing_at
@@ -33,7 +32,7 @@ class Heartbeats:
         self._offset: float | None = None
 
     def observe(self, uid: str, stamp: int | None, *, monotonic: float, wall: int) -> Pulse:
-        """Take note of a stamp and return the pulse now."""
+        """Record a heartbeat's timestamp and return the current pulse."""
         if self._offset is None:
             self._offset = wall / SECOND - monotonic
         before = self._heartbeats.get(uid)
@@ -46,20 +45,20 @@ class Heartbeats:
         return self._judge(uid, monotonic, wall)
 
     def pin(self, uid: str, pulse: Pulse) -> None:
-        """Take the verdict of a dump in place of a heartbeat. It does not expire."""
+        """Set a pulse from a dump, without a heartbeat. It does not expire."""
         self._pulses[uid] = pulse
 
     def forget(self, uid: str) -> None:
-        """The candidate is gone; seen again, it is seen for the first time."""
+        """Forget a removed candidate. If it reappears, its next heartbeat counts as the first."""
         self._heartbeats.pop(uid, None)
         self._pulses.pop(uid, None)
 
     def pulse(self, uid: str) -> Pulse:
-        """The verdict as of the last `observe` or `advance`."""
+        """Return the pulse as of the last `observe` or `advance`."""
         return self._pulses[uid]
 
     def advance(self, *, monotonic: float, wall: int) -> list[str]:
-        """Move time on; return the UIDs whose pulse changed."""
+        """Advance the time, and return the UIDs of the candidates whose pulse changed."""
         if self._standing_at is not None:
             return []
         offset = wall / SECOND - monotonic
@@ -78,7 +77,7 @@ class Heartbeats:
         return changed
 
     def next_change(self) -> float:
-        """Monotonic time at which `advance` may find something; infinity: never by itself."""
+        """Return the next monotonic time at which `advance` may find a change, or infinity if there is none."""
         return self._due[0][0] if self._due else math.inf
 
     def _judge(self, uid: str, monotonic: float, wall: int) -> Pulse:
@@ -87,7 +86,7 @@ class Heartbeats:
         pulse, until = judge(self._heartbeats[uid], monotonic=monotonic, wall=wall)
         self._pulses[uid] = pulse
         if self._standing_at is None and until < math.inf:
-            # Looked at then, and if it is the same at that very moment, just after.
+            # Check again at `until`. The bound is inclusive, so if that is now, check just afterwards.
             due = until if until > monotonic else math.nextafter(monotonic, math.inf)
             heapq.heappush(self._due, (due, uid))
             self._schedule_wakeup(due)
@@ -96,7 +95,7 @@ class Heartbeats:
         return pulse
 
     def _rebuild_due(self, monotonic: float, wall: int) -> None:
-        """Drop the entries that later heartbeats have overtaken; one heartbeat leaves one behind."""
+        """Rebuild the timer heap without its stale entries. Each new heartbeat leaves one behind."""
         fresh = (
             (judge(heartbeat, monotonic=monotonic, wall=wall)[1], uid) for uid, heartbeat in self._heartbeats.items()
         )

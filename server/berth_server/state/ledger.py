@@ -1,7 +1,7 @@
-"""How much of each candidate is taken, by UID, in exact integers.
+"""The resource use of each candidate, by UID, in exact integers. Only `ClusterState` changes it.
 
-Use of a UID that is not in view is kept, so a candidate that appears after its items starts with the right use, and one
-that is recreated under the same name starts empty. Written by `ClusterState` alone.
+Use is kept for unknown UIDs too. A candidate that is observed after its items thus starts with the right use, and one
+that is recreated under the same name starts empty.
 """
 
 from collections.abc import Iterator, Mapping
@@ -13,7 +13,7 @@ _EMPTY: Mapping[str, int] = MappingProxyType({})
 
 
 class Ledger:
-    """candidate UID -> item UID -> what that item takes there, with the sums kept beside it."""
+    """Maps candidate UID -> item UID -> requests, and keeps the sum for each candidate."""
 
     __slots__ = ("_charges", "_sums")
 
@@ -22,7 +22,7 @@ class Ledger:
         self._sums: dict[str, dict[str, int]] = {}
 
     def charge(self, candidate: str, item: str, requests: Requests) -> None:
-        """Count `item` on `candidate` with exactly `requests`, in place of what it counted there before."""
+        """Charge `requests` to `candidate` for `item`, replacing the item's previous charge there."""
         self.discharge(candidate, item)
         self._charges.setdefault(candidate, {})[item] = requests
         sums = self._sums.setdefault(candidate, {})
@@ -30,7 +30,7 @@ class Ledger:
             sums[resource] = sums.get(resource, 0) + amount
 
     def discharge(self, candidate: str, item: str) -> None:
-        """Stop counting `item` on `candidate`; of nothing is nothing."""
+        """Remove the charge of `item` from `candidate`, if there is one."""
         charges = self._charges.get(candidate)
         if charges is None or item not in charges:
             return
@@ -43,15 +43,15 @@ class Ledger:
             del self._charges[candidate], self._sums[candidate]
 
     def use(self, candidate: str) -> Mapping[str, int]:
-        """What is taken of `candidate`, by resource. Live: copy it to keep it."""
+        """Return the use of `candidate` by resource. The mapping is live, so copy it to keep it."""
         return self._sums.get(candidate, _EMPTY)
 
     def own(self, candidate: str, item: str) -> Requests:
-        """What `item` itself takes of `candidate`."""
+        """Return the charge of `item` on `candidate`."""
         return self._charges.get(candidate, {}).get(item, ())
 
     def use_without(self, candidate: str, item: str) -> Mapping[str, int]:
-        """What all others take of `candidate`."""
+        """Return the use of `candidate` without the charge of `item`."""
         own = self.own(candidate, item)
         if not own:
             return self.use(candidate)
@@ -61,15 +61,15 @@ class Ledger:
         return rest
 
     def charges(self, candidate: str) -> Iterator[Requests]:
-        """Yield what each item takes of `candidate`."""
+        """Yield the charge of each item on `candidate`."""
         return iter(self._charges.get(candidate, {}).values())
 
     def candidates(self) -> Iterator[str]:
-        """UIDs of which something is taken."""
+        """Yield the UIDs of the candidates that have any charge."""
         return iter(self._charges)
 
     def items_on(self, candidate: str) -> Iterator[str]:
-        """UIDs of the items that take something of `candidate`."""
+        """Yield the UIDs of the items that are charged to `candidate`."""
         return iter(self._charges.get(candidate, ()))
 
     def __len__(self) -> int:

@@ -1,9 +1,8 @@
-"""Room that is kept for items which are to go to a candidate and are not there yet.
+"""Holds capacity for pending items that are nominated to a candidate (`Item.nominated`), usually after preemption.
 
-Somebody, as a rule a scheduler that preempted, has made that room and has said for whom (`Item.nominated`). It is taken
-for whoever has no higher priority, and free for the item itself and for those before it, as under kube-scheduler
-(RunFilterPluginsWithNominatedPods). Written by `ClusterState` alone; it knows names, and so survives that a candidate
-is not in view.
+As in kube-scheduler (RunFilterPluginsWithNominatedPods), that capacity counts as used for items of equal or lower
+priority, and as free for the nominated item and for higher priorities. Nominations are keyed by candidate name, so the
+candidate need not be known. Only `ClusterState` changes them.
 """
 
 from collections.abc import Callable
@@ -20,22 +19,22 @@ from berth_server.state.occupancy import Named
 from berth_server.state.pool import Columns, Int64s
 
 _MOST: Final = MAX_UNITS - 1
-"""What is free, less this, is still an int64."""
+"""Caps nominated amounts, so that free capacity minus this still fits an int64."""
 
 
 class Nominations:
-    """Who is nominated where. An item that is reserved or assigned anywhere must not be followed here."""
+    """The nominated items of each candidate. It must not contain an item that is reserved or assigned."""
 
     __slots__ = ("_by_name", "_known", "_priority")
 
     def __init__(self, priority: Callable[[Item], int] = attrgetter("priority")) -> None:
-        """`priority` returns the one that counts for an item."""
+        """`priority` returns an item's effective priority."""
         self._priority = priority
         self._by_name: dict[Named, dict[str, Item]] = {}
         self._known: dict[str, Named] = {}
 
     def follow(self, item: Item) -> Named | None:
-        """The item was observed. Return the name of the candidate on which less is kept for it than before, if any."""
+        """Update an item's nomination. Return the candidate where this may have freed capacity, or None."""
         before = self._kept(item.uid)
         where = self.forget(item.uid)
         if not _waits_for_room(item):
@@ -55,7 +54,7 @@ class Nominations:
         return None if is_as_it_was else where
 
     def forget(self, uid: str) -> Named | None:
-        """The item is gone, or has room of its own. Return the name of the candidate where some was kept for it."""
+        """Remove an item's nomination. Return the candidate that it was nominated to, or None."""
         name = self._known.pop(uid, None)
         if name is not None:
             del self._by_name[name][uid]
@@ -64,9 +63,9 @@ class Nominations:
         return name
 
     def room(self, pool: PoolKey, columns: Columns, item: Item, besides: AbstractSet[str]) -> Int64s | None:
-        """Return int64[R, N]: what is kept on each row from `item`; None if nothing is.
+        """Return the nominated capacity that `item` may not use, as int64[R, N], or None if there is none.
 
-        `besides`: UIDs of items that have room of their own in a trial.
+        `besides` has the UIDs of items that a trial has already placed, whose nominations are ignored.
         """
         found: Int64s | None = None
         priority = self._priority(item)
@@ -88,7 +87,7 @@ class Nominations:
         return found
 
     def where(self, uids: AbstractSet[str]) -> list[Named]:
-        """Return the names of the candidates on which room is kept for any of these items."""
+        """Return the candidates that any of these items is nominated to."""
         return sorted({name for uid, name in self._known.items() if uid in uids})
 
     def _kept(self, uid: str) -> Item | None:

@@ -1,7 +1,7 @@
-"""Where every item is: the one place that turns assignments and reservations into use, targets and repellers.
+"""Tracks which candidates each item occupies, and derives resource use and affinity targets from that.
 
-An item occupies the candidate that it is assigned to and the one that it is reserved on; where both are one candidate
-it counts there once, at every instant. Written by `ClusterState` alone.
+An item occupies the candidate that it is assigned to and the one that it is reserved on. If they are the same
+candidate, the item counts once. Only `ClusterState` changes this.
 """
 
 from collections.abc import Callable, Hashable, Iterator, Mapping
@@ -15,17 +15,17 @@ from berth_server.state.ledger import Ledger
 from berth_server.state.targets import Target, Targets
 
 Place = tuple[str, str]
-"""Kind and namespace of items: selectors look at those of one place."""
+"""The (kind, namespace) of items, which is the scope of a label selector."""
 Named = tuple[str, str, str]
-"""(kind of the items, namespace, name) of an item, or of a candidate of such items."""
+"""The (item kind, namespace, name) of an item or a candidate."""
 Touched = Callable[[str, str, "Presence | None", "Presence | None"], None]
-"""Called with (candidate UID, item UID, before, after) once that item's presence there has changed."""
+"""Called with (candidate UID, item UID, before, after) when an item's presence on a candidate has changed."""
 
 _NOWHERE: Mapping[str, "Presence"] = MappingProxyType({})
 
 
 class Presence(Struct, frozen=True):
-    """How one item counts on one candidate. `place`: its kind and namespace. `requests`: with its tally."""
+    """What one item contributes to one candidate. `requests` includes the item's tally."""
 
     place: Place
     requests: Requests
@@ -33,7 +33,7 @@ class Presence(Struct, frozen=True):
 
 
 class Occupancy:
-    """item UID -> candidate UID -> presence, with ledger and targets as its projections."""
+    """Maps item UID -> candidate UID -> presence, and keeps `ledger` and `targets` in sync with that map."""
 
     __slots__ = (
         "_by_name",
@@ -49,15 +49,15 @@ class Occupancy:
     )
 
     def __init__(self, resolve: Callable[[Named], str | None], touched: Touched) -> None:
-        """`resolve` gives the UID of the candidate in view that has a name."""
+        """`resolve` returns the UID of the known candidate with a given name, or None."""
         self.ledger = Ledger()
         self.targets: dict[Place, Targets] = {}
         self.bearing: dict[str, dict[str, Targets]] = {}
-        """By kind and namespace, the targets of the places in which any item has terms."""
+        """Kind -> namespace -> targets, only for the namespaces in which some item has affinity terms."""
         self.term_generation = 0
-        """Rises whenever a term is new or gone in any namespace, and not when more or fewer items have it."""
+        """Incremented when a distinct term appears in or disappears from a namespace."""
         self.matched: dict[Hashable, tuple[int, list[tuple[str, Any]]]] = {}
-        """What views found out: which terms of which namespaces bear on whom, as of a term generation."""
+        """A cache for `View.terms`: query -> (term generation, the matching (namespace, term) pairs)."""
         self._resolve = resolve
         self._touched = touched
         self._where: dict[str, dict[str, Presence]] = {}
@@ -65,19 +65,19 @@ class Occupancy:
         self._name_of: dict[str, Named] = {}
 
     def place(self, item: Item, reserved_on: str | None) -> None:
-        """Let `item` occupy exactly where it is assigned, as last observed, and where it is reserved."""
+        """Make `item` occupy exactly its assigned candidate and the candidate `reserved_on`."""
         self._follow_name(item)
         presence = presence_of(item)
         wanted = {uid: presence for uid in (self.assigned_to(item), reserved_on) if uid is not None}
         self.occupy(item.uid, wanted)
 
     def vacate(self, uid: str) -> None:
-        """The item is gone."""
+        """Remove an item from every candidate that it occupies."""
         self._unfollow_name(uid)
         self.occupy(uid, {})
 
     def occupy(self, uid: str, wanted: dict[str, Presence]) -> None:
-        """Let the item of that UID occupy exactly these candidates. `wanted` is kept, and must never be changed."""
+        """Make an item occupy exactly these candidates. `wanted` is stored, so the caller must not change it."""
         before = self._where.get(uid, {})
         if before == wanted:
             return
@@ -89,25 +89,25 @@ class Occupancy:
             self._change(uid, candidate, before.get(candidate), wanted.get(candidate))
 
     def snapshot(self) -> dict[str, dict[str, Presence]]:
-        """Return `where` of every item, as of now. It costs one shallow copy."""
+        """Return a shallow copy of the presences of all items."""
         return self._where.copy()
 
     def where(self, uid: str) -> Mapping[str, Presence]:
-        """Candidate UIDs that the item occupies."""
+        """Return an item's presences by candidate UID."""
         return self._where.get(uid, _NOWHERE)
 
     def assigned_to(self, item: Item) -> str | None:
-        """Return the UID of the candidate that the item is assigned to; by name alone, of whoever bears it now."""
+        """Return the UID of the item's assigned candidate, or None. A bare name resolves to its current UID."""
         if not item.holds_capacity:
             return None
         return item.assigned_uid or self._resolve(_name_of(item))
 
     def named(self, name: Named) -> list[str]:
-        """UIDs of items that are assigned to that name and to no UID: they follow whoever bears the name."""
+        """Return the UIDs of the items that are assigned to this candidate by name only."""
         return sorted(self._by_name.get(name, ()))
 
     def unresolved(self) -> Iterator[str]:
-        """Yield the UIDs of items that are assigned by name alone, to a name that no candidate has."""
+        """Yield the UIDs of the items that are assigned by name only, to an unknown candidate."""
         for name, uids in self._by_name.items():
             if self._resolve(name) is None:
                 yield from uids
@@ -155,11 +155,11 @@ class Occupancy:
 
 
 def presence_of(item: Item) -> Presence:
-    """Return how an item counts wherever it is."""
+    """Return what an item contributes to any candidate that it occupies."""
     target = Target(frozenset(item.labels.items()), item.terms, item.terminating)
     return Presence((item.kind, item.namespace), item.requests + item.tally, target)
 
 
 def _name_of(item: Item) -> Named:
-    """The candidate that an item names: in the namespace of its pool, which has none where all Nodes are one pool."""
+    """Return the name of the item's assigned candidate. The namespace is the pool's, so it is empty for Nodes."""
     return item.kind, item.pool.namespace, item.assigned_name

@@ -1,7 +1,7 @@
-"""Which candidates have more in use than they can hold, at every instant, and how often one came to that.
+"""Tracks the candidates whose use exceeds their capacity, and counts how often that happens.
 
-Berth itself never brings it about: capacity shrinks, others assign, or a write of an old leader lands late. It may last
-for less than a second, so whoever looks now and then would miss it. Written by `ClusterState` alone.
+Berth never causes an overcommit. Capacity can shrink, another scheduler can assign, or a former leader's write can land
+late. An overcommit may last under a second, so polling would miss it. Only `ClusterState` changes this.
 """
 
 from collections.abc import Iterator, Mapping
@@ -10,10 +10,10 @@ from berth_server.objects.candidate import Candidate
 
 
 class Overcommits:
-    """UIDs of candidates in view.
+    """The UIDs of the overcommitted candidates.
 
-    While a list is read, what has ended may not be seen yet, so what looks like too much is counted once `settle` says
-    that the view is whole.
+    During a relist, finished items may not have been seen yet. A new overcommit is therefore counted only if it still
+    exists when `settle` is called.
     """
 
     __slots__ = ("_counted", "_new", "_now")
@@ -21,11 +21,11 @@ class Overcommits:
     def __init__(self) -> None:
         self._now: dict[str, None] = {}
         self._new: set[str] = set()
-        """Those of them that are not counted yet."""
+        """The overcommitted candidates that are not counted yet."""
         self._counted = 0
 
     def look(self, candidate: Candidate, use: Mapping[str, int]) -> None:
-        """Its use or its capacity may have changed. A resource that it does not advertise is not looked at."""
+        """Check a candidate whose use or capacity may have changed. Only advertised resources are checked."""
         for resource, amount in (candidate.capacity or {}).items():
             if use.get(resource, 0) > amount:
                 if candidate.uid not in self._now:
@@ -35,19 +35,19 @@ class Overcommits:
         self.forget(candidate.uid)
 
     def forget(self, uid: str) -> None:
-        """The candidate is gone, or has enough."""
+        """Record that a candidate was removed or is no longer overcommitted."""
         if self._now:
             self._now.pop(uid, None)
             self._new.discard(uid)
 
     def settle(self) -> None:
-        """The view is whole."""
+        """Count the new overcommits. Call this when the state is consistent with the cluster."""
         if self._new:
             self._counted += len(self._new)
             self._new.clear()
 
     def take_count(self) -> int:
-        """Return how often a candidate came to that since this was last asked."""
+        """Return and reset the count of overcommits."""
         count, self._counted = self._counted, 0
         return count
 

@@ -1,9 +1,8 @@
-"""The candidates of one pool as numpy columns: the ledger's projection that a cycle is computed on.
+"""The candidates of one pool as numpy columns, which mirror the ledger. Scheduling cycles compute on these.
 
-Rows stand in name order, so the first minimum is the lexicographic tie break. Rows that come or go are staged and laid
-out at the next view, all at once; a changed row is written in place. Nothing is rebuilt per cycle, and nothing here
-depends on how many items exist. Written by `ClusterState` alone; readers get read-only views that hold until the next
-await.
+Rows are in name order, so the first minimum breaks ties by name. Adding or removing rows rebuilds the layout once, at
+the next read, and a changed row is updated in place. Nothing is rebuilt for each cycle, and no cost depends on the
+number of items. Only `ClusterState` changes a pool. Readers get read-only arrays that are valid until the next await.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -26,23 +25,22 @@ _epochs = count(1)
 
 @dataclass(frozen=True, slots=True)
 class Columns:
-    """One layout of a pool: N candidates, R resources. Arrays are live until the next await, and read-only.
-
-    `availability` uint8[N]: 0, or a code as in `Candidate.unavailable`; `capacity` int64[R, N], NOT_ADVERTISED where a
-    candidate does not name the resource, at most 2^62; `used` int64[R, N], at most 2^62. `epoch` changes when rows
-    come, go or change identity, never otherwise.
-    """
+    """One layout of a pool: N candidates, R resources. The arrays are read-only and valid until the next await."""
 
     key: PoolKey
     epoch: int
+    """Changes only when rows are added, removed or get a new UID."""
     names: tuple[str, ...]
     uids: tuple[str, ...]
     row_of_name: Mapping[str, int]
     row_of_uid: Mapping[str, int]
     resources: Mapping[str, int]
     availability: NDArray[np.uint8]
+    """uint8[N]: 0, or a code as in `Candidate.unavailable`."""
     capacity: Int64s
+    """int64[R, N], at most 2^62. NOT_ADVERTISED where a candidate does not list the resource."""
     used: Int64s
+    """int64[R, N], at most 2^62."""
 
     def __len__(self) -> int:
         return len(self.names)
@@ -50,7 +48,7 @@ class Columns:
 
 @dataclass(slots=True)
 class _Row:
-    """What a row shows."""
+    """The source values of one row."""
 
     candidate: Candidate
     availability: int
@@ -63,13 +61,13 @@ class Pool:
 
     key: PoolKey
     capacity_generation: int = 0
-    """Rises whenever any capacity or the layout changes."""
+    """Incremented when any capacity or the layout changes."""
     derived: dict[str, Any] = field(default_factory=dict)
-    """What others computed by row; emptied when any capacity or the layout changes."""
+    """A cache for per-row values that other modules compute. It is reset when any capacity or the layout changes."""
     facet_generation: int = 0
-    """Rises whenever the labels or the status of any candidate, or the layout, change."""
+    """Incremented when the layout, or any candidate's labels or status, changes."""
     facets: dict[Hashable, Any] = field(default_factory=dict)
-    """What others computed from labels and status alone; emptied when any of them changes."""
+    """A cache for values computed only from labels and status. It is reset when `facet_generation` changes."""
     _rows: dict[str, _Row] = field(default_factory=dict)
     _columns: Columns | None = None
     _candidates: list[Candidate] = field(default_factory=list)
@@ -82,7 +80,7 @@ class Pool:
     _log_start: int = 0
 
     def put(self, candidate: Candidate, availability: int, use: Mapping[str, int]) -> None:
-        """Show `candidate` with what is taken of it; in place where only values changed."""
+        """Add or update a candidate's row. The update is in place unless it needs a new layout."""
         row = self._rows.get(candidate.name)
         self._rows[candidate.name] = _Row(candidate, availability, dict(use))
         same = row is not None and row.candidate.uid == candidate.uid
@@ -96,40 +94,40 @@ class Pool:
         self._refresh(candidate.name)
 
     def remove(self, name: str) -> None:
-        """Forget the candidate of that name."""
+        """Remove the candidate with that name."""
         if self._rows.pop(name, None) is not None:
             self._columns = None
 
     def show_use(self, name: str, use: Mapping[str, int]) -> None:
-        """What is taken of that candidate changed."""
+        """Update a candidate's use."""
         self._rows[name].use = dict(use)
         if self._columns is not None:
             self._write_use(self._columns.row_of_name[name], use, self._columns.resources)
 
     def show_availability(self, name: str, availability: int) -> int:
-        """Whether that candidate takes items changed. Return the availability that it had."""
+        """Update a candidate's availability, and return the previous value."""
         row = self._rows[name]
         before, row.availability = row.availability, availability
         self._refresh(name)
         return before
 
     def columns(self) -> Columns:
-        """Return the columns as of now; the same object while rows neither come nor go."""
+        """Return the current columns. The same object is returned until the layout changes."""
         if self._columns is None:
             self._columns = self._lay_out()
         return self._columns
 
     def has_layout(self, columns: Columns) -> bool:
-        """Whether these are still its columns. Lays nothing out."""
+        """Whether `columns` is still the current layout. This never triggers a rebuild."""
         return columns is self._columns
 
     def candidates(self) -> Sequence[Candidate]:
-        """Return the candidates by row, as of now."""
+        """Return the current candidates in row order."""
         self.columns()
         return self._candidates
 
     def snapshot(self) -> "Pool":
-        """Return a pool for plugins to read, with the columns and candidates of now. It may be kept over an await."""
+        """Return a read-only copy of the current columns and candidates, which stays valid across an await."""
         now = self.columns()
         columns = replace(
             now,
@@ -140,16 +138,16 @@ class Pool:
         return replace(self, _columns=columns, _candidates=list(self._candidates))
 
     def forget_facets(self) -> None:
-        """Labels or status of a candidate, or of the Node that it is on, changed."""
+        """Reset `facets`, because the labels or status of a candidate or of its Node changed."""
         self.facet_generation += 1
         self.facets = {}  # not cleared: a snapshot may share it
 
     def position(self) -> int:
-        """Return the end of the log of changed rows, to ask `changed_since` with later."""
+        """Return the current position in the log of changed rows, to pass to `changed_since` later."""
         return self._log_start + len(self._log)
 
     def changed_since(self, position: int) -> list[int] | None:
-        """Rows that changed since `position` in the present layout; None: too long ago, look at all of them."""
+        """Return the rows changed since `position`, or None if the log was reset and any row may have changed."""
         if position < self._log_start:
             return None
         return self._log[position - self._log_start :]
@@ -177,7 +175,7 @@ class Pool:
         names = tuple(sorted(self._rows))
         rows = [self._rows[name] for name in names]
         self._candidates = [row.candidate for row in rows]
-        # Only what somebody advertises or tallies has a column: a request for anything else is infeasible everywhere.
+        # Only advertised or tallied resources get a column. A request for any other resource fits nowhere.
         tallied = {name for row in rows for name in row.candidate.tallied}
         advertised = sorted({resource for row in rows for resource in row.candidate.capacity or ()} | tallied)
         shape = (len(advertised), len(names))

@@ -1,4 +1,4 @@
-"""Reservations: room that is taken for an item and not yet seen as assigned. A pure state machine.
+"""The state machine of reservations: capacity held for an item until the watch shows its assignment.
 
     HELD ──bind──▶ BINDING ──success──▶ BOUND ──seen──▶ handed over
       │               │ │                  │
@@ -6,9 +6,9 @@
       ▼               ▼                  ▼ ▼
     dropped        dropped             dropped
 
-HELD means that no write is out, by anybody, and only HELD ends by time. From BINDING on a reservation ends when its
-outcome is known, never by a clock: a watch that lags would free it too early. Nothing is persisted. `placement` alone
-calls this, within one step; every end is told to the listener.
+HELD means that no write is in flight, and it is the only state that expires. From BINDING on, a reservation ends only
+when the write's outcome is known, because with a lagging watch a timeout would free the capacity too early. Nothing is
+persisted. Only `placement` calls this module, synchronously, and the `ended` callback reports every end.
 """
 
 import secrets
@@ -25,7 +25,7 @@ from berth_server.state.cluster import ClusterState
 
 
 class State(Enum):
-    """Where a reservation stands."""
+    """The state of a reservation."""
 
     HELD = "HELD"
     BINDING = "BINDING"
@@ -37,20 +37,20 @@ class End(Enum):
     """How a reservation ended."""
 
     HANDED_OVER = "handed_over"
-    """The item is seen assigned where it was reserved: the assignment counts in its place."""
+    """The watch showed the item assigned to the reserved candidate, so the assignment replaces the reservation."""
     RELEASED = "released"
     EXPIRED = "expired"
     LEASE_ENDED = "lease_ended"
     ITEM_GONE = "item_gone"
     ITEM_CHANGED = "item_changed"
-    """Another attempt, terminal, assigned elsewhere, cancelled or terminating."""
+    """The item started another attempt, finished, was assigned elsewhere, was cancelled or is terminating."""
     CANDIDATE_GONE = "candidate_gone"
     REJECTED = "rejected"
-    """The second look found that it no longer fits."""
+    """A later check found that the item no longer fits."""
     REFUSED = "refused"
     """The API server refused the write: nothing was written."""
     INVALIDATED = "invalidated"
-    """The write of unknown outcome can never land any more."""
+    """A write with an unknown outcome can no longer succeed."""
 
 
 @dataclass(slots=True, eq=False)
@@ -59,7 +59,7 @@ class Reservation:
 
     id: str
     item: Item
-    """As it was when it was reserved."""
+    """The item as it was when it was reserved."""
     candidate: Candidate
     owner: str
     attempt_id: str
@@ -69,22 +69,22 @@ class Reservation:
     """Wall microseconds."""
     profile: str = ""
     checked_generation: int = 0
-    """The generation of the state, with this reservation in it, at which every filter accepted it."""
+    """The state's generation, including this reservation, at which every filter last accepted it."""
     state: State = State.HELD
     version: int = 0
-    """BINDING and UNCONFIRMED: the version that the write carries. BOUND: the version that it made."""
+    """BINDING and UNCONFIRMED: the resourceVersion that the write is conditional on. BOUND: the resulting version."""
     newest: Item | None = None
     """The newest observation of the item since the write was sent."""
     group: str = ""
-    """The UID of the root of the tree that it was reserved with; empty: it was reserved alone."""
+    """The UID of the root of its tree of groups, or empty if the item was reserved alone."""
     decision_id: str = ""
     waived: tuple[int, ...] = ()
-    """Rejection codes that later members of that tree cause."""
+    """Rejection codes that rechecks ignore, because later members of the same tree cause them."""
 
 
 @dataclass(frozen=True, slots=True)
 class MemberAssignment:
-    """Room for one of several items that were decided together. `attempt_id`: of that item's own part."""
+    """One member of a group and its chosen candidate. `attempt_id` is that of the member's own attempt."""
 
     item: Item
     candidate: Candidate
@@ -93,7 +93,7 @@ class MemberAssignment:
 
 @dataclass(frozen=True, slots=True)
 class Terms:
-    """What the reservations of one tree have in common. `group`: its root. The rest as in `Reservations.hold`."""
+    """The arguments of `Reservations.hold` that all members of one tree share. `group` is the root's UID."""
 
     group: str
     owner: str
@@ -106,7 +106,7 @@ Ended = Callable[[Reservation, End], None]
 
 
 class Reservations:
-    """All reservations: at most one an item."""
+    """All reservations. Each item has at most one."""
 
     def __init__(
         self,
@@ -121,11 +121,11 @@ class Reservations:
         self._ended = ended
         self._schedule_wakeup = schedule_wakeup
         self._holds: LazyHeap[str, float] = LazyHeap()
-        """HELD alone, by when they end."""
+        """The HELD reservations, ordered by expiry."""
         self._by_id: dict[str, Reservation] = {}
         self._by_item: dict[str, Reservation] = {}
         self._by_group: dict[str, dict[str, Reservation]] = {}
-        """Root of a tree -> its members' reservations by id, for as long as they can only end together."""
+        """Root UID -> the members' reservations by ID, until `commit`. They can only end together."""
 
     # --- reads ----------------------------------------------------------------------------------------------------
 
@@ -138,18 +138,18 @@ class Reservations:
         return self._by_item.get(uid)
 
     def of_group(self, root: str) -> list[Reservation]:
-        """Return the hold of the tree with that root, in the order of the decision; empty from its `commit` on."""
+        """Return the reservations of a tree in decision order. The list is empty after `commit`."""
         return list(self._by_group.get(root, {}).values())
 
     def __iter__(self) -> Iterator[Reservation]:
-        """Oldest first."""
+        """Iterate over the reservations, oldest first."""
         return iter(self._by_id.values())
 
     def __len__(self) -> int:
         return len(self._by_id)
 
     def next_due(self) -> float:
-        """Monotonic time at which the next HELD ends; infinity: there is none."""
+        """Return the monotonic time at which the next HELD reservation expires, or infinity if there is none."""
         head = self._holds.head()
         return inf if head is None else head[0]
 
@@ -166,7 +166,7 @@ class Reservations:
         wall: int,
         profile: str = "",
     ) -> Reservation:
-        """Reserve capacity for an item that has no reservation. `profile` accepted it, and will check its bind."""
+        """Reserve capacity for an item that has no reservation. The bind checks it again with the same `profile`."""
         assert item.uid not in self._by_item, f"{item.uid} is reserved already"
         held = self._hold(
             Reservation(secrets.token_hex(16), item, candidate, owner, attempt_id, held_until, wall, profile)
@@ -175,9 +175,9 @@ class Reservations:
         return held
 
     def hold_some(self, assignments: Sequence[MemberAssignment], terms: Terms) -> list[Reservation]:
-        """Take room for some members of a tree. It can't be bound before `hold_all` completes it.
+        """Reserve capacity for some members of a tree. They cannot be bound until `hold_all` adds the rest.
 
-        None of them may have any. The filters must take each of them now, with those before it in their places.
+        No member may have a reservation yet. Each must pass the filters now, with the earlier members in place.
         """
         taken = [assignment for assignment in assignments if assignment.item.uid in self._by_item]
         assert not taken, f"{taken[0].item.uid} is reserved already"
@@ -211,12 +211,12 @@ class Reservations:
     def hold_all(
         self, assignments: Sequence[MemberAssignment], terms: Terms, earlier: Sequence[Reservation] = ()
     ) -> list[Reservation]:
-        """Take room for the members of a tree, or for the last of them after `hold_some`; return the whole hold.
+        """Reserve capacity for all members of a tree, or for those left after `hold_some`. Return all reservations.
 
-        Until `commit`, whatever ends one of these reservations ends all of them.
+        Until `commit`, ending one of these reservations ends all of them.
         """
         held = [*earlier, *self.hold_some(assignments, terms)]
-        # Each reservation is one generation. If there were no others, the verdicts of the filters still stand.
+        # Each reservation adds one generation. If nothing else changed, the filter results are still valid.
         if self._state.generation - held[0].checked_generation < len(held):
             for reservation in held:
                 reservation.checked_generation = self._state.generation
@@ -224,12 +224,12 @@ class Reservations:
         return held
 
     def commit(self, root: str, held_until: float) -> None:
-        """The binds of a tree begin: from now on each member keeps or loses its room by itself."""
+        """Start binding a tree. From now on, each member's reservation ends independently of the others."""
         for reservation in self._by_group.pop(root).values():
             self.renew(reservation, held_until)
 
     def restore(self, reservation: Reservation) -> None:
-        """Add a reservation of a dump as it was. It never expires."""
+        """Add a reservation from a dump, unchanged. It never expires."""
         item, candidate = self._state.items[reservation.item.uid], reservation.candidate
         self._by_id[reservation.id] = self._by_item[item.uid] = reservation
         if reservation.group and reservation.state is State.HELD:
@@ -237,12 +237,12 @@ class Reservations:
         self._state.hold(item, candidate.uid, candidate.name if candidate.by_name else "")
 
     def renew(self, reservation: Reservation, held_until: float) -> None:
-        """Hold on for longer, never for shorter."""
+        """Extend a reservation to `held_until`. This never shortens it."""
         assert reservation.state is State.HELD
         self._hold_until(reservation, max(reservation.held_until, held_until))
 
     def adopt(self, reservation: Reservation, attempt_id: str) -> None:
-        """From now on it is that attempt's: its end, and what its write comes to, are told there."""
+        """Transfer a reservation to an attempt, which is then notified of its end and of the result of its write."""
         reservation.attempt_id = attempt_id
 
     def drop(self, reservation: Reservation, end: End) -> None:
@@ -266,11 +266,11 @@ class Reservations:
             self.drop_group(reservation.group, end)
 
     def drop_group(self, root: str, end: End) -> None:
-        """Give back the hold of the tree with that root, if it has one that is not committed."""
+        """Drop the reservations of a tree, unless they are committed."""
         self.drop_all(self._by_group.pop(root, {}).values(), end)
 
     def pass_time(self, now: float) -> None:
-        """End what was held until now, or until before."""
+        """Expire the HELD reservations that are due at or before `now`."""
         while (head := self._holds.head()) is not None and head[0] <= now:
             self.drop(self._by_id[head[1]], End.EXPIRED)
 
@@ -282,7 +282,7 @@ class Reservations:
     # --- the write ------------------------------------------------------------------------------------------------
 
     def send(self, reservation: Reservation, version: int) -> None:
-        """The one write goes out, carrying `version`."""
+        """Record that the bind is being sent, conditional on the resourceVersion `version`."""
         assert reservation.state is State.HELD
         assert reservation.id not in self._by_group.get(reservation.group, ()), "its group is not committed"
         self._holds.discard(reservation.id)
@@ -290,7 +290,7 @@ class Reservations:
         reservation.version = version
 
     def succeeded(self, reservation: Reservation, version: int) -> None:
-        """The write was seen to succeed, or the assignment was found, at `version`."""
+        """Record that the write succeeded, or that the assignment was found, at `version`."""
         if reservation.id not in self._by_id:
             return
         assert reservation.state in {State.BINDING, State.UNCONFIRMED}
@@ -299,7 +299,7 @@ class Reservations:
         self._apply_newest(reservation)
 
     def unknown(self, reservation: Reservation, version: int) -> None:
-        """The write, which carried `version`, may have landed, now or later."""
+        """Record that the write conditional on `version` has an unknown outcome: it may have landed, or may yet."""
         if reservation.id not in self._by_id:
             return
         assert reservation.state is State.BINDING
@@ -310,7 +310,7 @@ class Reservations:
     # --- observations ---------------------------------------------------------------------------------------------
 
     def item_seen(self, item: Item) -> None:
-        """The item was observed; the state has it already."""
+        """Apply an update of an item to its reservation. Update the state first."""
         reservation = self._by_item.get(item.uid)
         if reservation is None:
             return
@@ -323,29 +323,29 @@ class Reservations:
         self._apply_newest(reservation)
 
     def rewound(self) -> None:
-        """The store was restored: what it shows next of an item tells, whatever its version."""
+        """Handle a restore of etcd, which moves versions back: trust each item's next update, whatever its version."""
         for reservation in self._by_id.values():
             reservation.newest = None
             if reservation.state is State.BOUND:
                 reservation.version = 0
 
     def item_gone(self, uid: str) -> None:
-        """The item was deleted: a write that is out names a dead version."""
+        """Drop the reservation of a deleted item. A write in flight will fail, because its version is gone."""
         reservation = self._by_item.get(uid)
         if reservation is not None:
             self.drop(reservation, End.ITEM_GONE)
 
     def candidate_gone(self, uid: str) -> None:
-        """The candidate left, for good or for another UID: what is only held there ends."""
+        """Drop the HELD reservations on a candidate that was removed or replaced."""
         lost = [held for held in self._by_id.values() if held.candidate.uid == uid and held.state is State.HELD]
         self.drop_all(lost, End.CANDIDATE_GONE)
 
     def _apply_newest(self, reservation: Reservation) -> None:
-        """Settle by what was seen, if that is new enough to tell. In BINDING nothing is: the answer comes first."""
+        """End the reservation if the newest update shows the write's outcome. BINDING waits for the response."""
         seen = reservation.newest
         if seen is None or reservation.state is State.BINDING:
             return
-        # The version that was bound tells as soon as it is seen; of an unknown write only a later version does.
+        # BOUND knows the version that the write created. For UNCONFIRMED, only a later version shows the outcome.
         telling = reservation.version if reservation.state is State.BOUND else reservation.version + 1
         if seen.version >= telling:
             there = self._state.occupancy.assigned_to(seen) == reservation.candidate.uid

@@ -1,7 +1,7 @@
-"""How many items of some sort are on each row of a pool: the input of affinity and topology spread.
+"""Counts the matching items on each row of a pool, for affinity and topology spread.
 
-Counting from scratch visits every match, and the Pods of one Deployment all ask the same question. So the latest counts
-are cached and updated from the targets' log of changes. The cache is bounded, and dropping it changes no answer.
+Counting from scratch visits every match, and all Pods of a Deployment run the same query. So the latest counts are
+cached and updated from the targets' log of changes. The cache is bounded, and dropping it changes no result.
 """
 
 from collections import OrderedDict
@@ -18,17 +18,17 @@ from berth_server.state.pool import Columns, Int64s, Pool
 from berth_server.state.targets import Target, Targets
 
 MAX_CACHED: Final = 256
-"""Per pool: 10 MB at 5,000 rows."""
+"""The most cached queries for each pool. They take 10 MB at 5,000 rows."""
 
 
 class Selected(Struct, frozen=True):
-    """The items that a selector matches. `leaving`: including those that are being deleted."""
+    """A query for the items that a selector matches. With `leaving`, terminating items count too."""
 
     selector: Selector
     leaving: bool
 
     def weight(self, target: Target) -> int:
-        """Return how often one item counts."""
+        """Return what one item adds to the count: 1 if it matches, else 0."""
         return int((self.leaving or not target.leaving) and self.selector.matches(dict(target.labels)))
 
     def count(self, targets: Targets, columns: Columns) -> Int64s:
@@ -38,12 +38,12 @@ class Selected(Struct, frozen=True):
 
 
 class Having(Struct, frozen=True):
-    """The items that have an affinity term."""
+    """A query for the items that have a given affinity term."""
 
     term: Hashable
 
     def weight(self, target: Target) -> int:
-        """Return how often one item counts."""
+        """Return what one item adds to the count: the number of times it has the term."""
         return target.terms.count(self.term)
 
     def count(self, targets: Targets, columns: Columns) -> Int64s:
@@ -56,7 +56,7 @@ Query = Selected | Having
 
 @dataclass(slots=True)
 class _Cached:
-    """`counts` is true of `targets` at that generation."""
+    """The counts of one query over `targets`, as of `generation`."""
 
     targets: Targets
     generation: int
@@ -64,9 +64,10 @@ class _Cached:
 
 
 def row_counts(pool: Pool, targets: Targets, query: Query, slot: Hashable) -> Int64s:
-    """Return int64[N], which the caller must neither change nor keep.
+    """Return the query's count for each row as int64[N]. The caller must neither change nor keep the array.
 
-    `slot` names the targets in the cache: other targets under the same name replace them, as one trial does another.
+    `slot` identifies `targets` in the cache. Different targets in the same slot, such as those of the next trial,
+    replace the cached entry.
     """
     columns = pool.columns()  # first: a new layout empties `derived`
     cache: OrderedDict[Hashable, _Cached] = pool.derived.setdefault("row counts", OrderedDict())

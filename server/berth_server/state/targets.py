@@ -1,8 +1,8 @@
-"""Which items are where, by label, in one namespace: what affinity attracts to and what anti-affinity repels from.
+"""Indexes the placed items of one namespace by label, as the targets of affinity and anti-affinity.
 
-Items with equal labels on one candidate are one entry with a count, and a selector is asked once per distinct label
-set, so a query costs with the variety of labels, not with the number of items. Whether a candidate is in view is the
-caller's to say. Written by `ClusterState` alone.
+Items with equal labels on one candidate share an entry with a count, and a selector is evaluated once for each distinct
+label set. The cost of a query thus depends on the variety of labels, not on the number of items. Results may include
+unknown candidates, which the caller must filter out. Only `ClusterState` changes the state's targets.
 """
 
 from collections import deque
@@ -19,9 +19,9 @@ LOG_LENGTH: Final = 64
 
 
 class Target(Struct, frozen=True):
-    """An item as others see it: its labels, and the terms by which it bears on them where it is (`Item.terms`).
+    """The parts of a placed item that affect other items: its labels and its affinity terms (`Item.terms`).
 
-    `leaving`: it is being deleted, and some rules count it no more.
+    `leaving` is true for a terminating item, which some rules ignore.
     """
 
     labels: LabelSet
@@ -30,14 +30,14 @@ class Target(Struct, frozen=True):
 
 
 Change = tuple[Target, str, int]
-"""An item, the UID of a candidate, and 1 if it came there or -1 if it left."""
+"""(target, candidate UID, 1 if the target was added there or -1 if it was removed)."""
 
 
 class Counts(dict[str, int]):
-    """candidate UID -> how many."""
+    """Maps a candidate UID to a count."""
 
     def add(self, candidate: str, amount: int) -> None:
-        """Add, forgetting what comes to zero."""
+        """Add `amount` to a candidate's count, and delete the entry if it reaches zero."""
         left = self.get(candidate, 0) + amount
         if left:
             self[candidate] = left
@@ -60,7 +60,7 @@ class Targets:
         """Rises by one with every change."""
 
     def add(self, target: Target, candidate: str) -> bool:
-        """An item with these labels and terms is on `candidate`. Return whether any of the terms is new here."""
+        """Add a target on `candidate`. Return whether any of its terms is new in this namespace."""
         self.generation += 1
         self._log.append((target, candidate, 1))
         counts = self._by_labels.get(target.labels)
@@ -77,7 +77,7 @@ class Targets:
         return len(self._by_term) != known
 
     def remove(self, target: Target, candidate: str) -> bool:
-        """Undo one `add` with the same arguments. Return whether any of the terms is gone from here."""
+        """Undo one `add` with the same arguments. Return whether any term is now gone from this namespace."""
         self.generation += 1
         self._log.append((target, candidate, -1))
         counts = self._by_labels[target.labels]
@@ -100,9 +100,9 @@ class Targets:
         return len(self._by_term) != known
 
     def matching(self, selector: Selector, besides: Mapping[str, Target]) -> set[str]:
-        """UIDs of the candidates with a target that `selector` selects, leaving out one item.
+        """Return the UIDs of the candidates with a target that matches `selector`.
 
-        `besides`: where that item itself is, candidate UID -> as it was added there.
+        `besides` excludes the item that is being placed. It maps a candidate UID to that item's target there.
         """
         found: set[str] = set()
         for labels in self._label_sets(selector):
@@ -116,7 +116,7 @@ class Targets:
         return found
 
     def bearing(self, bears: Callable[[Any], bool], besides: Mapping[str, Target]) -> set[str]:
-        """UIDs of the candidates with an item that has a term for which `bears` holds, leaving out one item."""
+        """Return the UIDs of the candidates with a term that satisfies `bears`. See `matching` for `besides`."""
         found: set[str] = set()
         for term, counts in self._by_term.items():
             if bears(term):
@@ -128,11 +128,11 @@ class Targets:
         return found
 
     def selected(self, selector: Selector) -> Iterator[Counts]:
-        """Yield where the items are that `selector` matches, one entry for each distinct set of labels."""
+        """Yield the counts by candidate for each distinct label set that `selector` matches."""
         return (self._by_labels[labels] for labels in self._label_sets(selector) if selector.matches(dict(labels)))
 
     def leaving(self, selector: Selector) -> Iterator[Counts]:
-        """Yield the part of `selected` that is being deleted."""
+        """Like `selected`, but count only terminating items."""
         return (counts for labels, counts in self._leaving.items() if selector.matches(dict(labels)))
 
     def changes_since(self, generation: int) -> Iterable[Change] | None:
@@ -141,23 +141,23 @@ class Targets:
         return islice(reversed(self._log), missed) if missed <= len(self._log) else None
 
     def terms(self) -> Iterator[Any]:
-        """Yield every term."""
+        """Yield every distinct term."""
         return iter(self._by_term)
 
     def having(self, term: Hashable) -> Mapping[str, int]:
-        """Return how often a term is where, by candidate UID."""
+        """Return how often a term occurs on each candidate, by UID."""
         return self._by_term.get(term, {})
 
     @property
     def bears(self) -> bool:
-        """Whether any item of the namespace has any term at all."""
+        """Whether any item of the namespace has affinity terms."""
         return bool(self._by_term)
 
     def __bool__(self) -> bool:
         return bool(self._by_labels)
 
     def _label_sets(self, selector: Selector) -> Iterable[LabelSet]:
-        """The label sets that could match: by the rarest In requirement where there is one, else all of them."""
+        """Return the label sets that could match: those of the most selective In requirement, or else all."""
         if selector.requirements is None:
             return ()
         sources = [

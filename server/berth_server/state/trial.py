@@ -1,8 +1,7 @@
-"""What if: a state that can be written to, and costs what it changes. The real one is read live and never touched.
+"""A what-if overlay on the state. It reads the live state, never changes it, and stores only its own placements.
 
-A trial holds nothing but what was placed in it, so it may outlive an await; the views that it gives may not. Whoever
-decides on several items at once (a batch of dry runs, a group, a simulation) places each where it would go, and the
-next one sees it there: its use, its labels, and the terms by which it bears on others.
+A trial may be kept across an await, but its views may not. Code that decides on several items together (a batch of dry
+runs, a group, a simulation) places each item in a trial, so that the next item sees its use, labels and affinity terms.
 """
 
 from collections.abc import Iterable
@@ -23,7 +22,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Placed:
-    """One item in the trial. Items without a UID are never the same one."""
+    """One placement in the trial. It compares by identity, because hypothetical items have no UID."""
 
     item: Item
     candidate: str
@@ -32,7 +31,7 @@ class _Placed:
 
 @dataclass(slots=True)
 class _Use:
-    """What is taken of every row of one pool, with what is placed here: true at that layout and that generation."""
+    """The cached use of one pool including the trial's placements. It is valid for one layout and one generation."""
 
     columns: Columns
     generation: int
@@ -40,7 +39,7 @@ class _Use:
 
 
 class Trial:
-    """Written by whoever made it, within one decision."""
+    """Tentative placements on top of the state. A trial belongs to the one decision that created it."""
 
     __slots__ = ("_on", "_placed", "_state", "_targets", "_uids", "_use")
 
@@ -53,7 +52,7 @@ class Trial:
         self._use: dict[PoolKey, _Use] = {}
 
     def place(self, item: Item, candidate: str) -> None:
-        """Let the item be on the candidate of that UID, and nowhere else in this trial."""
+        """Place an item on the candidate with that UID, replacing its earlier placement in this trial."""
         if item.uid in self._uids:
             self.unplace(item.uid)
         placed = _Placed(item, candidate, presence_of(item))
@@ -61,24 +60,24 @@ class Trial:
         self._add(placed)
 
     def unplace(self, uid: str) -> None:
-        """Take the item out of the trial; of one that is not in it, nothing."""
+        """Remove an item from the trial, if it is there."""
         for placed in [each for each in self._placed if each.item.uid == uid]:
             self._placed.remove(placed)
             self._remove([placed])
 
     def mark(self) -> int:
-        """Return where the trial is now, to come back to by `undo`. An item that is placed again loses its place."""
+        """Return a checkpoint for `undo`, which does not restore a placement that a later `place` replaced."""
         return len(self._placed)
 
     def undo(self, mark: int) -> None:
-        """Take out all that was placed since."""
+        """Remove every placement made since the checkpoint `mark`."""
         self._remove(self._placed[mark:])
         del self._placed[mark:]
 
     def view(self, item: Item) -> View:
-        """Return what a decision on `item` looks at, as if all that was placed here were so. It ends with the await.
+        """Return the view for a decision on `item`, including the trial's placements. It is valid until the next await.
 
-        Like the state's own, it shows what is placed afterwards as well.
+        Like a view of the state, it is live and also reflects later placements.
         """
         view = self._state.view(item, self._uids)
         if not self._targets:
@@ -90,7 +89,7 @@ class Trial:
         return view.with_overlay(Overlay(used, self._targets.get(place), besides, self._targets))
 
     def _with_all(self, view: View) -> Int64s:
-        """Return the use of every row with all that is placed here. Kept, and written in place, while it holds."""
+        """Return each row's use including all placements. The array is cached and updated in place."""
         columns = view.columns
         known = self._use.get(columns.key)
         if known is None or known.columns is not columns or known.generation != self._state.generation:
@@ -102,7 +101,7 @@ class Trial:
         return shown
 
     def _without(self, view: View, uid: str) -> Int64s:
-        """Return the use of every row with all that is placed here but the item of that UID."""
+        """Return each row's use including all placements except that of the item `uid`."""
         used = view.used.copy()
         for candidate, placed in self._on.items():
             row = view.columns.row_of_uid.get(candidate)
@@ -148,7 +147,7 @@ class Trial:
 
 
 def _pile(used: Int64s, row: int, columns: Columns, placed: Iterable[_Placed]) -> None:
-    """Add what items take of a row, up to 2^62."""
+    """Add the requests of placed items to a row, clamped at 2^62."""
     for each in placed:
         for resource, amount in each.presence.requests:
             index = columns.resources.get(resource)

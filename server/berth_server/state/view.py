@@ -1,7 +1,7 @@
-"""What one decision looks at: one pool and all that bears on it, at one generation, without the item itself.
+"""The input of one decision: a pool and everything that affects it, at one generation.
 
-An item is always judged as if it were nowhere: its own use, its reservation, and itself as a target are left out. A
-view holds until the next await; it must not be kept, and nothing can be changed through it.
+A view leaves out the item that is being placed: its own use, its reservation, and its role as an affinity target. A
+view is read-only and valid only until the next await.
 """
 
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
@@ -35,7 +35,7 @@ _NOWHERE: Mapping[str, Target] = MappingProxyType({})
 
 @dataclass(frozen=True, slots=True)
 class SharedState:
-    """What a view sees beside its pool: live, the same for all views of one state."""
+    """The live parts of the state, other than the pool, that all views share."""
 
     occupancy: Occupancy
     candidates: Mapping[str, Candidate]
@@ -46,30 +46,33 @@ class SharedState:
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """Where targets are: rows of this pool, ascending, and whether any is in view at all."""
+    """The result of a search for affinity targets."""
 
     rows: Rows
+    """The rows of this pool that have a target, in ascending order."""
     anywhere: bool
+    """Whether any known candidate has a target, in any pool of this kind and namespace."""
 
 
 @dataclass(frozen=True, slots=True)
 class Overlay:
-    """What a trial adds to a view: the use of every row with it, its targets, and where in it the item itself is.
-
-    `targets`: those of the item's kind and namespace; `everywhere`: all.
-    """
+    """What a trial adds to a view."""
 
     used: Int64s
+    """The use of each row, including the trial's placements."""
     targets: Targets | None
+    """The trial's targets with the item's kind and namespace."""
     besides: Mapping[str, Target]
+    """The item's own placement in the trial, by candidate UID."""
     everywhere: Mapping[Place, Targets]
+    """All of the trial's targets."""
 
 
 class View:
-    """One pool for one item. `used` int64[R, N] as in `Columns`, the item's own use left out.
+    """One pool, as seen by one item.
 
-    `nominated` int64[R, N]: what is kept from the item for others that are to come, None if nothing is. It takes no
-    part in scores.
+    `used` is int64[R, N] as in `Columns`, without the item's own use.
+    `nominated` is the int64[R, N] capacity held for other, nominated items, or None if there is none. Scores ignore it.
     """
 
     __slots__ = (
@@ -88,7 +91,7 @@ class View:
     def __init__(
         self, around: SharedState, pool: Pool, item: Item, generation: int, besides: AbstractSet[str] = frozenset()
     ) -> None:
-        """`besides`: UIDs of items that have room of their own in a trial."""
+        """`besides` has the UIDs of items that a trial has already placed, whose nominations are ignored."""
         self.pool = pool
         self.columns = columns = pool.columns()
         self.generation = generation
@@ -109,7 +112,7 @@ class View:
 
     @property
     def shared(self) -> bool:
-        """Nothing had to be left out or kept: the item is nowhere in this pool, and `used` is everybody's."""
+        """Whether `used` is the pool's own array and no nomination applies, so that results can be shared by items."""
         return self.used is self.columns.used and self.nominated is None
 
     def free(self) -> Int64s:
@@ -118,7 +121,7 @@ class View:
         return free if self.nominated is None else free - self.nominated
 
     def targets(self, selector: Selector) -> Found:
-        """Find the items of the namespace, assigned or reserved, that `selector` selects."""
+        """Find the assigned or reserved items in the item's namespace that match `selector`."""
         found = self._targets.matching(selector, self._besides)
         overlay = self._overlay
         if overlay is not None and overlay.targets is not None:
@@ -126,7 +129,7 @@ class View:
         return self._found(found)
 
     def bearing(self, bears: Callable[[Any], bool]) -> Found:
-        """Find the items of the namespace that have a term for which `bears` holds."""
+        """Find the items in the item's namespace that have a term that satisfies `bears`."""
         found = self._targets.bearing(bears, self._besides)
         overlay = self._overlay
         if overlay is not None and overlay.targets is not None:
@@ -134,14 +137,14 @@ class View:
         return self._found(found)
 
     def counts(self, selector: Selector, namespace: str, *, leaving: bool = True) -> Int64s:
-        """Count, per row, the items of a namespace that `selector` matches, assigned or reserved.
+        """Count, for each row, the assigned or reserved items of a namespace that match `selector`.
 
-        `leaving`: those that are being deleted count as well.
+        With `leaving`, terminating items count too.
         """
         return self._count(Selected(selector, leaving), namespace)
 
     def namespaces(self) -> list[str]:
-        """Return the namespaces that have any item of the kind somewhere."""
+        """Return the namespaces that have an assigned or reserved item of this kind."""
         kind = self.pool.key.kind
         found = [namespace for of, namespace in self._around.occupancy.targets if of == kind]
         if self._overlay is None:
@@ -149,9 +152,10 @@ class View:
         return sorted({*found, *(namespace for of, namespace in self._overlay.everywhere if of == kind)})
 
     def terms(self, bears: Callable[[Any], bool], asker: Hashable) -> list[tuple[Any, Int64s]]:
-        """Return each term of any namespace's items for which `bears` holds, and how often it is on each row.
+        """Return each term, from any namespace, that satisfies `bears`, with its count on each row.
 
-        `asker`: all that `bears` looks at besides the term. What it said is kept until a term is new or gone.
+        `asker` is the cache key, and must include every input of `bears` other than the term. The matches are cached
+        until a term appears or disappears.
         """
         kind = self.pool.key.kind
         wanted = self._matched(bears, (kind, asker))
@@ -162,18 +166,18 @@ class View:
 
     @property
     def bears_anywhere(self) -> bool:
-        """Whether any item of the kind, in any namespace, bears on anybody."""
+        """Whether any placed item of this kind, in any namespace, has affinity terms."""
         kind, overlay = self.pool.key.kind, self._overlay
         if self._around.occupancy.bearing.get(kind):
             return True
         return overlay is not None and any(own.bears for place, own in overlay.everywhere.items() if place[0] == kind)
 
     def domains(self, key: str) -> Domains:
-        """Return which value of a label each row has."""
+        """Return the domains of a label key, by each candidate's own labels."""
         return self.facet(("label", key), lambda candidates: domains_of(candidates, key))
 
     def topology(self, key: str) -> Domains:
-        """Return which topology domain of a label key each row is in: by its Node's label, else by its own."""
+        """Return the topology domains of a label key, by the label of each candidate's Node, else by its own."""
         return self.facet(
             ("topology", key), lambda candidates: domains_by([self._domain(one, key) for one in candidates])
         )
@@ -182,40 +186,40 @@ class View:
         return topology_value(candidate, key, self._around.related)
 
     def facet(self, name: Hashable, compute: Callable[[Sequence[Candidate]], T]) -> T:
-        """Return what is computed from the candidates' labels and status by row; kept while none of them changes."""
+        """Return `compute(candidates)`, cached under `name` until a candidate's labels or status change."""
         facets = self.pool.facets
         found: T | None = facets.get(name)
         if found is None:
             if len(facets) >= _MAX_FACETS:
-                # Keys of labels come from users.
+                # Bound the cache, because users choose the label keys.
                 facets.clear()
             found = facets[name] = compute(self.pool.candidates())
         return found
 
     @property
     def bears(self) -> bool:
-        """Whether any item of the namespace bears on anybody."""
+        """Whether any placed item in the item's namespace has affinity terms."""
         overlay = self._overlay
         added = overlay is not None and overlay.targets is not None and overlay.targets.bears
         return self._targets.bears or added
 
     def with_overlay(self, overlay: Overlay) -> "View":
-        """Return this view as a trial sees it. `shared` is false of it: nothing may be kept of what it says."""
+        """Apply a trial's overlay to this view and return it. `shared` becomes false, so results must not be cached."""
         self._overlay = overlay
         self.used = overlay.used.view() if overlay.used is self.columns.used else overlay.used
         return self
 
     def detached(self) -> "View":
-        """Return this view on a snapshot of its pool, with a `used` that the caller may write.
+        """Move this view to a snapshot of its pool and return it. The caller may then write to `used`.
 
-        Plugins that look at one row at a time may be asked about it after an await.
+        Plugins that evaluate each row independently may use this view after an await.
         """
         self.pool = self.pool.snapshot()
         self.columns, self.used = self.pool.columns(), self.used.copy()
         return self
 
     def related(self, kind: str, namespace: str, name: str) -> Any:
-        """Return what is known of a related object, as its kind made it; None: there is none of that name."""
+        """Return the translated value of a related object, or None if there is no such object."""
         found = self._around.related.get((self.pool.key.kind, kind, namespace, name))
         return None if found is None else found.value
 
@@ -224,7 +228,7 @@ class View:
         return (self.pool.key.kind, FORBIDDEN, "", kind) in self._around.related
 
     def candidate_named(self, name: str) -> Candidate | None:
-        """Return the candidate of that name near to the pool: in its namespace, whatever the pool."""
+        """Return the candidate with that name in any pool of this kind and namespace, or None."""
         kind, namespace, _ = self.pool.key
         uid = self._around.candidate_uids.get((kind, namespace, name))
         return None if uid is None else self._around.candidates[uid]
@@ -241,7 +245,7 @@ class View:
         return known[1]
 
     def _added(self, bears: Callable[[Any], bool], known: set[tuple[str, Any]]) -> Iterator[tuple[str, Any]]:
-        """Yield the terms that a trial alone has."""
+        """Yield the (namespace, term) pairs that satisfy `bears` and exist only in the trial."""
         overlay, kind = self._overlay, self.pool.key.kind
         if overlay is not None:
             for (of, namespace), targets in overlay.everywhere.items():
@@ -250,7 +254,7 @@ class View:
                         yield namespace, term
 
     def _layers(self, place: Place) -> Iterator[tuple[Targets, Mapping[str, Target]]]:
-        """Yield the targets of a place, and where in them the item itself is: of the state, then of a trial."""
+        """Yield (targets, the item's own entries in them) for a namespace: first the state's, then the trial's."""
         is_own = place == self._place
         known = self._around.occupancy.targets.get(place)
         if known is not None:
@@ -271,7 +275,7 @@ class View:
         return counts
 
     def _found(self, uids: set[str]) -> Found:
-        # A target whose candidate is not in view can neither be joined nor does it forbid seeding.
+        # Ignore targets on unknown candidates: the item cannot join them, and they must not stop it from going first.
         here = [uid for uid in uids if self._is_near(uid)]
         row_of = self.columns.row_of_uid
         rows = np.array(sorted(row_of[uid] for uid in here if uid in row_of), np.intp)

@@ -229,11 +229,11 @@ def _bind(**target: Any) -> pb.BindRequest:
             _reserve(profile=LONG), "profile", "must have at most 253 characters, not 254", id="reserve-profile"
         ),
         pytest.param(pb.ReleaseRequest(), "reservation_id", "must not be empty", id="release-nothing"),
-        pytest.param(pb.BindRequest(), "reservation_id", "must be given, or a target in its place", id="bind-nothing"),
+        pytest.param(pb.BindRequest(), "reservation_id", "is required unless target is set", id="bind-nothing"),
         pytest.param(
             pb.BindRequest(reservation_id=""),
             "reservation_id",
-            "must be given, or a target in its place",
+            "is required unless target is set",
             id="bind-empty-id",
         ),
         pytest.param(

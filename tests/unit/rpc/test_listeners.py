@@ -86,7 +86,7 @@ def test_only_loopback_without_authentication(address: TcpAddress) -> None:
         check_addresses([address])
     assert str(caught.value) == (
         f"cannot listen on {address}: without authentication only loopback addresses and unix sockets are allowed,"
-        " such as 127.0.0.1:50051, or TLS with callers who are known: --tls-client-ca-file or --auth kubernetes"
+        " such as 127.0.0.1:50051; for other addresses, use TLS with --tls-client-ca-file or --auth kubernetes"
     )
 
 
@@ -115,7 +115,7 @@ def test_a_file_that_is_no_socket_stays(tmp_path: Path) -> None:
     """Somebody's file is never removed."""
     path = tmp_path / "notes.txt"
     path.write_text("keep")
-    with pytest.raises(ListenError, match="a file that is no socket is there"):
+    with pytest.raises(ListenError, match="the path exists and is not a socket"):
         check_addresses([UnixAddress(path)])
     assert path.read_text() == "keep"
 

@@ -161,10 +161,10 @@ async def test_what_can_not_be_used_changes_nothing(files: Files, harm: Callable
         harm(files)
         for _ in range(3):
             await reserve(target, files.caller("a"))
-        assert [line for line, _ in files.log.lines] == ["the certificate in force stays"]
+        assert [line for line, _ in files.log.lines] == ["cannot reload the certificate; keeping the old one"]
         files.write()
         await reserve(target, files.caller("a"))
-        assert files.log.lines[-1][0] == "a new certificate is in force"
+        assert files.log.lines[-1][0] == "loaded a new certificate"
 
 
 @pytest.mark.parametrize(

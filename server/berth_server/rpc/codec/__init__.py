@@ -1,1 +1,1 @@
-"""Messages to plain questions (`decode`), plain answers to messages (`encode`): their only readers and builders."""
+"""Converts protobuf requests to `api` requests (`decode`), and `api` results to protobuf responses (`encode`)."""

@@ -1,7 +1,7 @@
-"""Requests of PlacementService to questions. Every wrong field of a request is found before any of them is reported.
+"""Decodes the requests of PlacementService, and reports all invalid fields of a request together.
 
-This module must not look at the cluster: whether a name exists is the service's to say. Every function raises
-PlacementError INVALID_FIELD with all violations; those of calls that change something also UID_REQUIRED and
+This module does not read the cluster: the service checks whether a named object exists. Every function raises
+PlacementError INVALID_FIELD with all violations. Those for mutating calls also raise UID_REQUIRED and
 INLINE_NOT_ALLOWED.
 """
 
@@ -41,7 +41,7 @@ def filter_question(request: pb.FilterRequest, *, deadline: float | None) -> Fil
 
 
 def score_question(request: pb.ScoreRequest, *, deadline: float | None) -> ScoreRequest:
-    """Decode a Score. A candidate named twice is looked at once."""
+    """Decode a Score. Duplicate candidate names are dropped."""
     check = Violations()
     question = ScoreRequest(
         item=parts.item_ref(request.item, "item", check),
@@ -53,7 +53,7 @@ def score_question(request: pb.ScoreRequest, *, deadline: float | None) -> Score
 
 
 def plan_question(request: pb.PlanRequest, *, identity: str, deadline: float | None) -> PlanRequest:
-    """Decode a Plan of the caller `identity`. A dry run needs no uid, and its item need not exist."""
+    """Decode a Plan from the caller `identity`. A dry run needs no UID, and its item need not exist."""
     check = Violations()
     question = PlanRequest(
         item=parts.item_ref(request.item, "item", check, uid_required=not request.dry_run),
@@ -72,7 +72,7 @@ def plan_question(request: pb.PlanRequest, *, identity: str, deadline: float | N
 def plan_batch(
     request: pb.PlanBatchRequest, *, identity: str, deadline: float | None
 ) -> Sequence[PlanRequest | Failure]:
-    """Decode many Plans. A wrong one becomes a Failure in its place and does not end the others."""
+    """Decode a PlanBatch. An invalid plan becomes a `Failure` at its position and does not affect the others."""
     if len(request.plans) > MAX_BATCH:
         check = Violations()
         check.add("plans", f"must have at most {MAX_BATCH} entries, not {len(request.plans)}")
@@ -119,6 +119,6 @@ def bind_question(request: pb.BindRequest, *, identity: str, deadline: float | N
         check.passed(None)
         return BindRequest((existing(item), candidate), owner, attempt_id, deadline)
     if not request.reservation_id:
-        check.add("reservation_id", "must be given, or a target in its place")
+        check.add("reservation_id", "is required unless target is set")
     reservation_id = fields.bounded(request.reservation_id, "reservation_id", check)
     return check.passed(BindRequest(reservation_id, owner, attempt_id, deadline))

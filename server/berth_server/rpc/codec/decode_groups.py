@@ -1,4 +1,4 @@
-"""Requests of GroupService to questions. Raises PlacementError INVALID_FIELD or UID_REQUIRED with all violations."""
+"""Decodes the requests of GroupService. Raises PlacementError INVALID_FIELD or UID_REQUIRED with all violations."""
 
 from berth.v1 import group_service_pb2 as pb
 from berth_server.api.requests import (

@@ -1,4 +1,4 @@
-"""Requests of InspectionService to what is asked. Raises PlacementError INVALID_FIELD with all violations."""
+"""Decodes the requests of InspectionService. Raises PlacementError INVALID_FIELD with all violations."""
 
 from typing import Final, NamedTuple
 
@@ -14,7 +14,7 @@ DEFAULT_ROWS: Final = 100
 
 
 class ItemsPage(NamedTuple):
-    """What `Inspection.list_items` is asked for."""
+    """The arguments of `Inspection.list_items`."""
 
     kind: str
     namespace: str
@@ -26,7 +26,7 @@ class ItemsPage(NamedTuple):
 
 
 class GroupsPage(NamedTuple):
-    """What `Inspection.list_groups` is asked for."""
+    """The arguments of `Inspection.list_groups`."""
 
     namespace: str
     names: tuple[str, ...]
@@ -36,7 +36,7 @@ class GroupsPage(NamedTuple):
 
 
 class CandidatesPage(NamedTuple):
-    """What `Inspection.list_candidates` is asked for."""
+    """The arguments of `Inspection.list_candidates`."""
 
     kind: str
     namespace: str
@@ -48,7 +48,7 @@ class CandidatesPage(NamedTuple):
 
 
 class NamespacePage(NamedTuple):
-    """What `Inspection.list_reservations` and `Inspection.list_pending` are asked for."""
+    """The arguments of `Inspection.list_reservations` and `Inspection.list_pending`."""
 
     namespace: str
     page_size: int

@@ -1,7 +1,7 @@
-"""Answers of the placement service to responses.
+"""Encodes the results of the placement service as protobuf responses.
 
-Rows are filled in place: a message handed to a constructor is copied, which doubles the cost of a ranking. A message
-that a response always has is marked present, also when all its fields are zero.
+Submessages are filled in place, because a constructor copies its arguments, which doubles the cost of a ranking. A
+submessage that a response always has is marked as present even if all its fields are zero.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -42,12 +42,12 @@ _WHY: Final = {
 
 
 def int32(value: int) -> int:
-    """Return the value, or the bound of its type that it is beyond: somebody else's number must not cost an answer."""
+    """Clamp a value to the int32 range, so that a huge number in a user's object cannot fail a response."""
     return max(_MIN_INT32, min(value, _MAX_INT32))
 
 
 def filter_response(answer: results.FilterResult) -> placement_pb.FilterResponse:
-    """Encode one page of verdicts."""
+    """Encode one page of filter results."""
     response = placement_pb.FilterResponse(next_page_token=answer.next_page_token)
     _put_head(response, answer)
     for row in answer.rows:
@@ -88,7 +88,7 @@ def plan_batch_response(batch: Iterable[results.PlanResult | results.Failure]) -
 
 
 def reserve_response(answer: results.ReserveResult) -> placement_pb.ReserveResponse:
-    """Encode the room taken."""
+    """Encode a new reservation."""
     response = placement_pb.ReserveResponse()
     put_snapshot(response.snapshot, answer.snapshot)
     put_reservation(response.reservation, answer.reservation)
@@ -103,7 +103,7 @@ def bind_response(answer: results.BindResult) -> placement_pb.BindResponse:
 
 
 def put_plan(response: placement_pb.PlanResponse, answer: results.PlanResult) -> None:
-    """Fill a decision."""
+    """Fill a PlanResponse."""
     _put_head(response, answer)
     if answer.best:
         _add_scored(response.best.add, answer.best)
@@ -111,7 +111,7 @@ def put_plan(response: placement_pb.PlanResponse, answer: results.PlanResult) ->
 
 
 def put_failure(into: placement_pb.Failure, failure: results.Failure) -> None:
-    """Fill what a call of its own would have failed with."""
+    """Fill the failure of one batch entry with the error that it would get as a separate call."""
     into.code = TABLE[failure.reason].code.value[0]
     into.reason = failure.reason.value
     into.message = failure.message
@@ -158,7 +158,7 @@ def _put_head(
 
 
 def put_snapshot(into: pb.Snapshot, snapshot: results.SnapshotInfo) -> None:
-    """Fill what an answer was computed on."""
+    """Fill the description of the snapshot that a result was computed on."""
     into.instance = snapshot.instance
     into.generation = snapshot.generation
     into.pool_epoch = snapshot.pool_epoch
@@ -170,7 +170,7 @@ def put_snapshot(into: pb.Snapshot, snapshot: results.SnapshotInfo) -> None:
 
 
 def put_diagnosis(into: pb.Diagnosis, diagnosis: results.Diagnosis) -> None:
-    """Fill the verdict on a set of candidates."""
+    """Fill a diagnosis: how many candidates are feasible, and why the others were rejected."""
     into.SetInParent()
     into.considered = diagnosis.considered
     into.feasible = diagnosis.feasible
@@ -200,7 +200,7 @@ def _add_scored(add: Callable[..., pb.ScoredCandidate], rows: Iterable[results.S
 
 
 def add_scores(add: Callable[..., Any], scores: Sequence[results.PluginScore]) -> None:
-    """Fill what each plugin says of one candidate."""
+    """Add each plugin's score for one candidate."""
     for score in scores:
         add(
             plugin=score.plugin,

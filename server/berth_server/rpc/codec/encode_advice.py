@@ -1,4 +1,4 @@
-"""Answers about why to responses of InspectionService. Rows are filled in place, as in `encode`."""
+"""Encodes the result of Explain. Submessages are filled in place, as in `encode`."""
 
 from berth.v1 import inspection_service_pb2 as pb
 from berth_server.api.explanation import ExplainResult, Matrix
@@ -8,7 +8,7 @@ from berth_server.rpc.codec.times import put_instant
 
 
 def explain_response(answer: ExplainResult) -> pb.ExplainResponse:
-    """Encode why an item is where it is."""
+    """Encode the explanation of an item's scheduling state."""
     response = pb.ExplainResponse(
         reason=answer.reason, message=answer.message, phase=answer.phase, would_fit_if=answer.would_fit_if
     )

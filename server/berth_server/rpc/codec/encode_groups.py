@@ -1,4 +1,4 @@
-"""Answers about groups to responses. Rows are filled in place, as in `encode`."""
+"""Encodes the results of group calls. Submessages are filled in place, as in `encode`."""
 
 from typing import Final
 
@@ -40,7 +40,7 @@ _OUTCOME: Final = {
 
 
 def plan_group_response(answer: PlanGroupResult) -> pb.PlanGroupResponse:
-    """Encode the decision on a tree."""
+    """Encode the plan for a tree of groups."""
     response = pb.PlanGroupResponse(outcome=_OUTCOME[answer.outcome], reason=answer.reason, message=answer.message)
     put_snapshot(response.snapshot, answer.snapshot)
     if answer.root is not None:
@@ -49,7 +49,7 @@ def plan_group_response(answer: PlanGroupResult) -> pb.PlanGroupResponse:
 
 
 def reserve_group_response(answer: ReserveGroupResult) -> pb.ReserveGroupResponse:
-    """Encode the decision and the room taken."""
+    """Encode the plan and its reservations."""
     response = pb.ReserveGroupResponse(plan=plan_group_response(answer.plan), held=answer.held, renewed=answer.renewed)
     for each in answer.reservations:
         put_reservation(response.reservations.add(), each)
@@ -57,7 +57,7 @@ def reserve_group_response(answer: ReserveGroupResult) -> pb.ReserveGroupRespons
 
 
 def bind_group_response(answer: BindGroupResult) -> pb.BindGroupResponse:
-    """Encode what the write of each member came to."""
+    """Encode the bind result of each member."""
     response = pb.BindGroupResponse()
     for each in answer.members:
         into = response.members.add(kind=each.item.kind)
@@ -71,7 +71,7 @@ def bind_group_response(answer: BindGroupResult) -> pb.BindGroupResponse:
 
 
 def groups_response(page: Page[GroupSummary]) -> inspection_pb.ListGroupsResponse:
-    """Encode a page of groups. A key carries the version seen, ready to be asked for again."""
+    """Encode a page of groups. Each key has the observed resourceVersion, for use in a follow-up request."""
     response = inspection_pb.ListGroupsResponse(next_page_token=page.next_page_token)
     for row in page.rows:
         group = row.group

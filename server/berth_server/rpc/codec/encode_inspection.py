@@ -1,4 +1,4 @@
-"""Answers of the inspection to responses."""
+"""Encodes the results of InspectionService's list calls and of GetServerInfo."""
 
 from typing import Final
 
@@ -19,7 +19,7 @@ _PENDING_STATE: Final = {
 
 
 def runs_response(page: results.Page[results.ItemSummary]) -> inspection_pb.ListRunsResponse:
-    """Encode a page of Runs. A key carries the version seen, ready to be asked for again."""
+    """Encode a page of Runs. Each key has the observed resourceVersion, for use in a follow-up request."""
     response = inspection_pb.ListRunsResponse(next_page_token=page.next_page_token)
     for run in page.rows:
         into = response.runs.add(
@@ -39,7 +39,7 @@ def runs_response(page: results.Page[results.ItemSummary]) -> inspection_pb.List
 
 
 def pods_response(page: results.Page[results.ItemSummary]) -> inspection_pb.ListPodsResponse:
-    """Encode a page of Pods. A key carries the version seen, ready to be asked for again."""
+    """Encode a page of Pods. Each key has the observed resourceVersion, for use in a follow-up request."""
     response = inspection_pb.ListPodsResponse(next_page_token=page.next_page_token)
     for pod in page.rows:
         into = response.pods.add(
@@ -110,7 +110,7 @@ def put_pending(into: inspection_pb.PendingItem, row: results.PendingItem) -> No
 
 
 def server_info_response(info: results.ServerInfo) -> inspection_pb.GetServerInfoResponse:
-    """Encode who answers and what it knows."""
+    """Encode the server's identity, the state of its watches, and its profiles."""
     response = inspection_pb.GetServerInfoResponse(
         version=info.version,
         instance=info.instance,

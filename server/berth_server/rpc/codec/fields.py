@@ -1,7 +1,7 @@
-"""Single fields of requests: sizes, names, versions, times. Each returns a usable value and records what is wrong.
+"""Validates single request fields: sizes, names, versions and durations.
 
-A value that was recorded as wrong never leaves the decoder, because `Violations.passed` raises. Times are converted in
-integer nanoseconds, so that no bound is off by a rounding.
+Each function records violations in `check` and returns a value of the right type. An invalid value never leaves the
+decoder, because `Violations.passed` raises. Durations are compared in integer nanoseconds, so bounds are exact.
 """
 
 from typing import Final
@@ -13,35 +13,35 @@ from berth_server.rpc.codec.violations import Violations
 MAX_ROWS: Final = 1000
 MAX_NAME: Final = 253  # the longest name of a Kubernetes object (DNS subdomain, RFC 1123)
 MAX_NAMESPACE: Final = 63  # a namespace is a DNS label
-MAX_TOKEN: Final = 2048  # far above what the server hands out
+MAX_TOKEN: Final = 2048  # far longer than any token that the server returns
 _MAX_VERSION_DIGITS: Final = 39  # KEP-5504: a resourceVersion is a decimal integer of at most 128 bits
 _NANO: Final = 10**9
 _MAX_DURATION_SECONDS: Final = 315_576_000_000  # google.protobuf.Duration
 
 
 def row_count(value: int, field: str, check: Violations, *, default: int) -> int:
-    """How many rows are asked for, 1 to 1000; 0 means `default`."""
+    """Validate a row count of 1 to 1000. Return `default` for 0."""
     if not 0 <= value <= MAX_ROWS:
         check.add(field, f"must be 0 to {MAX_ROWS}, not {value}")
     return value or default
 
 
 def bounded(value: str, field: str, check: Violations, *, most: int = MAX_NAME) -> str:
-    """Text of at most `most` characters; it may be empty."""
+    """Validate a string of at most `most` characters. It may be empty."""
     if len(value) > most:
         check.add(field, f"must have at most {most} characters, not {len(value)}")
     return value
 
 
 def required(value: str, field: str, check: Violations) -> str:
-    """Return a name: 1 to 253 characters. Whether an object bears it is not asked here."""
+    """Validate a name of 1 to 253 characters. This does not check that the object exists."""
     if not value:
         check.add(field, "must not be empty")
     return bounded(value, field, check)
 
 
 def resource_version(value: str, field: str, check: Violations) -> int:
-    """Return a resourceVersion as an integer; empty is 0, any version."""
+    """Parse a resourceVersion as an integer. An empty one becomes 0, which means any version."""
     if not value:
         return 0
     if len(value) > _MAX_VERSION_DIGITS or not (value.isascii() and value.isdecimal()):
@@ -51,7 +51,7 @@ def resource_version(value: str, field: str, check: Violations) -> int:
 
 
 def seconds(value: Duration, field: str, check: Violations, *, most: int = _MAX_DURATION_SECONDS) -> float:
-    """Seconds of a duration, 0 to `most`, correctly rounded to a float."""
+    """Validate a duration of 0 to `most` seconds, and return its seconds as a correctly rounded float."""
     total = value.seconds * _NANO + value.nanos
     if abs(value.nanos) >= _NANO or value.seconds * value.nanos < 0:
         check.add(field, "is not a valid duration: seconds and nanos differ in sign, or nanos are a second or more")

@@ -1,4 +1,4 @@
-"""The messages of WatchDecisions, in both directions."""
+"""Decodes the request and encodes the responses of WatchDecisions."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -12,7 +12,7 @@ from berth_server.rpc.codec.times import put_instant
 from berth_server.rpc.codec.violations import Violations
 
 BATCH: Final = 128
-"""Decisions in one message: about two milliseconds of encoding."""
+"""The most decisions in one message. Encoding them takes about two milliseconds."""
 
 
 def decisions_question(request: pb.WatchDecisionsRequest) -> DecisionsRequest:

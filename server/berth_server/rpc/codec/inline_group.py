@@ -1,7 +1,7 @@
-"""A group given as manifests: the groups and members that applying them would create.
+"""Decodes a group that is given as manifests into the groups and members that applying them would create.
 
-Templates are expanded as their controllers would expand them. This module must not look at the cluster: whether the
-objects form one tree is decided where the groups that already exist are known.
+Templates are expanded as their controllers would expand them. This module does not read the cluster. Whether the
+objects form one tree is checked later, together with the existing groups.
 """
 
 from dataclasses import replace
@@ -25,7 +25,7 @@ _JOBS: Final = ("Job", "CronJob")
 
 
 def inline_group(inline: pb.InlineGroup, field: str, check: Violations) -> InlineGroup:
-    """Decode the objects of one tree, and record what is wrong with them in `check`."""
+    """Decode the objects of one tree, and record violations in `check`."""
     field = f"{field}.objects"
     if len(inline.objects) > MAX_OBJECTS:
         check.add(field, f"must have at most {MAX_OBJECTS} entries, not {len(inline.objects)}; use count for copies")
@@ -45,7 +45,7 @@ def checked_tree(found: list[InlineObject], field: str, check: Violations) -> In
             check.add(f"{each.field}.metadata.namespace", f"must be {namespace}: a tree of groups has one namespace")
     members = sum(1 if each.copies is None else each.copies for each in found if each.what.kind not in _GROUPS)
     if members > MAX_MEMBERS:
-        check.add(field, f"must come to at most {MAX_MEMBERS} members, not {members}")
+        check.add(field, f"must expand to at most {MAX_MEMBERS} members, not {members}")
     return InlineGroup(namespace, tuple(found))
 
 

@@ -1,7 +1,8 @@
-"""A hypothetical item in a request: google.protobuf.Struct to the JSON bytes that kubectl would have sent.
+"""Converts an inline manifest from google.protobuf.Struct to the JSON bytes that kubectl would have sent.
 
-A Struct has doubles only: whole ones become integers again, and from 2^53 up they have lost digits, which is an error.
-This module checks what makes the manifest an item with a name; what its spec means is judged where items are judged.
+A Struct stores all numbers as doubles. Whole numbers become integers again, and those of 2^53 or more are rejected
+because they may have lost digits. This module validates the kind and the metadata. The item's kind validates the spec
+later.
 """
 
 import math
@@ -19,9 +20,9 @@ from berth_server.rpc.codec.template import TEMPLATES, pod_of, with_defaults
 from berth_server.rpc.codec.violations import Violations
 
 RUN: Final = "Run"
-"""The kind of items that messages call a run."""
+"""The kind of the item in a message's `run` field."""
 POD: Final = "Pod"
-"""The kind of items that messages call a pod."""
+"""The kind of the item in a message's `pod` field."""
 DEFAULT_NAME: Final = "hypothetical"
 DEFAULT_NAMESPACE: Final = "default"
 _API_VERSION: Final = {RUN: "kruntimes.io/v1alpha1", POD: "v1", **{kind: at[0] for kind, at in TEMPLATES.items()}}
@@ -31,9 +32,9 @@ _PLAIN_KEY: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 
 
 def hypothetical(manifest: Struct, field: str, check: Violations) -> HypotheticalItem:
-    """Return the item of the manifest, for an object with a template of Pods one of these.
+    """Return the item that a manifest describes. For a controller with a Pod template, return one of its Pods.
 
-    An absent name becomes `hypothetical`, an absent namespace `default`.
+    The name defaults to `hypothetical`, and the namespace to `default`.
     """
     return as_item(as_json(manifest, field, check), field, check)
 
@@ -46,7 +47,7 @@ def as_json(manifest: Struct, field: str, check: Violations) -> dict[str, Any]:
 
 
 def as_item(whole: dict[str, Any], field: str, check: Violations) -> HypotheticalItem:
-    """Return the item that the result of `as_json` stands for."""
+    """Convert the result of `as_json` to an item."""
     kind = _checked_kind(whole, field, check)
     if kind in TEMPLATES:
         whole, kind = pod_of(whole, field, check), POD

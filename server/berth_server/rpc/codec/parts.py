@@ -1,6 +1,6 @@
-"""Parts that several requests share: items, candidates, read options, holds, owners, names.
+"""Decodes the parts that several requests share: items, candidates, read options, holds, owners and names.
 
-Each returns a usable value and records what is wrong; nothing here raises.
+Each function records violations in `check` instead of raising, and returns a value of the right type.
 """
 
 from collections.abc import Sequence
@@ -22,11 +22,11 @@ _CONSISTENCY: Final = {
     pb.CONSISTENCY_LEADER: Consistency.LEADER,
     pb.CONSISTENCY_ANY: Consistency.ANY,
 }
-_WRONG_ITEM: Final = ExistingItem("", "", "")  # stands in for an item that was recorded as wrong
+_WRONG_ITEM: Final = ExistingItem("", "", "")  # placeholder for an invalid item
 
 
 def item_ref(item: pb.Item, field: str, check: Violations, *, uid_required: bool = False) -> ItemRef:
-    """What is to be placed. With `uid_required` one that exists must say which incarnation is meant."""
+    """Decode the item to place. With `uid_required`, a reference to an existing item must have a UID."""
     match item.WhichOneof("item"):
         case "run":
             return _existing(RUN, item.run, f"{field}.run", check, uid_required=uid_required)
@@ -53,13 +53,13 @@ def _existing(kind: str, key: pb.ObjectKey, field: str, check: Violations, *, ui
 
 
 def group_ref(kind: str, key: pb.ObjectKey, field: str, check: Violations, *, uid_required: bool = False) -> GroupRef:
-    """Return a group of the cluster."""
+    """Decode a reference to an existing group."""
     found = _existing(kind, key, field, check, uid_required=uid_required)
     return GroupRef(kind, found.namespace, found.name, found.uid, found.min_version)
 
 
 def candidate_ref(candidate: pb.CandidateRef, field: str, check: Violations) -> CandidateRef:
-    """The candidate of a call that changes something: name and uid are both required."""
+    """Decode the candidate of a mutating call. Both its name and its UID are required."""
     ref = CandidateRef(
         name=fields.required(candidate.name, f"{field}.name", check),
         uid=fields.bounded(candidate.uid, f"{field}.uid", check),
@@ -70,7 +70,7 @@ def candidate_ref(candidate: pb.CandidateRef, field: str, check: Violations) -> 
 
 
 def read_options(read: pb.ReadOptions, deadline: float | None, check: Violations) -> ReadOptions:
-    """How a read is answered; `deadline` on the monotonic clock."""
+    """Decode the read options. `deadline` is in monotonic seconds."""
     consistency = _CONSISTENCY.get(read.consistency)
     if consistency is None:
         check.add("read.consistency", f"has the unknown value {read.consistency}")
@@ -86,30 +86,30 @@ def read_options(read: pb.ReadOptions, deadline: float | None, check: Violations
 
 
 def hold_seconds(hold: Duration, check: Violations) -> float:
-    """Seconds that a reservation is held: unset and 0 are 30, at most 120."""
+    """Decode how long a reservation is held: at most 120 seconds, and 30 if unset or 0."""
     return fields.seconds(hold, "hold", check, most=MAX_HOLD) or DEFAULT_HOLD
 
 
 def owner_of(identity: str, token: str, check: Violations) -> str:
-    """Who calls, told apart further by a token of the caller's choice."""
+    """Return the owner of a reservation: the caller's identity, plus the optional token that the caller chose."""
     token = fields.bounded(token, "owner_token", check)
-    # A name with a slash must not pass for a shorter one with a token.
+    # Escape slashes, so that the identity `a/b` differs from the identity `a` with the token `b`.
     identity = identity.replace("%", "%25").replace("/", "%2F") if "/" in identity else identity
     return f"{identity}/{token}" if token else identity
 
 
 def namespace_of(namespace: str, field: str, check: Violations) -> str:
-    """A namespace; it may be empty."""
+    """Validate a namespace, which may be empty."""
     return fields.bounded(namespace, field, check, most=fields.MAX_NAMESPACE)
 
 
 def page_token(token: str, check: Violations) -> str:
-    """What the server gave with the last page; empty for the first."""
+    """Validate the token that the server returned with the previous page. It is empty for the first page."""
     return fields.bounded(token, "page_token", check, most=fields.MAX_TOKEN)
 
 
 def names(values: Sequence[str], field: str, check: Violations) -> tuple[str, ...]:
-    """At most 1000 names, in order, each once."""
+    """Validate at most 1000 names, and return them in order without duplicates."""
     if len(values) > fields.MAX_ROWS:
         check.add(field, f"must have at most {fields.MAX_ROWS} entries, not {len(values)}")
         return ()

@@ -1,4 +1,4 @@
-"""Messages of QueueService, both ways. See `decode` and `encode` for the rules."""
+"""Decodes the requests and encodes the responses of QueueService, by the rules of `decode` and `encode`."""
 
 from collections.abc import Iterable
 from typing import Final, NamedTuple
@@ -23,7 +23,7 @@ DEFAULT_INTERVAL: Final = 1.0
 
 
 class PopArguments(NamedTuple):
-    """What a Pop asks for; times in seconds."""
+    """The arguments of a Pop. Times are in seconds."""
 
     max_items: int
     wait: float
@@ -50,13 +50,13 @@ def attempt_of(request: pb.DoneRequest) -> str:
 
 
 def stats_interval(request: pb.WatchQueueStatsRequest) -> float:
-    """Decode a WatchQueueStats: seconds between two answers."""
+    """Decode a WatchQueueStats, and return the seconds between two responses."""
     check = Violations()
     return check.passed(fields.seconds(request.interval, "interval", check, most=MAX_WAIT) or DEFAULT_INTERVAL)
 
 
 def pop_response(popped: Iterable[results.PoppedItem], clock: Clock) -> pb.PopResponse:
-    """Encode what was taken; `clock`: that of the leases."""
+    """Encode the popped items. `clock` converts the ends of their leases to wall time."""
     response = pb.PopResponse()
     for each in popped:
         into = response.items.add(
@@ -69,7 +69,7 @@ def pop_response(popped: Iterable[results.PoppedItem], clock: Clock) -> pb.PopRe
 
 
 def stats_response(stats: results.QueueStats) -> pb.WatchQueueStatsResponse:
-    """Encode the queue at one moment."""
+    """Encode the queue's current statistics."""
     return pb.WatchQueueStatsResponse(items=stats.items, popped=stats.popped, done=stats.done, brake=stats.brake)
 
 

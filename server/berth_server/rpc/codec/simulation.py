@@ -1,4 +1,4 @@
-"""Simulate, from its request and to its response. Raises PlacementError INVALID_FIELD with all violations."""
+"""Decodes the request and encodes the response of Simulate. Raises PlacementError INVALID_FIELD with all violations."""
 
 from collections.abc import Mapping
 from typing import Final
@@ -29,10 +29,10 @@ from berth_server.rpc.codec.template import TEMPLATES
 from berth_server.rpc.codec.violations import Violations
 
 MAX_ENTRIES: Final = 100
-"""Of steps, and of changes."""
+"""The most steps, and the most changes, in one request."""
 MAX_ADDED: Final = 5000
 MAX_RESOURCES: Final = 16
-"""Distinct names in all changes: each is a column of a whole pool."""
+"""The most distinct resource names in all changes. Each name adds a column to a whole pool."""
 _GROUPS: Final = {"pod_group": POD_GROUP, "composite_pod_group": COMPOSITE_POD_GROUP}
 
 
@@ -54,7 +54,7 @@ def simulate_question(request: pb.SimulateRequest, *, deadline: float | None) ->
 
 
 def simulate_response(answer: SimulateResult) -> pb.SimulateResponse:
-    """Encode what would happen."""
+    """Encode the result of a simulation."""
     response = pb.SimulateResponse(fits=all(each.fits for each in answer.results))
     put_snapshot(response.snapshot, answer.snapshot)
     for each in answer.results:
@@ -92,12 +92,12 @@ def _step(step: pb.SimulationStep, field: str, check: Violations) -> Step:
 
 
 def _created(manifest: Struct, field: str, check: Violations) -> tuple[HypotheticalItem | InlineGroup, int | None]:
-    """Return what creating a manifest submits, and how many copies of that."""
+    """Return the item or group that applying a manifest would create, and its replica count if it has one."""
     whole = as_json(manifest, field, check)
     whole.pop("status", None)
     kind = str(whole.get("kind"))
     if kind == "DaemonSet":
-        check.add(f"{field}.kind", "a DaemonSet needs room on each of its Nodes: ask Filter about it")
+        check.add(f"{field}.kind", "a DaemonSet can't be simulated, because it runs on every Node: use Filter")
     if kind not in (RUN, POD, *TEMPLATES):
         check.add(f"{field}.kind", f"{kind:.63} can't be placed: give a Run, a Pod, or a controller such as a Job")
         return HypotheticalItem(RUN, b""), None

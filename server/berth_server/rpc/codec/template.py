@@ -1,7 +1,7 @@
-"""The Pod that a controller makes of a template, as plain JSON values: what people submit is rarely a Pod itself.
+"""Builds the Pod that a controller would create from its template, as plain JSON values.
 
-Controllers and admission add what placement looks at: it is added here too, so that the answer is about the Pod that
-would come. This module must not judge a spec; what has a wrong type stays as it is and is judged with the rest.
+Users rarely submit bare Pods. Controllers and admission add fields that affect placement, so this module adds them too.
+It does not validate the spec: a value of the wrong type is left unchanged, and the Pod kind reports it later.
 """
 
 from typing import Any, Final
@@ -20,7 +20,7 @@ TEMPLATES: Final = {
     "ReplicationController": ("v1", ("spec", "template")),
     "PodTemplate": ("v1", ("template",)),
 }
-"""Kind -> its API version, and where its template of Pods is."""
+"""Kind -> its API version, and the path of its Pod template."""
 
 _ON_EVERY_NODE: Final = (
     ("node.kubernetes.io/not-ready", "NoExecute"),
@@ -30,12 +30,12 @@ _ON_EVERY_NODE: Final = (
     ("node.kubernetes.io/pid-pressure", "NoSchedule"),
     ("node.kubernetes.io/unschedulable", "NoSchedule"),
 )
-"""Taints that the controller of DaemonSets lets its Pods tolerate."""
+"""The taints for which the DaemonSet controller adds tolerations."""
 _ON_HOST_NETWORK: Final = ("node.kubernetes.io/network-unavailable", "NoSchedule")
 
 
 def pod_of(owner: JSON, field: str, check: Violations) -> JSON:
-    """Return the Pod that the owner would make. Its name and namespace are the owner's."""
+    """Return the Pod that `owner` would create, with the owner's name and namespace."""
     kind, path = owner["kind"], field
     found: Any = owner
     for step in TEMPLATES[kind][1]:
@@ -61,9 +61,9 @@ def pod_of(owner: JSON, field: str, check: Violations) -> JSON:
 
 
 def with_defaults(pod: JSON) -> JSON:
-    """Return the Pod as an API server would store it, as far as that bears on its place.
+    """Apply the API server's defaults that affect a Pod's placement.
 
-    Requests come from limits. A volume whose claim would be made for this Pod alone is one without a claim's name.
+    Requests default to limits. An ephemeral volume becomes a persistentVolumeClaim volume without a claim name.
     """
     spec = pod.get("spec")
     if not isinstance(spec, dict):
@@ -114,14 +114,14 @@ def _on_every_node(spec: JSON) -> JSON:
 
 
 def _with_claims(spec: JSON, owner: JSON) -> JSON:
-    """The claims of a StatefulSet are volumes of its Pods, whatever its template has under their names."""
+    """Add a volume for each claim template of a StatefulSet, replacing any template volume with the same name."""
     outer = owner.get("spec")
     templates = (outer.get("volumeClaimTemplates") or []) if isinstance(outer, dict) else []
     volumes = spec.get("volumes") or []
     if not isinstance(templates, list) or not isinstance(volumes, list):
         return spec
     taken = [name for name in map(_claimed_name, templates) if isinstance(name, str)]
-    # A list, which also takes names that are no texts and can't be in a set.
+    # `taken` is a list, not a set, because a malformed volume name may be unhashable.
     kept = [each for each in volumes if not (isinstance(each, dict) and each.get("name") in taken)]
     return {**spec, "volumes": [*kept, *map(_unmade, dict.fromkeys(taken))]}
 

@@ -1,4 +1,4 @@
-"""Instants and spans as messages, in integer arithmetic: a float of seconds since 1970 has no nanoseconds."""
+"""Encodes Timestamps and Durations. Timestamps use integer arithmetic, because a float would lose precision."""
 
 from datetime import UTC, datetime
 from typing import Final
@@ -12,12 +12,12 @@ _NANO: Final = 10**9
 
 
 def put_instant(into: Timestamp, instant: datetime) -> None:
-    """Write an aware datetime, exact to its microsecond."""
+    """Fill a Timestamp from an aware datetime, exact to the microsecond."""
     since = instant - _EPOCH
     into.seconds = since.days * _DAY + since.seconds
     into.nanos = since.microseconds * 1000
 
 
 def put_span(into: Duration, span: float) -> None:
-    """Write a span of seconds, 0 or more, to the nearest nanosecond."""
+    """Fill a Duration from non-negative seconds, rounded to the nearest nanosecond."""
     into.seconds, into.nanos = divmod(round(span * _NANO), _NANO)

@@ -1,6 +1,6 @@
-"""Collects every wrong field of one request, so that a caller mends all of them at once.
+"""Collects all invalid fields of one request, so that the caller can fix them together.
 
-This module must not know any message: it sees paths and sentences only.
+This module handles only field paths and descriptions, and knows no protobuf message.
 """
 
 from typing import Final, TypeVar
@@ -9,11 +9,11 @@ from berth_server.api.errors import FieldViolation, PlacementError, Reason
 
 T = TypeVar("T")
 MAX_VIOLATIONS: Final = 10_000
-"""Decoding stops at this many: one request can hold a million."""
+"""Decoding stops at this many violations, because one request could contain a million."""
 
 
 class Violations:
-    """What is wrong with one request. Filled while it is decoded, then asked once with `passed`."""
+    """The violations of one request. Decoders add to it, and then call `passed`."""
 
     __slots__ = ("_found", "_reason")
 
@@ -22,9 +22,9 @@ class Violations:
         self._reason = Reason.UID_REQUIRED
 
     def add(self, field: str, description: str) -> None:
-        """Record that `field` (its path as in the proto) is wrong; `description` says what it must be.
+        """Record that `field` (a proto field path) is invalid. `description` states the requirement.
 
-        Raises as `passed` does at MAX_VIOLATIONS.
+        At MAX_VIOLATIONS this raises the error of `passed`.
         """
         self._found.append(FieldViolation(field, description))
         self._reason = Reason.INVALID_FIELD
@@ -32,11 +32,13 @@ class Violations:
             self.passed(None)
 
     def add_missing_uid(self, field: str) -> None:
-        """Record a missing uid: by itself a reason of its own, beside other faults one more of them."""
-        self._found.append(FieldViolation(field, "is required in a call that changes something; take it from a read"))
+        """Record a missing UID. The error's reason is UID_REQUIRED, or INVALID_FIELD if there are other violations."""
+        self._found.append(
+            FieldViolation(field, "is required in a call that reserves, releases or binds; get it from a read")
+        )
 
     def passed(self, value: T) -> T:
-        """Return `value` if nothing was recorded. Raises PlacementError with every violation in it."""
+        """Return `value` if there are no violations. Otherwise raise PlacementError with all of them."""
         if not self._found:
             return value
         first = self._found[0]

@@ -1,1 +1,1 @@
-"""The calls of a driver as messages on one stream."""
+"""The Drive RPC, which multiplexes a driver's calls on one bidirectional stream."""

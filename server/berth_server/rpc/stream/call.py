@@ -1,7 +1,7 @@
-"""One call on its way through a stream: decoded, asked, encoded. Whatever a step raises becomes the call's answer.
+"""One call on a Drive stream, which is decoded, executed and encoded. An exception in any step becomes its answer.
 
-The steps are separate so that a stream can take one for many calls in a row, which keeps its code in the CPU's caches.
-When a step is taken is for `conversation`.
+The steps are separate so that a stream can run one step for many calls in a row, which keeps that code in the CPU's
+caches. `session` schedules the steps.
 """
 
 from collections.abc import Mapping
@@ -21,7 +21,10 @@ _OUT_OF_TIME: Final = grpc.StatusCode.DEADLINE_EXCEEDED
 
 
 class Call:
-    """`verb`: its field in DriveCall, empty if it has none. It has `timeout` seconds from `arrived` (monotonic)."""
+    """The state of one call. It times out `timeout` seconds after `arrived` (monotonic seconds).
+
+    `verb` is the name of the field that is set in the DriveCall, or empty if none is.
+    """
 
     __slots__ = ("arrived", "error", "message", "question", "result", "timed_out", "timeout", "verb")
 
@@ -36,7 +39,7 @@ class Call:
         self.timed_out = False
 
     def decode(self, verbs: Mapping[str, Verb[Any, Any]]) -> None:
-        """Set `timeout` and `question`, or `error`."""
+        """Decode the message into `timeout` and `question`, or set `error` if it is invalid."""
         if not self.verb:
             *others, last = verbs
             sentence = f"call must be one that this server knows: {', '.join(others)} or {last}."
@@ -49,14 +52,14 @@ class Call:
             self.fail(error)
 
     def fail(self, error: Exception) -> None:
-        """Let the call end with an error. Anything but a PlacementError is a bug: it is logged, and not shown."""
+        """Fail the call. Any error but a PlacementError is a bug, which is logged and hidden from the caller."""
         if isinstance(error, PlacementError):
             self.error = error
         else:
             self.error = errors.of_bug(error, method="Drive", verb=self.verb)
 
     def encode(self, verbs: Mapping[str, Verb[Any, Any]], into: pb.DriveAnswer) -> str:
-        """Fill in the answer, and return the name of its code."""
+        """Fill in the answer, and return the name of its gRPC status code."""
         into.id = self.message.id
         if self.timed_out:
             into.failure.code = _OUT_OF_TIME.value[0]

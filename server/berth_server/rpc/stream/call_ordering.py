@@ -1,7 +1,7 @@
-"""Which calls of one stream have to wait for which: those of one item go one after another, in the order of the stream.
+"""Orders the calls of one stream: calls for the same item run one at a time, in stream order.
 
-An item is known by its UID and by its name. An attempt or a reservation is traced to its item if this stream popped
-the one, or the service knows the other.
+An item is identified by both its UID and its name. An attempt ID resolves to its item if this stream popped the
+attempt, and a reservation ID does if the service knows the reservation.
 """
 
 import asyncio
@@ -17,19 +17,19 @@ from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN
 from berth_server.rpc.codec.queue import MAX_LEASE
 
 QUEUE_ORDER: Final = "queue order"
-"""A lane for all plans under attempts: a driver sends them in queue order, and none may overtake another."""
+"""A subject shared by all plans that have an attempt ID. A driver sends them in queue order, which must be kept."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Attempt:
-    """On which item, and when it was popped, in monotonic seconds."""
+    """The UID of an attempt's item (empty for a group), and when it was popped, in monotonic seconds."""
 
     uid: str
     popped: float
 
 
 class CallOrdering:
-    """Belongs to one stream. What it keeps is bounded by the calls in progress and by the leases that may be open."""
+    """The ordering state of one stream. Its size is bounded by the calls in progress and the unexpired leases."""
 
     def __init__(self, service: Service) -> None:
         self._service = service
@@ -37,7 +37,10 @@ class CallOrdering:
         self._attempts: dict[str, _Attempt] = {}
 
     def subjects(self, verb: str, call: pb.DriveCall) -> tuple[str, ...]:
-        """Return every name by which another call could mean the same item. Some may be empty."""
+        """Return the call's subjects: every identifier that another call could use for the same item.
+
+        Some of them may be empty.
+        """
         if verb == "plan" and call.plan.attempt_id:
             return *_of_item(call.plan.item), *self._of_attempt(call.plan.attempt_id), QUEUE_ORDER
         if verb in {"plan", "reserve", "filter", "score"}:
@@ -51,22 +54,22 @@ class CallOrdering:
         return self._of_attempt(call.done.attempt_id) if verb == "done" else ()
 
     def before(self, subject: str) -> asyncio.Task[None] | None:
-        """Return what a call about `subject` must wait for, if anything."""
+        """Return the task that a new call with this subject must wait for, if any."""
         return self._last.get(subject)
 
     def enter(self, subjects: Iterable[str], task: asyncio.Task[None]) -> None:
-        """Let what comes next on those subjects wait for `task`."""
+        """Make later calls with any of these subjects wait for `task`."""
         for subject in subjects:
             self._last[subject] = task
 
     def leave(self, subjects: Iterable[str], task: asyncio.Task[None]) -> None:
-        """The task is done."""
+        """Record that `task` has finished."""
         for subject in subjects:
             if self._last.get(subject) is task:
                 del self._last[subject]
 
     def popped(self, items: Iterable[PoppedItem], now: float) -> None:
-        """Remember which attempt is on which item; `now`: monotonic seconds."""
+        """Record the item of each popped attempt, and drop expired attempts. `now` is in monotonic seconds."""
         for each in items:
             self._attempts[each.attempt_id] = _Attempt("" if each.is_group else each.item.uid, now)
         while self._attempts:
@@ -76,7 +79,7 @@ class CallOrdering:
             del self._attempts[oldest]
 
     def done(self, attempt_id: str) -> None:
-        """The attempt is over."""
+        """Forget a finished attempt."""
         self._attempts.pop(attempt_id, None)
 
     def open_attempts(self) -> list[str]:

@@ -1,8 +1,8 @@
-"""One stream of calls: reads, starts, answers, and cleans up. What a call means is for `verbs`.
+"""Serves one Drive stream: reads calls, runs them, writes the answers and cleans up. `verbs` defines the calls.
 
-Flow control goes both ways: a call counts as in progress from when it is read until its answer is on its way, and while
-there are as many as are let in nothing more is read. So a caller that does not read its answers is not read either.
-What is ready is written together: a message costs more than an answer in it.
+A call is in progress from when it is read until its answer is sent. At MAX_CALLS the session stops reading, which
+applies backpressure to a client that does not read its answers. Answers that are ready are sent in one message, because
+a message costs more than an answer.
 """
 
 import asyncio
@@ -25,16 +25,16 @@ from berth_server.rpc.stream.call_ordering import CallOrdering
 from berth_server.rpc.stream.verbs import PLAN, method_of, verbs_of
 
 MAX_CALLS: Final = 256
-"""Calls of one stream in progress, and in one message."""
+"""The most calls in progress on one stream, and the most in one message."""
 MAX_REFUSED: Final = 1024
-"""Calls of one message that are refused one by one. A message can hold two million, so a larger one ends the stream."""
+"""A message of up to this many calls gets an error for each. A larger one (two million fit) ends the stream."""
 PACE_SHARE: Final = 1 / 3
-"""What a call on a stream costs of a caller's quota: as much less as it costs the server."""
+"""The share of a unary call's quota that a call on a stream uses, in proportion to its cost to the server."""
 _READS: Final = frozenset({"filter", "score"})
 
 
 class Rules:
-    """What all streams of a server share: how many calls may be in progress, how fast, and who counts them."""
+    """The limits, deadlines and metrics that all streams of a server share."""
 
     def __init__(
         self, admission: Admission, pace: RateLimiter, turns: ReadThrottle, metrics: Metrics, deadlines: Deadlines
@@ -47,7 +47,7 @@ class Rules:
         self._observers: dict[str, ObserveCall] = {}
 
     def count(self, verb: str, code: str, seconds: float) -> None:
-        """Count a call as one of the RPC of the same name."""
+        """Record a call in the metrics of the unary RPC with the same name."""
         if not verb:
             return
         observe = self._observers.get(verb)
@@ -57,10 +57,10 @@ class Rules:
 
 
 class StreamSession:
-    """One stream. Use it once."""
+    """The state of one Drive stream. It cannot be reused."""
 
     def __init__(self, service: Service, rules: Rules, identity: str, *, has_quota: bool) -> None:
-        """`identity`: who is on the other side; `has_quota`: whether its calls are counted."""
+        """`identity` is the caller's, and `has_quota` is whether its calls are rate limited."""
         self._service = service
         self._rules = rules
         self._identity = identity
@@ -75,7 +75,10 @@ class StreamSession:
         self._room = asyncio.Event()
 
     async def hold(self, requests: AsyncIterator[pb.DriveRequest]) -> AsyncGenerator[pb.DriveResponse, None]:
-        """Yield answers until the caller has said its last and has heard all; whatever ends it, its leases end too."""
+        """Yield responses until the client has closed its side and every call is answered.
+
+        However the stream ends, its open attempts are abandoned.
+        """
         reading = asyncio.create_task(self._read(requests), name="read a stream of calls")
         reading.add_done_callback(lambda _: self._news.set())
         try:
@@ -91,10 +94,10 @@ class StreamSession:
         finally:
             reading.cancel()
             for task in self._tasks:
-                task.cancel()  # a bind that has sent its write goes on under the server
+                task.cancel()  # a bind that has already sent its write continues in the background
             self._service.abandon(self._lanes.open_attempts())
 
-    # --- in -------------------------------------------------------------------------------------------------------
+    # --- reading --------------------------------------------------------------------------------------------------
 
     async def _read(self, requests: AsyncIterator[pb.DriveRequest]) -> None:
         async for message in requests:
@@ -111,11 +114,11 @@ class StreamSession:
             self._start(await self._decode(calls))
 
     async def _keep_pace(self, message: pb.DriveRequest) -> None:
-        """Read on only as fast as the caller's quota lets: a stream is slowed down where a call would be refused."""
+        """Wait until the caller's quota allows this message. A stream is slowed down instead of rejected."""
         if not self._has_quota:
             return
         count = len(message.calls)
-        # Other calls of the same caller may be faster, so it may take another wait.
+        # Loop, because other calls of the same caller may use the quota first.
         while (wait := self._rules.pace.wait(self._identity, count * PACE_SHARE)) > 0:  # noqa: ASYNC110
             await asyncio.sleep(wait)
         self._rules.pace.charge(self._identity, message.ByteSize(), paid=count * PACE_SHARE)
@@ -139,7 +142,7 @@ class StreamSession:
             self._say(call)
 
     def _start(self, calls: Sequence[Call]) -> None:
-        """Begin what a message asks for: a task a call, and one for plans that stand next to each other."""
+        """Start the calls of one message: one task for each call, except that adjacent plans share a task."""
         for verb, run in groupby(calls, key=lambda call: call.verb):
             if verb == PLAN:
                 self._begin(list(run))
@@ -161,10 +164,10 @@ class StreamSession:
 
         task.add_done_callback(over)
 
-    # --- asking ---------------------------------------------------------------------------------------------------
+    # --- executing ------------------------------------------------------------------------------------------------
 
     async def _ask_all(self, left: deque[Call], waits_for: set[asyncio.Task[None]]) -> None:
-        """Ask calls of one message one after another. Neighbours with the same timeout share a timer."""
+        """Run calls in order, after the tasks in `waits_for`. Adjacent calls with the same timeout share a timer."""
         if waits_for:
             await asyncio.wait(waits_for)
         pause = ShortSteps(self._clock)
@@ -196,7 +199,7 @@ class StreamSession:
         elif call.verb == "done":
             self._lanes.done(call.question)
 
-    # --- out ------------------------------------------------------------------------------------------------------
+    # --- writing --------------------------------------------------------------------------------------------------
 
     def _say(self, call: Call) -> None:
         self._ready.append(call)

@@ -1,6 +1,6 @@
-"""What a call on a stream means: how it is decoded, what is asked of the service, and how the result is encoded.
+"""Defines each call on a Drive stream: its decoder, its service method and its encoder.
 
-Each verb is the RPC of the same name: same checks, same questions, same answers. Nothing is decided or remembered here.
+Each verb has the same validation and results as the unary RPC with the same name. This module keeps no state.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -19,7 +19,7 @@ Result = TypeVar("Result")
 
 PLAN: Final = "plan"
 ANSWER_SECONDS: Final = 0.2
-"""What is left of a call's deadline for the answer: what was taken and never heard of waits for its lease."""
+"""Pop returns this long before its deadline. If its response were lost, the items would wait out their leases."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,12 +32,12 @@ class Verb(Generic[Question, Result]):
 
 
 def verbs_of(service: Service, clock: Clock, identity: str) -> Mapping[str, Verb[Any, Any]]:
-    """Return the verbs of one caller, by their field in DriveCall."""
+    """Return the verbs for one caller, keyed by their field name in DriveCall."""
     return {**_queue_verbs(service, clock), **_placement_verbs(service, identity)}
 
 
 def method_of(verb: str) -> tuple[str, str]:
-    """Return the service and the RPC under which a call is counted."""
+    """Return the service and method names under which metrics count a verb."""
     return "berth.v1.QueueService" if verb in {"pop", "done"} else "berth.v1.PlacementService", verb.title()
 
 
