@@ -1,5 +1,5 @@
-"""The contracts that plugins fulfil, and the engine that runs a cycle of them. No I/O, no clock, no state of its own.
+"""The plugin interfaces, and the engine that runs the plugins in a scheduling cycle. Does no I/O and reads no clock.
 
-An item is judged on a whole pool at once: a plugin returns one value per row. The meaning stays "one candidate at a
-time, the first rejection stops".
+A plugin evaluates an item against a whole pool at once and returns one value per row (candidate). The result is the
+same as filtering one candidate at a time and stopping at its first rejection.
 """

@@ -1,7 +1,7 @@
-"""One row at a time, in plain integers: what brings a kept class up to date when few rows have changed.
+"""Evaluates single rows with Python integers, to update a cached class when only a few rows have changed.
 
-A numpy call on an array of one costs ten times the arithmetic in it. Whether the plugins of a class can be asked so is
-found once, when it is computed; nothing here keeps a verdict.
+A numpy call on a one-element array costs ten times as much as its arithmetic. The class cache checks once per class
+whether all its plugins support this path. This module caches nothing.
 """
 
 from collections.abc import Iterable
@@ -16,19 +16,22 @@ from berth_server.framework.profile import Profile
 from berth_server.state.view import View
 
 FEW: Final = 12
-"""Up to so many changed rows are cheaper one by one."""
+"""Up to this many changed rows are cheaper to evaluate one by one."""
 
 
 class RowChain(Struct, frozen=True):
-    """The filters that speak, in the order of the profile."""
+    """The filters that apply to an item, in profile order, for evaluating single rows."""
 
     filters: list[tuple[RowFilter, int, Prepared]]
 
     def judge(self, view: View, row: int, *, code: int = 0) -> int:
-        """Return the code of the row's first rejection; `code`: of others that were asked before, in any order."""
+        """Return the code of the row's first rejection, or 0 if the row is feasible.
+
+        `code` is the row's result from other filters, which may come before or after these in the profile.
+        """
         for plugin, offset, prepared in self.filters:
             verdict: int = guarded(plugin.NAME, plugin.filter_row, prepared, view, row)
-            # In the order of the profile the first rejection is the least code.
+            # Codes ascend in profile order, so the first rejection has the smallest code.
             if verdict:
                 return verdict + offset if not code else min(code, verdict + offset)
         return code
@@ -38,7 +41,7 @@ RowScores = list[tuple[RowScore, int, Prepared]]
 
 
 def row_chain(profile: Profile, filters: Iterable[SpeakingFilter]) -> RowChain | None:
-    """Return the same filters, to be asked about one row; None if one of them can't be."""
+    """Return the filters as a RowChain, or None if one of them is not a RowFilter."""
     found = []
     for plugin, offset, prepared in filters:
         if plugin.NAME not in profile.row_filters:
@@ -48,7 +51,7 @@ def row_chain(profile: Profile, filters: Iterable[SpeakingFilter]) -> RowChain |
 
 
 def row_scores(profile: Profile, scores: Iterable[tuple[IncrementalScore, int, Prepared]]) -> RowScores | None:
-    """Return the same scores; None if one can't be asked so, or is scaled by what it gives other rows."""
+    """Return the scores as RowScores, or None if one is not a RowScore or is scaled relative to other rows."""
     found = []
     for plugin, weight, prepared in scores:
         if plugin.SCALED or plugin.NAME not in profile.row_scores:
@@ -60,7 +63,7 @@ def row_scores(profile: Profile, scores: Iterable[tuple[IncrementalScore, int, P
 def row_leading(
     profile: Profile, leading: tuple[ArgmaxScore, Prepared] | None
 ) -> tuple[RowArgmaxScore, Prepared] | None:
-    """Return the one that leads, if it can be asked so."""
+    """Return the ArgmaxScore as a RowArgmaxScore, or None if there is none or it cannot evaluate single rows."""
     if leading is None or leading[0].NAME not in profile.row_leaders:
         return None
     return profile.row_leaders[leading[0].NAME], leading[1]

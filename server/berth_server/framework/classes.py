@@ -1,8 +1,8 @@
-"""What was computed for items that look alike, brought up to date by the rows that changed since.
+"""The class cache: filter and score results, shared by items that the plugins cannot distinguish (a class).
 
-A pool is large and a decision changes one row of it: the next item of the same class needs that row recomputed and a
-minimum taken, nothing more. Full and patched results come from the same expressions. Bounded; holds no state that a
-view does not give again.
+A pool is large and a decision changes only one row. The next item of the same class therefore only needs to recompute
+that row and pick the best one. Full and incremental updates use the same expressions. The cache is bounded, and every
+entry can be rebuilt from a view.
 """
 
 from collections import OrderedDict
@@ -30,15 +30,15 @@ MAX_CODES = 256
 
 @dataclass(slots=True)
 class _Class:
-    """Verdicts of one class on one layout of one pool, as of a position in the pool's log."""
+    """The cached results of one class on one layout of a pool, as of `position` in the pool's change log."""
 
     key: list[Hashable]
     cycle_state: CycleState
-    """What they prepared holds for every item of the class on this layout."""
+    """The PreFilter results. They are valid for every item of the class on this layout."""
     leading: tuple[ArgmaxScore, Prepared] | None
-    """Who names the best row, alone or beside other scores; None: `scored` does."""
+    """The ArgmaxScore that picks the best row, alone or with other scores. None if `scored` picks it."""
     by_row: tuple[RowChain, RowArgmaxScore, Prepared] | None
-    """The filters and the one that leads, if all can be asked about one row."""
+    """The filters and the ArgmaxScore, if all of them can evaluate single rows."""
     scored: Scored | None
     pool: Pool
     columns: Columns
@@ -51,7 +51,7 @@ class _Class:
 
 
 class ClassCache:
-    """(pool, request vector, one of several) -> verdicts. The least recently used goes first."""
+    """LRU cache of classes, keyed by pool, request vector and one of `WAYS` slots."""
 
     __slots__ = ("_classes", "_turn")
 
@@ -60,14 +60,14 @@ class ClassCache:
         self._classes: OrderedDict[Hashable, _Class] = OrderedDict()
 
     def decide(self, cycle: Cycle) -> tuple[int, Sequence[int]] | None:
-        """Return the best row for the item, or -1, and how many rows have each code; None: it is of no such class.
+        """Return the best row (or -1) and the number of rows with each code, or None if the item is not cacheable.
 
-        The view must be shared (nothing left out of it). The counts are live until the next call. The cycle is given
-        what the plugins prepared for the class.
+        The view must be shared, which means not adjusted for this item. The counts are valid until the next call. The
+        cycle may receive the cached CycleState of the class.
         """
         view = cycle.view
         if not len(view.columns):
-            return None  # an empty pool is made anew for each view, so its class would never be found again
+            return None  # each view creates its own empty pool, so a cached class would never match
         slot, known = self._find(cycle)
         if known is None:
             known = _compute(cycle)
@@ -83,7 +83,7 @@ class ClassCache:
             try:
                 _patch(known, changed, view)
             except PluginError:
-                # Part of it may be patched: the next one computes it anew.
+                # The entry may be partly updated. Drop it, so that the next item recomputes it.
                 del self._classes[slot]
                 raise
         self._classes.move_to_end(slot)
@@ -98,9 +98,9 @@ class ClassCache:
         return guarded(plugin.NAME, plugin.leader, prepared, view, known.measures), known.counts
 
     def _find(self, cycle: Cycle) -> tuple[Hashable, _Class | None]:
-        """Return where the item's class is or is to be, and the class if it is known.
+        """Return the cache slot for the item's class, and the class if it is cached.
 
-        Items of equal requests may be of several classes; so many of them are kept side by side.
+        Items with equal requests can belong to different classes, so each request vector has `WAYS` slots.
         """
         pool, requests = cycle.view.pool.key, cycle.item.requests
         free: Hashable | None = None
@@ -115,7 +115,7 @@ class ClassCache:
         return free or (pool, requests, self._turn % WAYS), None
 
     def _holds(self, known: _Class, cycle: Cycle) -> bool:
-        """Whether what is known speaks of this layout, and of an item about which the same plugins speak."""
+        """Whether the entry matches the pool's generations and the item's class keys and skipped plugins."""
         view, item = cycle.view, cycle.item
         return (
             known.capacity_generation == view.pool.capacity_generation
@@ -127,7 +127,7 @@ class ClassCache:
     def _keep(self, slot: Hashable, known: _Class) -> None:
         newest = next(reversed(self._classes.values()), known)
         if newest.columns is not known.columns:
-            # A class of an old layout is never found again, and keeps all columns of that layout alive.
+            # Drop the classes of old layouts. They can never match again, and they keep the old columns in memory.
             for old in [at for at, each in self._classes.items() if not each.pool.has_layout(each.columns)]:
                 del self._classes[old]
         self._classes[slot] = known
@@ -139,7 +139,7 @@ class ClassCache:
 
 
 def _key(speaking: Sequence[Plugin], item: Item) -> list[Hashable]:
-    """Everything of the item that the verdict of those who speak depends on."""
+    """Return the item's class key for each plugin that applies to it."""
     return [plugin.class_key(item) for plugin in speaking]
 
 
@@ -177,7 +177,7 @@ def _compute(cycle: Cycle) -> _Class | None:
 
 
 def _count(codes: Codes) -> list[int]:
-    """Return how many rows have each code. Few codes occur, and bytes are counted faster than arrays."""
+    """Count the rows with each code. Few codes occur, and counting bytes is faster than counting in an array."""
     counts = [0] * MAX_CODES
     counts[0] = left = len(codes)
     counts[0] -= int(np.count_nonzero(codes))
@@ -234,7 +234,7 @@ def _recount(known: _Class, before: Sequence[int], after: Sequence[int]) -> None
 
 
 def _chain(view: View, filters: Sequence[SpeakingFilter], rows: Rows | slice, count: int) -> Codes:
-    """Return for each of `count` rows 0, or the code of its first rejection, asking every filter about every row."""
+    """Run every filter on all `count` rows. Return the code of each row's first rejection, or 0 if it is feasible."""
     codes: Codes | None = None
     for plugin, offset, prepared in filters:
         verdict = guarded(plugin.NAME, plugin.filter, prepared, view, rows)

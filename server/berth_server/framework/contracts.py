@@ -1,4 +1,4 @@
-"""The extension points, in the order of an item's life. Plugins do no I/O and change nothing that they are given.
+"""The extension points, in the order of an item's life. Plugins do no I/O and do not modify their arguments.
 
 1. PreEnqueue: the kind decides whether the item enters the queue (`Kind.is_queued`).
 2. PreFilter: `Plugin.prepare` computes the plugin's `Prepared` value for one cycle. None skips the plugin.
@@ -22,7 +22,7 @@ from berth_server.state.view import Rows, View
 
 Prepared = Any
 Codes = NDArray[np.uint8]
-"""0 where a row is feasible, else 1 + the index of its reason in the plugin's REASONS."""
+"""One code per row: 0 if the row is feasible, else 1 + the index of the reason in the plugin's REASONS."""
 MAX_NODE_SCORE = 100
 
 
@@ -37,77 +37,77 @@ class Lack:
 
 @dataclass(frozen=True, slots=True)
 class Nearest:
-    """The rejected row that comes nearest to fitting; -1 if all are alike.
-
-    A miss of capacity has `lacks`, which `placement.cycle.nearest_miss` puts into words. Any other has a `note`.
-    """
+    """The rejected candidate that comes closest to fitting the item."""
 
     row: int
+    """The candidate's row, or -1 if no candidate is closer than the others."""
     note: str = ""
+    """The explanation, if the rejection is not about capacity."""
     lacks: tuple[Lack, ...] = ()
+    """The missing capacity. `placement.cycle.nearest_miss` formats it."""
 
 
 class Plugin(Protocol):
-    """What every plugin has."""
+    """The interface common to filters and scores."""
 
     NAME: ClassVar[str]
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]]
-    """The arguments that a profile may set, each with the values that it accepts, the default first."""
+    """The arguments that a profile may set, each with its accepted values. The first value is the default."""
 
     def prepare(self, item: Item, view: View) -> Prepared | None:
-        """Compile what of the item and the view concerns this plugin; None: nothing does (PreFilter, Skip)."""
+        """Precompute what the plugin needs for this item and view (PreFilter). Return None to skip the plugin."""
         ...
 
     def class_key(self, item: Item) -> Hashable:
-        """Everything of the item that the verdict depends on: equal keys on one view, equal verdicts."""
+        """Return the parts of the item that the plugin reads. On one view, equal keys must give equal results."""
         ...
 
 
 @runtime_checkable
 class Filter(Plugin, Protocol):
-    """Says which rows can't take the item."""
+    """A plugin that rejects the candidates on which the item cannot be placed."""
 
     REASONS: ClassVar[tuple[str, ...]]
-    """In the order in which they are asked. A closed list: it is used as a metric label."""
+    """The rejection reasons, in the order in which they are checked. The list is fixed: they are metric labels."""
     HINTS: ClassVar[QueueingHints]
-    """For every reason, the events after which it may hold no more on some row, or on a row that is new."""
+    """For each reason, the events that may make a rejected row feasible or add a feasible row."""
     ROW_LOCAL: ClassVar[bool]
-    """The verdict on a row depends on the class key and that row's columns alone, so it can be kept and patched."""
+    """True if a row's result depends only on the class key and that row's columns, so that it can be cached."""
 
     def filter(self, prepared: Prepared, view: View, rows: Rows | slice) -> Codes:
-        """Judge `rows`."""
+        """Return a code for each of `rows`."""
         ...
 
     def detail(self, prepared: Prepared, view: View, row: int, code: int) -> str:
-        """Say for people, with names and numbers, why `row` has that code; empty when the reason says it all."""
+        """Explain why `row` was rejected with `code`, with names and numbers. Return "" if the reason is enough."""
         ...
 
     def nearest(self, prepared: Prepared, view: View, rows: Rows, code: int) -> Nearest | None:
-        """Return, of `rows` which all have that code, the one that lacks least, and what it lacks."""
+        """Return the nearest miss among `rows`, which were all rejected with `code`."""
         ...
 
 
 @runtime_checkable
 class Score(Plugin, Protocol):
-    """Ranks the rows that are feasible."""
+    """A plugin that ranks the feasible candidates."""
 
     DEFAULT_WEIGHT: ClassVar[int]
 
     def score(self, prepared: Prepared, view: View, rows: Rows) -> Int64s:
-        """Return a key per row of `rows`, comparable among them only."""
+        """Return an unnormalized score (a key) for each of `rows`. Keys are comparable only within one call."""
         ...
 
     def normalize(self, keys: Int64s) -> Int64s:
-        """Turn keys into scores 0..100, more is better (NormalizeScore)."""
+        """Convert keys to scores from 0 to 100, where higher is better (NormalizeScore)."""
         ...
 
     def raw(self, prepared: Prepared, view: View, row: int) -> int:
-        """Return the score of one row in the plugin's own unit, as people are shown it."""
+        """Return one row's score in the plugin's own unit, for display."""
         ...
 
 
 class PluginError(Exception):
-    """A plugin broke its contract or failed. That cycle is aborted, and the item is tried again."""
+    """A plugin failed or violated its interface. The cycle is aborted and the item is retried."""
 
     def __init__(self, plugin: str, problem: str) -> None:
         super().__init__(f"plugin {plugin}: {problem}")

@@ -1,4 +1,4 @@
-"""One cycle for one item: PreFilter, Filter, Score, choose. Pure: the same item on the same view, the same answer."""
+"""One scheduling cycle for one item: PreFilter, Filter, Score, choose. The result depends only on item and view."""
 
 from collections.abc import Container, Sequence
 from dataclasses import dataclass
@@ -20,23 +20,26 @@ ALL: Final = slice(None)
 
 @dataclass(frozen=True, slots=True)
 class Ranked:
-    """Scores of the feasible rows: `normalized[plugin]` and `total` stand in the order of `rows` (ascending)."""
+    """The scores of the feasible rows."""
 
     rows: Rows
+    """The feasible rows, ascending. The score arrays have the same order."""
     normalized: Sequence[Int64s]
+    """One array of scores for each score plugin."""
     total: Int64s
+    """The weighted sum of the scores."""
 
     def best(self) -> int:
-        """Return the row with the highest total; of several the first in name order. -1: none is feasible."""
+        """Return the row with the highest total, or -1 if no row is feasible. Ties go to the first name."""
         return int(self.rows[np.argmax(self.total)]) if len(self.rows) else -1
 
     def order(self) -> Rows:
-        """Return positions in `rows`, best first, equal totals in name order."""
+        """Return the positions in `rows`, best first. Ties are in name order."""
         return np.argsort(-self.total, kind="stable")
 
 
 class Cycle:
-    """One item on one view. Lives as long as the view: until the next await. Plugins prepare when first asked."""
+    """Runs the plugins for one item on one view. Like the view, it is valid until the next await."""
 
     __slots__ = ("_prepared", "item", "profile", "view")
 
@@ -48,7 +51,7 @@ class Cycle:
 
     @property
     def cycle_state(self) -> CycleState:
-        """The plugins that have something to say about the item, with what they prepared."""
+        """The PreFilter results, computed on first use."""
         if self._prepared is None:
             self._prepared = prepare(self.profile, self.item, self.view)
         return self._prepared
@@ -76,7 +79,7 @@ class Cycle:
         return codes
 
     def filter_one(self, row: int, waived: Container[int] = ()) -> int:
-        """Return what `filter` says of one row. Rejections with a `waived` code do not count."""
+        """Return the code of one row, as `filter` does, but ignore rejections whose code is in `waived`."""
         for plugin, offset, prepared in self.cycle_state.filters:
             verdict = self._verdict(plugin, prepared, row)
             if verdict and verdict + offset not in waived:
@@ -84,7 +87,7 @@ class Cycle:
         return 0
 
     def filter_all(self, row: int) -> list[int]:
-        """Ask every filter about one row: the codes, as in `filter`, of all that reject it."""
+        """Run every filter on one row, and return the codes of all rejections."""
         return [
             verdict + offset
             for plugin, offset, prepared in self.cycle_state.filters
@@ -92,7 +95,7 @@ class Cycle:
         ]
 
     def verdicts(self) -> NDArray[np.uint8]:
-        """Ask every filter about every row: for each that has something to say a line of codes, as in `filter`."""
+        """Run every filter on every row. Return a matrix of codes with one line per filter that is not skipped."""
         found = np.zeros((len(self.cycle_state.filters), len(self.view.columns)), np.uint8)
         for line, (plugin, offset, prepared) in zip(found, self.cycle_state.filters, strict=True):
             verdict = guarded(plugin.NAME, plugin.filter, prepared, self.view, ALL)
@@ -100,17 +103,17 @@ class Cycle:
         return found
 
     def detail(self, row: int, code: int) -> str:
-        """Say for people why `row` has that code."""
+        """Explain why `row` was rejected with `code`."""
         plugin, local, prepared = self._of_code(code)
         return plugin.detail(prepared, self.view, row, local)
 
     def nearest(self, rows: Rows, code: int) -> Nearest | None:
-        """Return, of rows that all have that code, the one that lacks least, and what it lacks."""
+        """Return the nearest miss among `rows`, which were all rejected with `code`."""
         plugin, local, prepared = self._of_code(code)
         return plugin.nearest(prepared, self.view, rows, local)
 
     def score(self, rows: Rows) -> Ranked:
-        """Rank `rows`, all of them feasible. Raises PluginError when a score is out of range."""
+        """Score `rows`, which must all be feasible. Raises PluginError if a score is out of range."""
         total = np.zeros(len(rows), np.int64)
         normalized = []
         for plugin, weight, prepared in self.cycle_state.scores:
@@ -122,14 +125,14 @@ class Cycle:
         return Ranked(rows, normalized, total)
 
     def raw(self, row: int) -> list[int]:
-        """Return each scoring plugin's raw score of one row, 0 where it has nothing to say."""
+        """Return one row's raw score from each score plugin. A skipped plugin gives 0."""
         return [
             0 if prepared is None else int(guarded(plugin.NAME, plugin.raw, prepared, self.view, row))
             for plugin, _, prepared in self.cycle_state.scores
         ]
 
     def choose(self, codes: Codes | None = None) -> int:
-        """Return the row that the item goes to, or -1. `codes`: what `filter` said, if it was asked already."""
+        """Return the best feasible row, or -1. Pass the result of `filter` as `codes` to avoid filtering again."""
         codes = self.filter() if codes is None else codes
         leading = self.cycle_state.leading
         if leading is None:
@@ -139,9 +142,9 @@ class Cycle:
         return int(guarded(plugin.NAME, plugin.leader, prepared, self.view, measures))
 
     def best(self, codes: Codes, measures: Sequence[NDArray[Any]] | None = None) -> int:
-        """Return the best row where several plugins score, without ranking all if one of them can do without.
+        """Return the best row by the sum of all scores, or -1. An ArgmaxScore among them avoids ranking every row.
 
-        `measures`: that plugin's, of all rows, if they are known already.
+        `measures` are the measures of that ArgmaxScore for all rows, if the caller already has them.
         """
         rows = np.flatnonzero(codes == 0) if np.count_nonzero(codes) else _all_rows(len(codes))
         beside = self.cycle_state.beside
@@ -154,7 +157,7 @@ class Cycle:
                 scores = self._scores(plugin, prepared, rows)
                 weighted = scores if weight == 1 else scores * weight
                 others = weighted if others is None else others + weighted
-        assert others is not None, "one that leads beside others has others"
+        assert others is not None, "`beside` implies that another score applies"
         _, weight, prepared = self.cycle_state.scores[position]
         if measures is None:
             measures = guarded(leader.NAME, leader.measure, prepared, self.view, ALL, codes == 0)
@@ -176,7 +179,7 @@ class Cycle:
         for plugin, offset, prepared in self.cycle_state.filters:
             if offset < code <= offset + len(plugin.REASONS):
                 return plugin, code - offset, prepared
-        raise AssertionError(f"code {code} is of no filter that spoke")
+        raise AssertionError(f"code {code} belongs to no filter of this cycle")
 
 
 @lru_cache(maxsize=16)
@@ -190,7 +193,7 @@ def _checked(plugin: str, values: Any, count: int) -> Int64s:
     if not isinstance(values, np.ndarray) or values.dtype != np.int64 or values.shape != (count,):
         found = f"{values.dtype}{list(values.shape)}" if isinstance(values, np.ndarray) else type(values).__name__
         raise PluginError(plugin, f"a score must be int64[{count}], not {found}")
-    # Read as unsigned what is below 0 is above all others: one pass does for both ends.
+    # Read as unsigned, negative values are larger than all others, so one pass checks both bounds.
     unsigned = values.view(np.uint64)
     if unsigned.item(unsigned.argmax()) > MAX_NODE_SCORE:
         raise PluginError(plugin, f"a score is outside 0..{MAX_NODE_SCORE}")

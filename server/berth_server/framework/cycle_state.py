@@ -1,6 +1,7 @@
-"""Which plugins speak about an item, and what they prepared: the PreFilter step of a cycle.
+"""The PreFilter phase: finds the plugins that apply to an item and keeps their prepared values.
 
-A plugin that has nothing to say is asked nothing more. Whatever a plugin raises becomes a PluginError with its name.
+A plugin whose `prepare` returns None is skipped for the rest of the cycle. Any exception from a plugin becomes a
+PluginError that names the plugin.
 """
 
 from collections.abc import Callable
@@ -15,24 +16,28 @@ from berth_server.objects.item import Item
 from berth_server.state.view import View
 
 SpeakingFilter = tuple[Filter, int, Prepared]
-"""A filter, the offset of its codes in the profile's reasons, and what it prepared."""
+"""A filter that applies to the item, the offset of its codes in `Profile.reasons`, and its prepared value."""
 
 
 class CycleState(Struct, frozen=True):
-    """`scores`: all scoring plugins, with None where one has nothing to say. `silent`: all that have nothing to say."""
+    """The PreFilter results for one item."""
 
     filters: list[SpeakingFilter]
+    """The filters that apply to the item, in profile order."""
     scores: list[tuple[Score, int, Prepared | None]]
+    """Every score plugin with its weight and its prepared value, which is None if the plugin is skipped."""
     leading: tuple[ArgmaxScore, Prepared] | None
-    """The one plugin that alone decides among feasible rows, if there is one and it can lead."""
+    """The only score that applies and its prepared value, if that score is an ArgmaxScore."""
     beside: tuple[int, ArgmaxScore] | None
-    """The position in `scores` of the one that can lead, where others speak as well."""
+    """The only ArgmaxScore that applies and its position in `scores`, if other scores also apply."""
     speaking: tuple[Plugin, ...]
+    """The plugins that apply to the item."""
     silent: tuple[Plugin, ...]
+    """The plugins that are skipped."""
 
     @property
     def leader(self) -> tuple[ArgmaxScore, Prepared] | None:
-        """The plugin that can lead, alone or beside others, with what it prepared."""
+        """The ArgmaxScore from `leading` or `beside`, with its prepared value."""
         if self.beside is None:
             return self.leading
         position, plugin = self.beside
@@ -40,16 +45,16 @@ class CycleState(Struct, frozen=True):
 
     @property
     def row_local(self) -> bool:
-        """Whether the verdict of every filter on a row depends on that row and the class key alone."""
+        """Whether every filter's result for a row depends only on that row and the class key."""
         return all(plugin.ROW_LOCAL for plugin, _, _ in self.filters)
 
 
 def prepare(profile: Profile, item: Item, view: View) -> CycleState:
-    """Ask every plugin of the profile. Raises PluginError."""
+    """Run PreFilter for every plugin of the profile. Raises PluginError."""
     filters: list[SpeakingFilter] = []
     speaking: list[Plugin] = []
     silent: list[Plugin] = []
-    # What filters and scores prepares once.
+    # A plugin that is both a filter and a score is prepared only once.
     known: dict[str, Prepared | None] = {}
     offset = 0
     for plugin in profile.filters:
@@ -77,7 +82,7 @@ def prepare(profile: Profile, item: Item, view: View) -> CycleState:
 
 
 def guarded(plugin: str, call: Callable[..., Any], *arguments: Any) -> Any:
-    """Call a plugin; what it raises becomes a PluginError."""
+    """Call a plugin method, and convert any exception to a PluginError."""
     try:
         return call(*arguments)
     except PluginError:

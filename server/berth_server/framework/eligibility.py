@@ -1,4 +1,4 @@
-"""Whether an item takes part in a cycle now, and if not, what it is told. Plain values; a kind gives them."""
+"""The reasons why an item cannot be scheduled now. Each kind returns these values for its items."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -9,7 +9,7 @@ from berth_server.objects.candidate import CandidateRef
 
 
 class IneligibleReason(Enum):
-    """Why an item takes part in no cycle. One closed list for all kinds."""
+    """Why an item is not scheduled. All kinds share this list."""
 
     TERMINAL = "Terminal"
     TERMINATING = "Terminating"
@@ -24,27 +24,26 @@ class IneligibleReason(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Ineligible:
-    """The item takes part in no cycle, until `until` where that is known.
-
-    `retry_at`: the same on the monotonic clock; the queue goes by this one.
-    """
+    """The item is not eligible for scheduling."""
 
     why: IneligibleReason
     until: datetime | None = None
+    """When the item becomes eligible, if that is known."""
     detail: str = ""
     retry_at: float = 0.0
+    """`until` on the monotonic clock, which the queue uses."""
 
 
 @dataclass(frozen=True, slots=True)
 class AlreadyAssigned:
-    """The item is assigned."""
+    """The item is already assigned to a candidate."""
 
     candidate: CandidateRef
 
 
 @dataclass(frozen=True, slots=True)
 class Violation:
-    """One fault of the item's spec."""
+    """One error in the item's spec."""
 
     reason: str
     field: str
@@ -53,7 +52,7 @@ class Violation:
 
 @dataclass(frozen=True, slots=True)
 class Invalid:
-    """The spec is wrong by every rule known."""
+    """The item's spec is invalid, as opposed to using a feature that this version does not support."""
 
     violations: Sequence[Violation]
 

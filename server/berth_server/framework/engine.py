@@ -1,7 +1,7 @@
-"""Decides for one item after another, and keeps what can be kept between them.
+"""Chooses a candidate for each item, and caches results between items.
 
-Two ways lead to a choice. The full one asks every plugin about every row; the short one names the best row without
-ranking the rest, where one plugin alone decides. They agree, and a property test holds both to it.
+There are two paths. The full path runs every plugin on every row. The cached path re-evaluates only the rows that
+changed since the last item of the same class. A property test checks that both give the same result.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -19,27 +19,29 @@ from berth_server.state.view import View
 
 
 class Choice(Struct, frozen=True):
-    """The row that an item goes to (-1: none), and how many rows have each code; live until the next decision."""
+    """The result of a decision."""
 
     row: int
+    """The chosen row, or -1 if no row is feasible."""
     counts: Sequence[int]
+    """The number of rows with each code. Valid until the next decision."""
 
 
 class Engine:
-    """Runs the cycles of one profile and keeps what can be kept between them. Reads change nothing but that."""
+    """Runs the scheduling cycles of one profile. The class cache is the only state that it modifies."""
 
     def __init__(self, profile: Profile) -> None:
         self.profile = profile
         self.classes = ClassCache()
-        # A test against a Protocol is slow: it is made once.
+        # isinstance with a Protocol is slow, so it runs only once.
         self._alike = [(plugin, plugin if isinstance(plugin, Alike) else None) for plugin in profile.filters]
 
     def cycle(self, item: Item, view: View) -> Cycle:
-        """Prepare `item` for `view`."""
+        """Create a cycle for `item` on `view`."""
         return Cycle(self.profile, item, view)
 
     def signature(self, item: Item, view: View) -> tuple[Hashable, ...]:
-        """Return all that the filters look at in an item on this view: alike ones come to the same verdict there."""
+        """Return the parts of the item that the filters read on this view. Equal signatures give equal results."""
         return tuple(
             guarded(plugin.NAME, plugin.class_key, item)
             if alike is None
@@ -48,7 +50,7 @@ class Engine:
         )
 
     def decide(self, cycle: Cycle) -> Choice:
-        """Choose, looking only at what changed since an item of the same class was seen, where that is possible."""
+        """Choose a row for the cycle's item, with the class cache if possible."""
         found = self.classes.decide(cycle) if cycle.view.shared else None
         if found is not None:
             return Choice(*found)
@@ -58,4 +60,4 @@ class Engine:
 
 
 Engines = Mapping[str, Mapping[str, Engine]]
-"""By name of the profile, then by kind of the items. The first profile is the default."""
+"""Engines by profile name, then by item kind. The first profile is the default."""

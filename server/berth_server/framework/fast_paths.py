@@ -14,99 +14,102 @@ from berth_server.state.view import Rows, View
 
 @runtime_checkable
 class IncrementalScore(Score, Protocol):
-    """A Score whose keys depend on the class key and a row's columns alone, and whose scale is known by its ends.
+    """A Score that the class cache can update row by row.
 
-    So what is known of a class can be brought up to date row by row, and all of it only when an end moves.
+    A row's key depends only on the class key and that row's columns, and normalizing needs only the smallest and the
+    largest key. All rows have to be rescaled only when one of these two bounds changes.
     """
 
     FIXED: ClassVar[bool]
-    """The keys depend on labels and status of the candidates, never on their use."""
+    """True if the keys depend on the candidates' labels and status, but not on their resource use."""
     SCALED: ClassVar[bool]
-    """`scale` looks at the ends. False: the keys are scores already."""
+    """True if `scale` uses the bounds. False if the keys are already final scores."""
 
     def scale(self, keys: Int64s, low: int, high: int) -> Int64s:
-        """Do as `normalize` for some keys; `low` and `high` are the ends of all."""
+        """Normalize a subset of the keys. `low` and `high` are the smallest and the largest of all keys."""
         ...
 
 
 @runtime_checkable
 class RowFilter(Filter, Protocol):
-    """A filter, local to rows, that can be asked about one row in plain integers, at a tenth of the cost."""
+    """A row-local Filter that can evaluate a single row with Python integers, at a tenth of the cost of numpy."""
 
     def filter_row(self, prepared: Prepared, view: View, row: int) -> int:
-        """Return the code that `filter` gives that row."""
+        """Return the code that `filter` would return for the row."""
         ...
 
 
 @runtime_checkable
 class RowScore(IncrementalScore, Protocol):
-    """The same of a score."""
+    """An IncrementalScore that can evaluate a single row with Python integers."""
 
     def score_row(self, prepared: Prepared, view: View, row: int) -> int:
-        """Return the key that `score` gives that row."""
+        """Return the key that `score` would return for the row."""
         ...
 
 
 @runtime_checkable
 class Fixed(Filter, Protocol):
-    """A filter, local to rows, whose verdict depends on labels and status of the candidates, never on their use."""
+    """A row-local Filter whose result depends on the candidates' labels and status, but not on their resource use."""
 
     FIXED: ClassVar[bool]
 
 
 @runtime_checkable
 class Alike(Filter, Protocol):
-    """A filter that looks at more of an item (its labels) only where something in the view makes it."""
+    """A Filter that reads some parts of an item, such as its labels, only if other items in the view select it."""
 
     def signature(self, item: Item, view: View) -> Hashable:
-        """Do as `class_key`, less what nothing in this view makes the filter look at."""
+        """Return the class key without the parts that the filter does not read on this view."""
         ...
 
 
 @runtime_checkable
 class ArgmaxScore(Score, Protocol):
-    """A Score that can name its best row without ranking all, and patch what it knows row by row.
+    """A Score that can find its best row without ranking all rows, and that can be updated row by row.
 
-    Its keys depend on the class key and a row's columns alone. The best row is the only one with the highest score, or
-    the first in name order of those that share it.
+    A row's key depends only on the class key and that row's columns. The best row has the highest score. Ties go to the
+    first name.
     """
 
     def measure(
         self, prepared: Prepared, view: View, rows: Rows | slice, feasible: NDArray[np.bool_]
     ) -> Sequence[NDArray[Any]]:
-        """Return arrays with one value per row of `rows`, for `leader` to compare; `feasible` is of the same rows."""
+        """Return the arrays that `leader` compares, with one value for each of `rows`. `feasible` masks these rows."""
         ...
 
     def leader(self, prepared: Prepared, view: View, measures: Sequence[NDArray[Any]]) -> int:
-        """Return the best feasible row, or -1 if there is none; `measures` speak of all rows."""
+        """Return the best feasible row, or -1 if there is none. `measures` cover all rows."""
         ...
 
     def leader_beside(
         self, prepared: Prepared, view: View, measures: Sequence[NDArray[Any]], others: Int64s, weight: int
     ) -> int | None:
-        """Return the position of the highest own score times `weight` plus `others`; of several the first.
+        """Return the first position that maximizes `score * weight + others`, or None if that needs a full ranking.
 
-        `measures`: of the feasible rows alone. `others` are at least 0. None: it can't be told without ranking all.
+        `measures` cover only the feasible rows. `others` holds the weighted sum of the other scores, which is at least
+        0.
         """
         ...
 
 
 @runtime_checkable
 class Comparable(ArgmaxScore, Protocol):
-    """A Leading score whose rows compare by integers, also across different use of them."""
+    """An ArgmaxScore that orders rows by integer keys, which stay comparable when the use of the rows changes."""
 
     def comparables(self, prepared: Prepared, view: View, rows: Rows) -> list[Int64s] | None:
-        """Return keys per row of `rows`: the first in which two rows differ decides, and less is better.
+        """Return arrays of sort keys for `rows`, or None if integers cannot order the rows.
 
-        They depend on the class key and the row's columns as they are now. None: rows can't be compared so.
+        Rows compare lexicographically, and smaller is better. A row's keys depend only on the class key and that row's
+        current columns.
         """
         ...
 
 
 @runtime_checkable
 class RowArgmaxScore(ArgmaxScore, Protocol):
-    """A Leading score that can be asked about one row in plain numbers."""
+    """An ArgmaxScore that can evaluate a single row with Python numbers."""
 
     def measure_row(self, prepared: Prepared, view: View, row: int, code: int) -> Sequence[float]:
-        """Return the values that `measure` gives that row. It is feasible if its `code` is 0."""
+        """Return the values that `measure` would return for the row. The row is feasible if `code` is 0."""
         ...

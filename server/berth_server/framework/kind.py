@@ -1,7 +1,7 @@
-"""What a kind of item answers: the one place where the engine asks about Runs, Pods or anything else that is placed.
+"""The Kind protocol: everything that the scheduler needs to know about one kind of item, such as Runs or Pods.
 
-The state machine of reservations, the queue, the cycle, what-if and the API are written once, on this. A kind does no
-I/O, reads no clock and keeps no state.
+Reservations, the queue, the cycle, simulation and the API are written once against this protocol. A kind does no I/O,
+reads no clock and keeps no state.
 """
 
 from collections.abc import Mapping, Sequence
@@ -20,50 +20,50 @@ from berth_server.objects.writes import StatusPatch, Write
 from berth_server.state.view import View
 
 Seen = Item | Candidate | Related | None
-"""What an object is to a kind; None: nothing."""
+"""The translation of a Kubernetes object, or None if the kind ignores the object."""
 
 
 @dataclass(frozen=True, slots=True)
 class Messages:
-    """What things of a kind are called, for people and for metrics.
-
-    `items` and `candidates`: many of them, as in `0/12 runtime pods`. `none`: the reason of an empty pool. `rights`:
-    the resource that an assignment writes, as RBAC names it. `unavailable`: by `Candidate.unavailable`, from 0, whose
-    word is empty. `phrases`: by reason, what a message says in its place; the reason itself if there is none.
-    `wakeups`: what a change is called in the metric of wake-ups by new room; `causes`: all other
-    changes, in that of activations. `remedies`: by reason, what would help, in words that go on from `would fit if`; of
-    what lacks room that is said by what is lacking.
-    """
+    """The words that messages and metrics use for a kind."""
 
     items: str
+    """The plural noun for the items."""
     candidates: str
+    """The plural noun for the candidates, as in `0/12 runtime pods`."""
     none: str
+    """The reason to report when the pool is empty."""
     rights: str
+    """The RBAC name of the resource that an assignment writes."""
     unavailable: Sequence[str] = ("",)
+    """The reason for each value of `Candidate.unavailable`. Index 0 means available and is empty."""
     phrases: Mapping[str, str] = field(default_factory=dict)
+    """The text that replaces a reason in messages. A reason without an entry is printed as it is."""
     wakeups: Mapping[ChangeKind, str] = field(default_factory=dict)
+    """The label in the wake-up metric for each change that adds free capacity."""
     causes: Mapping[ChangeKind, str] = field(default_factory=dict)
+    """The label in the activation metric for each other change."""
     remedies: Mapping[str, str] = field(default_factory=dict)
+    """The remedy to suggest for each reason. Remedies for capacity are computed from the missing amounts."""
 
 
 @dataclass(frozen=True, slots=True)
 class Share:
-    """What an item adds to how full a set of candidates is, in one resource.
-
-    `resource`: whose capacity is looked at. `use`: under which name what others take of it is counted. `amount`: in
-    whole units.
-    """
+    """An item's contribution to the utilization of a topology domain, for one resource."""
 
     resource: str
+    """The resource whose capacity is the denominator."""
     use: str
+    """The name under which the use of other items is counted."""
     amount: int
+    """The item's use, in whole units."""
 
 
 class KindDecoding(Protocol):
     """How a kind reads objects."""
 
     def translate(self, resource: Resource, *, monotonic: float, before: Item | None) -> Seen:
-        """Translate an object of a followed resource. `before`: the item with its UID, as last observed."""
+        """Translate a watched object. `before` is the previous version of the item with the same UID, if any."""
         ...
 
     def is_assigned(self, resource: Resource, candidate: Candidate) -> bool:
@@ -75,15 +75,15 @@ class KindEligibility(Protocol):
     """Which items are scheduled, and when. The defaults describe a kind without gates, delays or caveats."""
 
     def ineligibility(self, item: Item, *, wall: int, monotonic: float) -> Ineligibility | None:
-        """Return why the item cannot be scheduled now; None: it can. Reservations are not considered."""
+        """Return why the item cannot be scheduled now, or None if it can. Reservations are not considered."""
         ...
 
     def settled(self, item: Item) -> Settled | None:
-        """Return a reason not to schedule the item that only a change of the item can remove; None: there is none."""
+        """Return a reason not to schedule the item that lasts until the item changes, or None if there is none."""
         ...
 
     def delayed(self, item: Item, *, wall: int, monotonic: float) -> Settled | None:
-        """Return the retry delay that the item asks for; None: it has none now."""
+        """Return the item's retry delay, or None if it is not waiting for a retry."""
         return None
 
     def is_queued(self, item: Item) -> bool:
@@ -99,19 +99,19 @@ class KindEligibility(Protocol):
         return False
 
     def concerns(self, item: Item) -> object:
-        """Return the fields besides the spec whose change activates the item. Berth's own message must not be one."""
+        """Return the fields, other than the spec, whose change activates the item. Never include Berth's message."""
         ...
 
     def fault(self, item: Item) -> tuple[str, str] | None:
-        """Return the reason and detail of a spec that cannot be evaluated; None: it can."""
+        """Return the reason and detail of an error in the item's spec, or None if the spec is usable."""
         ...
 
     def unevaluable(self, item: Item) -> tuple[str, str] | None:
-        """Return why no candidate can be evaluated for the item: its `fault`, or that it names no pool."""
+        """Return why the item cannot be evaluated (a spec error or a missing pool name), or None if it can."""
         return self.fault(item)
 
     def nominated(self, item: Item) -> str:
-        """Return the name of the item's nominated candidate. If that one is feasible, scores do not matter."""
+        """Return the name of the item's nominated candidate. If feasible, it is chosen regardless of scores."""
         return ""
 
     def is_independent(self, item: Item) -> bool:
@@ -119,11 +119,11 @@ class KindEligibility(Protocol):
         ...
 
     def shares(self, item: Item) -> Sequence[Share]:
-        """Return the resources by which topology domains are compared for the item. They have equal weights."""
+        """Return the item's use of the resources that score topology domains. All have the same weight."""
         return [Share(resource, resource, amount) for resource, amount in item.requests]
 
     def caveats(self, item: Item, view: View) -> Sequence[str]:
-        """Return the constraints that Berth cannot evaluate, one clause from a closed list each. Answers list them."""
+        """Describe each constraint that Berth cannot evaluate, with a phrase from a fixed list."""
         return self.blockers(item, view)
 
     def blockers(self, item: Item, view: View) -> Sequence[str]:
@@ -140,14 +140,14 @@ class KindEligibility(Protocol):
 
 
 class KindWrites(Protocol):
-    """The writes of a kind, as values."""
+    """Builds the writes to the Kubernetes API for a kind. The caller sends them."""
 
     def assignment(self, candidate: Candidate) -> Write:
         """Return the write that assigns an item."""
         ...
 
     def waiting(self, message: str) -> StatusPatch:
-        """Return the write that says why an item waits."""
+        """Return the write that records why an item is waiting."""
         ...
 
     def end(self, reason: str, message: str) -> StatusPatch:
@@ -155,11 +155,11 @@ class KindWrites(Protocol):
         ...
 
     def unassigned(self, reason: str, message: str) -> StatusPatch | None:
-        """Return the write that unassigns an item which has not started; None: assignments are final."""
+        """Return the write that unassigns an item which has not started, or None if assignments are final."""
         return None
 
     def invalidate(self, sent: int) -> StatusPatch:
-        """Return a write that changes the item, so that an assignment sent at version `sent` can no longer land."""
+        """Return a write that bumps the item's version, so that an assignment sent at version `sent` must fail."""
         ...
 
 
@@ -173,7 +173,7 @@ class KindMessages(Protocol):
         ...
 
     def describe_pool(self, pool: PoolKey, name: str) -> str:
-        """Return a named candidate of the pool: `Runtime Pod gpu-1 of runtime gpu in namespace data`."""
+        """Describe a named candidate of the pool: `Runtime Pod gpu-1 of runtime gpu in namespace data`."""
         ...
 
     def format_quantity(self, resource: str, units: int) -> str:
@@ -181,7 +181,7 @@ class KindMessages(Protocol):
         ...
 
     def pool_metadata(self, pool: PoolKey) -> Mapping[str, str]:
-        """Return the pool as metadata of an error."""
+        """Return the error metadata that identifies the pool."""
         ...
 
 
@@ -191,15 +191,15 @@ class KindSimulation(Protocol):
     def replica(
         self, candidate: Candidate, name: str, related: Mapping[RelatedKey, Related]
     ) -> tuple[Candidate, list[Related]]:
-        """Return a newly started candidate like this one, and the related objects that come with it."""
+        """Return a newly started copy of the candidate, and copies of its related objects."""
         ...
 
     def cordoned(self, candidate: Candidate) -> Candidate:
-        """Return the candidate closed to new items."""
+        """Return a copy of the candidate that accepts no new items."""
         ...
 
     def units(self, resource: str, quantity: str) -> int | None:
-        """Parse a capacity, as the inverse of `format_quantity`; None: it is not valid."""
+        """Parse a quantity into units (the inverse of `format_quantity`). Return None if it is invalid."""
         ...
 
 
@@ -209,6 +209,6 @@ class Kind(KindDecoding, KindEligibility, KindWrites, KindMessages, KindSimulati
     NAME: ClassVar[str]
     """The Kubernetes kind of its items, as in `Item.kind`."""
     PLUGINS: ClassVar[Sequence[Factory]]
-    """In the order in which filters run."""
+    """The plugins, in the order in which filters run."""
     follows: Sequence[Followed]
-    """The resources to list and watch. Any order gives the same state."""
+    """The resources to list and watch. Their order does not affect the state."""

@@ -1,4 +1,4 @@
-"""The kinds that this process was wired with, looked up by name, and what all of them together follow."""
+"""The registry of the kinds that this process schedules, and of the resources that they watch."""
 
 from collections.abc import Iterator, Sequence
 
@@ -9,14 +9,14 @@ from berth_server.objects.item import Item
 
 
 class Kinds:
-    """Frozen after it was made."""
+    """The enabled kinds, by name. Immutable."""
 
     __slots__ = ("_by_name", "_followers", "decoder", "followed")
 
     def __init__(self, kinds: Sequence[Kind], beside: Sequence[Followed] = ()) -> None:
-        """`beside`: what is followed for no kind, which is the groups.
+        """`beside` lists the watched resources that belong to no kind: the group resources.
 
-        Raises TypeError if two of them read one resource in ways that do not go together.
+        Raises TypeError if two kinds decode the same resource in incompatible ways.
         """
         self._by_name = {kind.NAME: kind for kind in kinds}
         self.followed = merged([*(each for kind in kinds for each in kind.follows), *beside])
@@ -40,6 +40,6 @@ class Kinds:
         return self._by_name[item.kind]
 
     def followers(self, resource: str) -> Iterator[tuple[Kind, Role]]:
-        """Yield who follows a resource, and what its objects are to them."""
+        """Yield each kind that watches a resource, with the role that the resource has for that kind."""
         for kind, followed in self._followers[resource]:
             yield kind, followed.role

@@ -1,7 +1,7 @@
-"""A profile: which plugins judge an item, in which order, with which weights. Built once at start from the registry.
+"""A profile: the plugins that evaluate an item, with their order and weights. Profiles are built once at startup.
 
-There is one explicit registry list; nothing registers itself on import. Whatever is wrong in the operator's choice is
-an error at start that names its path in the config file.
+Each kind lists its plugins in an explicit registry; nothing registers itself on import. A configuration mistake is a
+startup error that names its path in the config file.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -13,32 +13,32 @@ from berth_server.framework.fast_paths import ArgmaxScore, Fixed, IncrementalSco
 from berth_server.queue.events import QueueingHints
 
 Factory = Callable[..., Plugin]
-"""A plugin class: called with its arguments by keyword."""
+"""A plugin class. It is called with the plugin's arguments as keywords."""
 
 
 class ProfileError(ValueError):
-    """A profile that can't be built; the message starts with the path of what is wrong."""
+    """A profile is invalid. The message starts with the path of the mistake in the config file."""
 
 
 @dataclass(frozen=True, slots=True)
 class Profile:
-    """The plugins of one profile, in the order of the registry, which is the order in which they are asked."""
+    """The plugins of one profile. They run in registry order."""
 
     name: str
     filters: tuple[Filter, ...]
     scores: tuple[tuple[Score, int], ...]
     leaders: tuple[ArgmaxScore | None, ...]
-    """The scores again, in their order: those that can name their best row without ranking all."""
+    """For each entry of `scores`, the plugin if it is an ArgmaxScore, else None."""
     patched: tuple[IncrementalScore | None, ...]
-    """The scores again: those that can be brought up to date row by row."""
+    """For each entry of `scores`, the plugin if it is an IncrementalScore, else None."""
     fixed: frozenset[str]
-    """The filters whose verdicts do not depend on use."""
+    """The names of the filters whose results do not depend on resource use."""
     row_filters: Mapping[str, RowFilter]
-    """By name, the filters that can be asked about one row in plain integers."""
+    """The filters that can evaluate a single row, by name."""
     row_scores: Mapping[str, RowScore]
-    """The scores that can."""
+    """The scores that can evaluate a single row, by name."""
     row_leaders: Mapping[str, RowArgmaxScore]
-    """Those that lead and can."""
+    """The ArgmaxScores that can evaluate a single row, by name."""
     arguments: Mapping[str, Mapping[str, object]]
 
     @property
@@ -48,15 +48,15 @@ class Profile:
 
     @property
     def hints(self) -> QueueingHints:
-        """For every reason, the events that can cure it."""
+        """The queueing hints for each reason."""
         return {reason: hints for plugin in self.filters for reason, hints in plugin.HINTS.items()}
 
 
 def build(name: str, choices: Iterable[PluginConfig], registry: Sequence[Factory]) -> Profile:
-    """Build a profile of every plugin of `registry` that no choice switches off.
+    """Build a profile from every plugin in `registry` that `choices` does not disable.
 
-    Raises ProfileError for an unknown name, an unknown argument, a value that the plugin does not accept, a weight for
-    a plugin that does not score. (What needs no registry to be seen is checked where the file is read.)
+    Raises ProfileError for an unknown plugin or argument, a value that the plugin does not accept, or a weight for a
+    plugin that does not score. Checks that need no registry run when the config file is read.
     """
     known = {_name_of(factory): factory for factory in registry}
     if len(known) != len(registry):
@@ -82,7 +82,7 @@ def build(name: str, choices: Iterable[PluginConfig], registry: Sequence[Factory
             scores.append((plugin, _weight(plugin, choice)))
         elif choice.weight is not None:
             raise ProfileError(f"{choice.path}.weight: plugin {plugin_name!r} does not score, so it has no weight")
-    # A test against a Protocol is slow: it is made once, not in every cycle.
+    # isinstance with a Protocol is slow, so it runs here and not in every cycle.
     leaders = tuple(plugin if isinstance(plugin, ArgmaxScore) else None for plugin, _ in scores)
     patched = tuple(plugin if isinstance(plugin, IncrementalScore) else None for plugin, _ in scores)
     fixed = frozenset(plugin.NAME for plugin in filters if isinstance(plugin, Fixed) and plugin.FIXED)
@@ -103,9 +103,9 @@ def build(name: str, choices: Iterable[PluginConfig], registry: Sequence[Factory
 def build_all(
     name: str, choices: Iterable[PluginConfig], registries: Mapping[str, Sequence[Factory]]
 ) -> dict[str, Profile]:
-    """Build a profile for each kind of item from one list of choices: plugins of all kinds have names of their own.
+    """Build one profile per kind from a single list of choices. Plugin names are unique across kinds.
 
-    `registries`: by kind. Raises ProfileError as `build` does.
+    `registries` maps each kind to its plugins. Raises ProfileError as `build` does.
     """
     chosen = list(choices)
     kind_of = {_name_of(factory): kind for kind, registry in registries.items() for factory in registry}
@@ -119,7 +119,7 @@ def build_all(
 
 
 def _name_of(factory: Factory) -> str:
-    name: str = factory.NAME  # type: ignore[attr-defined]  # a plugin class; Callable can't say so
+    name: str = factory.NAME  # type: ignore[attr-defined]  # Callable cannot declare class attributes
     return name
 
 

@@ -1,8 +1,9 @@
-"""The totals of one class of items by row, where every score is known row by row and scaled by its ends.
+"""The cached total scores of one class of items, for classes whose scores are all IncrementalScores.
 
-What depends on use is computed again for the rows that changed; what depends on labels and status alone is kept whole;
-all of it is scaled again only when the least or the largest key among feasible rows moves. The same expressions serve
-all rows and one.
+"Moving" filters and scores depend on resource use and are recomputed for the rows that changed. "Fixed" ones depend
+only on labels and status and are computed once. The "ends" of a score are its smallest and largest key among the
+feasible rows, and all rows are rescaled only when an end may have changed. Full and incremental updates use the same
+expressions.
 """
 
 from collections.abc import Sequence
@@ -25,7 +26,7 @@ _ALL: Final = slice(None)
 _NONE: Final = np.uint8(0)
 _ONE: Final = np.uint8(1)
 _FEW: Final = 4
-"""Up to so many changed rows are cheaper one by one, as slices, than together."""
+"""Up to this many changed rows are cheaper as one slice each than as one index array."""
 
 SpeakingScore = tuple[IncrementalScore, int, Prepared]
 Ends = tuple[int, int]
@@ -33,7 +34,7 @@ Ends = tuple[int, int]
 
 @dataclass(frozen=True, slots=True)
 class Chain:
-    """The filters that speak, parted by whether their verdicts depend on use."""
+    """The filters that apply, split into those that ignore resource use (`fixed`) and the rest (`moving`)."""
 
     fixed: list[SpeakingFilter]
     moving: list[SpeakingFilter]
@@ -41,7 +42,7 @@ class Chain:
 
 @dataclass(slots=True)
 class Scored:
-    """Verdicts and totals of a class. `total` int64[N]: -1 where a row is not feasible."""
+    """The filter results and total scores of a class."""
 
     chain: Chain
     fixed: list[SpeakingScore]
@@ -50,30 +51,31 @@ class Scored:
     fixed_keys: list[Int64s]
     moving_keys: list[Int64s]
     ends: list[Ends]
-    """Of the fixed scores, then of the moving ones."""
+    """The smallest and largest key of each fixed score, then of each moving score."""
     base: Int64s
     """The weighted sum of the fixed scores."""
     base_ends: list[Ends] | None
-    """The ends that `base` was scaled by."""
+    """The ends with which `base` was scaled."""
     total: Int64s
+    """int64[N]: the total score of each row, or -1 if the row is infeasible."""
     is_scaled: bool
-    """Any score looks at the ends."""
+    """True if any score is scaled by its ends."""
     moves_ends: bool
-    """One does whose keys depend on use."""
+    """True if a moving score is scaled by its ends."""
     by_row: tuple[RowChain, RowScores] | None
-    """What depends on use, if all of it can be asked about one row."""
+    """The moving filters and scores, if all of them can evaluate single rows."""
 
     def best(self) -> int:
-        """Return the row with the highest total, of several the first in name order; -1: none is feasible."""
+        """Return the row with the highest total, or -1 if no row is feasible. Ties go to the first name."""
         if not len(self.total):
             return -1
         row = int(self.total.argmax())
         return row if self.total[row] >= 0 else -1
 
     def patch(self, view: View, changed: Sequence[int], codes: Codes) -> None:
-        """Look at the rows that changed again; `codes` is brought up to date in place."""
+        """Re-evaluate the changed rows, and update `codes` in place."""
         if self.by_row is not None and len(changed) <= FEW:
-            # Every row is looked at, also after one that moves the ends.
+            # A list, not a generator: `any` must not stop before every row is updated.
             moves = [self._patch_row(*self.by_row, view, row, codes) for row in changed]
             if any(moves):
                 self.scale(codes)
@@ -84,7 +86,7 @@ class Scored:
         is_rescaled = False
         for rows in parts:
             before = codes[rows].copy()
-            found = _judge(self.chain.moving, view, rows, self.fixed_codes[rows])
+            found = _merge_codes(self.chain.moving, view, rows, self.fixed_codes[rows])
             codes[rows] = found
             for (plugin, _, prepared), keys in zip(self.moving, self.moving_keys, strict=True):
                 keys[rows] = guarded(plugin.NAME, plugin.score, prepared, view, rows)
@@ -97,7 +99,7 @@ class Scored:
             self.scale(codes)
 
     def _patch_row(self, chain: RowChain, scores: RowScores, view: View, row: int, codes: Codes) -> bool:
-        """Do as `patch` for one row; return whether all of it must be scaled again."""
+        """Re-evaluate one row, and return whether all rows must be rescaled."""
         before, code = codes.item(row), chain.judge(view, row, code=self.fixed_codes.item(row))
         codes[row] = code
         sum_of_moving = 0
@@ -110,22 +112,22 @@ class Scored:
         return False
 
     def _ends_may_move(self, row: int, codes: Codes) -> bool:
-        """Whether the ends of a fixed score may move now that `row` has joined or left those that are feasible.
+        """Whether the ends of a fixed score may change now that `row` has become feasible or infeasible.
 
-        Where nothing is feasible the ends are those of the last row that was, so one that joins with its key changes
-        nothing.
+        If no row is feasible, the ends are still those of the last feasible row. A row that becomes feasible with the
+        same key then needs no rescaling.
         """
         joins = codes.item(row) == 0
         for (plugin, _, _), keys, (low, high) in zip(self.fixed, self.fixed_keys, self.ends, strict=False):
             key = keys.item(row)
-            # One that leaves may have been the only one at its end, unless all are alike.
+            # A row that becomes infeasible may have been the only one with an extreme key, unless all keys are equal.
             stays = low <= key <= high if joins else low == high or low < key < high
             if plugin.SCALED and not stays:
                 return True
         return False
 
     def scale(self, codes: Codes) -> None:
-        """Scale all keys by their ends among feasible rows, and sum up."""
+        """Recompute the ends over the feasible rows, then all totals."""
         feasible = codes == 0
         count = int(np.count_nonzero(feasible))
         everywhere, anywhere = count == len(codes), count > 0
@@ -152,7 +154,7 @@ class Scored:
 
 
 def scored(profile: Profile, cycle_state: CycleState, view: View) -> tuple[Scored, Codes] | None:
-    """Judge and score all rows; None if some score is not known row by row."""
+    """Filter and score all rows. Return None if a filter is not row-local or a score is not incremental."""
     scores: list[SpeakingScore] = []
     if not cycle_state.row_local:
         return None
@@ -170,8 +172,8 @@ def scored(profile: Profile, cycle_state: CycleState, view: View) -> tuple[Score
     fixed = [each for each in scores if each[0].FIXED]
     moving = [each for each in scores if not each[0].FIXED]
     by_row, by_score = row_chain(profile, chain.moving), row_scores(profile, moving)
-    fixed_codes = _judge(chain.fixed, view, _ALL, np.zeros(size, np.uint8))
-    codes = _judge(chain.moving, view, _ALL, fixed_codes).copy()
+    fixed_codes = _merge_codes(chain.fixed, view, _ALL, np.zeros(size, np.uint8))
+    codes = _merge_codes(chain.moving, view, _ALL, fixed_codes).copy()
     result = Scored(
         chain=chain,
         fixed=fixed,
@@ -197,8 +199,8 @@ def _keys(scores: Sequence[SpeakingScore], view: View) -> list[Int64s]:
     return [guarded(plugin.NAME, plugin.score, prepared, view, _ALL) for plugin, _, prepared in scores]
 
 
-def _judge(filters: Sequence[SpeakingFilter], view: View, rows: Rows | slice, codes: Codes) -> Codes:
-    """Return the code of each row's first rejection in the order of the profile: that is the least one but 0."""
+def _merge_codes(filters: Sequence[SpeakingFilter], view: View, rows: Rows | slice, codes: Codes) -> Codes:
+    """Merge the filters' results into `codes`. Each row keeps its first rejection: the smallest nonzero code."""
     for plugin, offset, prepared in filters:
         verdict: Codes = guarded(plugin.NAME, plugin.filter, prepared, view, rows)
         if not np.count_nonzero(verdict):
@@ -207,13 +209,13 @@ def _judge(filters: Sequence[SpeakingFilter], view: View, rows: Rows | slice, co
         if not np.count_nonzero(codes):
             codes = own
             continue
-        # One less wraps 0 to the largest, so that the least is the first rejection.
+        # Subtracting 1 wraps 0 (feasible) to 255, so the minimum is the first rejection.
         codes = np.minimum(codes - _ONE, own - _ONE) + _ONE
     return codes
 
 
 def _ends(keys: Int64s, feasible: NDArray[np.bool_], *, everywhere: bool) -> Ends:
-    """Return the ends of the keys of feasible rows, of which there are some."""
+    """Return the smallest and the largest key of the feasible rows. At least one row must be feasible."""
     low, high = int(keys.min()), int(keys.max())
     if everywhere or low == high:
         return low, high

@@ -1,1 +1,1 @@
-"""Placing a tree of groups of items of any kind: all or nothing, and close together. Pure: on Trials alone."""
+"""Gang and topology-aware placement for trees of groups of any kind. Works on a Trial and never changes the state."""

@@ -1,1 +1,1 @@
-"""Kinds of items: one folder a kind, with the same rooms in each. No kind imports another, and only app wires them."""
+"""The kinds of items, one folder each with the same layout. Kinds do not import each other; only `app` imports them."""

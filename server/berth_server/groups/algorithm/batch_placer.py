@@ -1,7 +1,8 @@
-"""Places members in many topology domains at once, each exactly where it would go if it were tried there alone.
+"""Places members in many topology domains at once, with the same result as trying each domain separately.
 
-Domains share no rows, so one array holds the use of all of them and one call to a plugin serves all. The domains are
-the lines of a grid whose cells are rows of the pool. This module knows nothing of minimums, and explains nothing.
+Domains share no rows, so one array holds the use of all domains and one plugin call evaluates them all. The data is a
+grid with one line per domain, in which each cell is a row of the pool. The caller checks minimums and explains
+rejections.
 """
 
 from collections.abc import Iterator, Sequence
@@ -17,16 +18,16 @@ from berth_server.state.view import Rows
 
 NO_ROW: Final = -1
 MIN_MERGED: Final = 8
-"""Fewer members than this are placed faster one after another."""
+"""Fewer members than this are faster to place one at a time."""
 _MAX_MERGED: Final = 16_384
-"""Members times domains that are sorted at once: a few milliseconds."""
+"""The largest product of members and domains to sort in one step. It takes a few milliseconds."""
 
 
 class BatchPlacer:
-    """Some domains of one pool. It adds what it places to the use that the shapes share."""
+    """Places members in a set of domains of one pool, and adds their use to the view that the shapes share."""
 
     def __init__(self, context: PlacementContext, domains: Sequence[Rows]) -> None:
-        """`domains`: the rows of each, ascending."""
+        """`domains` holds the rows of each domain, ascending."""
         self._context = context
         self._width = max(1, *map(len, domains))
         grid = np.full((len(domains), self._width), NO_ROW, np.intp)
@@ -35,12 +36,12 @@ class BatchPlacer:
         self._rows = grid.ravel()
         self._starts = np.arange(len(domains)) * self._width
         self._changed: list[Rows] = []
-        """A log of the cells that got members."""
+        """A log of the cells that received members."""
         self._keys: dict[Shape, tuple[Int64s, int]] = {}
-        """The keys of every cell, and the length of the log when they were current."""
+        """For each shape, the keys of all cells and the length of the log when they were last updated."""
 
     def batches(self, shapes: Sequence[int]) -> Iterator[slice]:
-        """Cut a list of members, given by their shapes, into the pieces that `place` takes."""
+        """Split a list of members, given as shape indexes, into batches for `place`."""
         start, most = 0, max(_MAX_MERGED // len(self._starts), 1)
         for _, run in groupby(shapes):
             end = start + len(list(run))
@@ -49,7 +50,7 @@ class BatchPlacer:
             start = end
 
     async def place(self, shape: Shape, count: int) -> Rows:
-        """Place so many members in every domain, and return their rows as [domains, count]; NO_ROW: it is full.
+        """Place `count` members in every domain. Return their rows as [domains, count], with NO_ROW where none fits.
 
         Raises IncomparableError and PluginError.
         """
@@ -69,7 +70,7 @@ class BatchPlacer:
         return np.where(fits, rows, NO_ROW)[:, np.newaxis]
 
     async def _many(self, shape: Shape, count: int) -> Rows:
-        """Merge the offers of each domain's rows: its members take the best ones, in order."""
+        """Sort the offers of each domain, and give the best `count` offers to its members in order."""
         cells, keys = await self._offers(shape, count)
         cells = cells[np.lexsort((cells, *keys[::-1], cells // self._width))]
         lines = cells // self._width
@@ -85,10 +86,11 @@ class BatchPlacer:
         return chosen
 
     async def _offers(self, shape: Shape, count: int) -> tuple[Rows, Int64s]:
-        """Return cells, once for each member that they may get, and the keys that order those choices.
+        """Return the offers: each cell once per member that it might receive, with the keys that order the offers.
 
-        A row that a member makes better is taken again at once, so its worst key so far decides its turn. A row is
-        followed only while that key is among the best `count` of its domain.
+        If placing a member improves a row's key, the next member takes that row too. An offer is therefore ordered by
+        the row's worst key so far. A row makes further offers only while that key is among the best `count` in its
+        domain.
         """
         used = shape.cycle.view.used
         before = used.copy()
@@ -114,7 +116,7 @@ class BatchPlacer:
         return cells[left], keys.take(left, axis=1)
 
     def _current(self, shape: Shape) -> Int64s:
-        """Return the keys of all cells for the next member. Only cells that changed are judged again."""
+        """Return the keys of all cells for the next member. Only the cells that changed are re-evaluated."""
         keys, seen = self._keys.get(shape) or (self._initial(shape), len(self._changed))
         if seen < len(self._changed):
             cells = np.concatenate(self._changed[seen:])
@@ -135,7 +137,7 @@ class BatchPlacer:
 
 
 def _worse(one: Int64s, other: Int64s) -> Int64s:
-    """Return the larger keys of each column; the first part that differs decides."""
+    """Return the lexicographically larger key of each column."""
     is_larger = one[-1] > other[-1]
     for left, right in zip(one[-2::-1], other[-2::-1], strict=True):
         is_larger = (left > right) | ((left == right) & is_larger)

@@ -1,7 +1,7 @@
-"""What groups are placed on: the candidates of a state as a trial shows them, cut into topology domains.
+"""The environment in which groups are placed: the candidates as a Trial sees them, split into topology domains.
 
-One ground serves one evaluation. Between two members that may pause, so that others get their turn on the loop: no view
-is kept over a pause, and what is remembered of rows ends with it.
+Each evaluation has its own context. An evaluation may pause between two members to let other tasks run. A view must not
+be kept across a pause, and the cached rows are dropped if the state changed during the pause.
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
@@ -26,28 +26,28 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 CHUNK: Final = 64
-"""Members, or domains, that are handled between two chances to pause."""
+"""The number of members or domains to process between two chances to pause."""
 _NOWHERE: Final = np.zeros(0, np.intp)
 Pause = Callable[[], Awaitable[bool]]
-"""Lets others have their turn if it is time for that, and says whether they had it."""
+"""Yields to the event loop if a pause is due, and returns whether it did."""
 
 
 async def never() -> bool:
-    """Do not pause: for whoever decides in one step."""
+    """Never pause. For callers that decide in one step."""
     return False
 
 
 def chunks(things: Sequence[T]) -> Iterator[Sequence[T]]:
-    """Cut a sequence into pieces that each take a few milliseconds at most."""
+    """Split a sequence into chunks that each take at most a few milliseconds to process."""
     return (things[start : start + CHUNK] for start in range(0, len(things), CHUNK))
 
 
 class PinnedError(Exception):
-    """Members of one group are where its topology constraint can't hold: nothing of it is placed."""
+    """A group's scheduled members already violate its topology constraint, so no further member can be placed."""
 
 
 class PlacementContext:
-    """Reads the state; what is placed in `trial` counts."""
+    """Gives an evaluation read access to the state, including the tentative placements in `trial`."""
 
     def __init__(
         self,
@@ -57,7 +57,7 @@ class PlacementContext:
         trial: Trial,
         pause: Pause = never,
     ) -> None:
-        """`engines`: those of one profile, by kind of the items."""
+        """`engines` holds the engines of one profile, by item kind."""
         self.trial = trial
         self.kinds = kinds
         self._state = state
@@ -66,13 +66,13 @@ class PlacementContext:
         self._rows: dict[tuple[PoolKey, int, Region, str], Mapping[str, Rows]] = {}
 
     async def pause(self) -> None:
-        """Let others have their turn now and then."""
+        """Let other tasks run if a pause is due."""
         generation = self._state.generation
         if await self._pause() and generation != self._state.generation:
             self._rows.clear()
 
     def cycle(self, item: Item) -> Cycle:
-        """Prepare a decision on one member."""
+        """Create a scheduling cycle for one member."""
         return self._engines[item.kind].cycle(item, self.trial.view(item))
 
     def rows(self, view: View, region: Region) -> Rows:
@@ -83,7 +83,7 @@ class PlacementContext:
         return self._domains(view, region[:-1], label).get(value, _NOWHERE)
 
     def _domains(self, view: View, region: Region, label: str) -> Mapping[str, Rows]:
-        """Return the rows of each domain of a label that has any in the region."""
+        """Group the rows of the region by their value of `label`."""
         key = (view.pool.key, view.columns.epoch, region, label)
         found = self._rows.get(key)
         if found is None:
@@ -99,9 +99,9 @@ class PlacementContext:
         return found
 
     def placements(self, group: Tree, region: Region) -> list[Region]:
-        """Return where the group may be tried, in name order: each domain of its key within the region.
+        """Return the regions in which to try the group: each domain of its topology key within `region`, by name.
 
-        Without a key that is the region itself; with members that are scheduled, their domain alone. Raises
+        A group without a key gets only `region`. A group with scheduled members gets only their domain. Raises
         PinnedError.
         """
         if not group.key:
@@ -112,12 +112,12 @@ class PlacementContext:
         for view in views:
             found.update(self._domains(view, region, group.key))
         if pinned is not None:
-            # With nobody to place the group is where it is, and needs no candidate there.
+            # A group without pending members stays in its domain and needs no candidate there.
             found = {pinned} if pinned in found or not views else set()
         return [(*region, (group.key, value)) for value in sorted(found)]
 
     def nominated(self, leaf: Leaf, places: Sequence[Region]) -> Region | None:
-        """Return the one place that has candidates on which room was made for members; None: no place, or several."""
+        """Return the place that contains the members' nominated candidates, or None if there is not exactly one."""
         found: set[Region] = set()
         for pool, name in {(item.pool, self.kinds.of(item).nominated(item)) for item in leaf.pending}:
             candidate = self._state.candidate_named(pool, name)
@@ -128,7 +128,7 @@ class PlacementContext:
         return found.pop() if len(found) == 1 else None
 
     def _pinned(self, group: Tree) -> str | None:
-        """Return the domain that scheduled members are in; None: there are none."""
+        """Return the domain of the scheduled members, or None if no member is scheduled."""
         found: set[str] = set()
         for uid in set(seats(group)):
             candidate = self._state.candidates.get(uid)
@@ -142,5 +142,5 @@ class PlacementContext:
 
 
 def _one_a_pool(group: Tree) -> Iterable[Item]:
-    """Return one pending member for each pool that the members are compared on."""
+    """Return one pending member for each pool that the group uses."""
     return {item.pool: item for leaf in leaves(group) for item in leaf.pending}.values()

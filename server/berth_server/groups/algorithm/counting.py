@@ -1,7 +1,7 @@
-"""Tries a PodGroup whose members all have one shape by counting, with the result of `filling`.
+"""Evaluates a PodGroup whose members all have one shape, by counting. The result equals that of `filling`.
 
-A row takes a fixed number of such members, whatever happens on other rows, so a domain takes the sum of its rows. A few
-passes over the pool give that for all domains. Members are placed only in the domain that is chosen.
+Each row fits a fixed number of such members, independent of other rows, so a domain fits the sum over its rows. A few
+passes over the pool give that sum for every domain. Members are placed only in the chosen domain.
 """
 
 from typing import Final
@@ -20,18 +20,18 @@ from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows
 
 _FEW: Final = 8
-"""A row that is picked by index costs as much as so many in a slice."""
+"""Selecting one row by index costs as much as reading this many rows of a slice."""
 
 
 class CountingEvaluator:
-    """A `Survey` of members of one shape."""
+    """The DomainEvaluator for members of one shape."""
 
     def __init__(self, subject: Subject) -> None:
         self._subject = subject
         (self._shape,) = subject.shapes.distinct
 
     async def outcomes(self) -> list[tuple[Outcome, Load]]:
-        """See Survey."""
+        """See DomainEvaluator."""
         subject, leaf, cycle = self._subject, self._subject.leaf, self._shape.cycle
         size, everywhere = len(cycle.view.columns), np.concatenate(list(subject.places.values()))
         where = np.sort(everywhere) if len(everywhere) * _FEW < size else ALL
@@ -52,11 +52,11 @@ class CountingEvaluator:
         return outcomes
 
     async def completed(self, outcome: Outcome) -> Outcome:
-        """See Survey."""
+        """See DomainEvaluator."""
         subject, cycle = self._subject, self._shape.cycle
         rows, refusals = subject.places[outcome.region], self._refusals(outcome.found)
         why = subject.explain(cycle, rows, cycle.filter(rows), False) if refusals > 1 else None
-        # Members that do not go need no rows of their own.
+        # If the group does not fit, only the number of members matters, not their rows.
         chosen = await self._place(rows, outcome.found) if outcome.fits else [0] * outcome.found
         return await subject.with_members(outcome, chosen + [NO_ROW] * refusals, {0: why})
 
@@ -69,14 +69,14 @@ class CountingEvaluator:
         return chosen
 
     def _refusals(self, found: int) -> int:
-        """Count the members that are tried in vain. Those that fit come first."""
+        """Count the members that are tried and rejected after the first `found` members have fit."""
         return min(len(self._subject.leaf.pending) - found, self._subject.slack + 1)
 
 
 def room(shapes: Shapes, rows: Rows | slice) -> Int64s:
-    """Return how many members of the one shape each of `rows` takes, at most as many as there are.
+    """Return how many members of the single shape fit on each of `rows`, up to the number of members.
 
-    The filters are asked about the number that capacity allows; where they disagree, bisection finds theirs.
+    The first guess is the number that capacity allows. If the filters disagree, bisection finds the exact number.
     """
     likely = _by_capacity(shapes, rows)
     low, high = np.zeros(len(likely), np.int64), np.full(len(likely), len(shapes.of_member), np.int64)
@@ -89,7 +89,7 @@ def room(shapes: Shapes, rows: Rows | slice) -> Int64s:
 
 
 def judge_after(shapes: Shapes, rows: Rows | slice, counts: Int64s) -> Codes:
-    """Put exactly `counts` members of the one shape on `rows`, and return what the filters say of another one."""
+    """Put exactly `counts` members of the single shape on `rows`, and return the filter codes for one more member."""
     (shape,) = shapes.distinct
     shapes.reset()
     shape.add(rows, counts)

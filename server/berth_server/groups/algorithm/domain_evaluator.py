@@ -1,6 +1,7 @@
-"""Tries a PodGroup whose members have several shapes in all its domains at once, with the result of `filling`.
+"""Evaluates a PodGroup with members of several shapes in all its domains at once. The result equals that of `filling`.
 
-A survey counts the members that each domain takes. Only the domain that is chosen gets the full list of who goes where.
+An evaluator first counts the members that fit in each domain. It builds the full list of placements only for the chosen
+domain.
 """
 
 from collections.abc import Iterator, Sequence
@@ -20,38 +21,42 @@ from berth_server.groups.model.tree import Leaf
 from berth_server.state.view import Rows
 
 _MAX_CELLS: Final = 2**18
-"""Of one grid: domains times the rows of the largest, or times members."""
+"""The size limit of one grid: domains times the rows of the largest domain, or times members if that is more."""
 
 
 class DomainEvaluator(Protocol):
-    """A way to try one leaf in many places. Both methods raise PluginError, and IncomparableError to give up."""
+    """Evaluates one leaf in many domains.
+
+    Both methods raise PluginError. They raise IncomparableError if the members must be tried one by one instead.
+    """
 
     async def outcomes(self) -> list[tuple[Outcome, Load]]:
-        """Return the outcome in each place, without placements and with the first refusal only, and what it adds."""
+        """Return the outcome and the added load for each place. Outcomes have no placements and at most one refusal."""
         ...
 
     async def completed(self, outcome: Outcome) -> Outcome:
-        """Return one of those outcomes with all its placements and refusals."""
+        """Return one of the `outcomes` with all its placements and refusals filled in."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Subject:
-    """What a survey is of. `places`: the rows of each in `shapes.view`, in name order."""
+    """The input of a DomainEvaluator."""
 
     context: PlacementContext
     leaf: Leaf
     shapes: Shapes
     places: dict[Region, Rows]
+    """The rows of `shapes.view` in each place. Places are in name order."""
     explain: Explain
 
     @property
     def slack(self) -> int:
-        """How many members may be refused. After one more, the rest is not tried."""
+        """How many members can be refused with the minimum still met. One more refusal ends the attempt."""
         return len(self.leaf.seats) + len(self.leaf.pending) - self.leaf.minimum
 
     async def with_members(self, outcome: Outcome, rows: Sequence[int], whys: dict[int, Any]) -> Outcome:
-        """Fill in an outcome from the row of each member that was tried. `whys`: why each shape is refused."""
+        """Complete an outcome from the row of each member that was tried. `whys` explains refusals, by shape."""
         uids, members, shapes = self.shapes.view.columns.uids, self.leaf.pending, self.shapes.of_member
         placed: list[Placed] = []
         refused: list[Refused] = []
@@ -64,7 +69,10 @@ class Subject:
 
 
 class MixedEvaluator:
-    """Places every member in every domain. Members of one shape share the reason of their refusal."""
+    """The DomainEvaluator for several shapes. It places every member in every domain.
+
+    Refused members of the same shape share one explanation.
+    """
 
     def __init__(self, subject: Subject) -> None:
         self._subject = subject
@@ -88,7 +96,7 @@ class MixedEvaluator:
         return await self._subject.with_members(outcome, self._tried(place).tolist(), self._whys[place])
 
     def _grids(self) -> Iterator[list[Region]]:
-        """Group the places, largest first, so that a large one does not widen the lines of many small ones."""
+        """Split the places into grids by size, so that one large domain does not widen the lines of many small ones."""
         rows = self._subject.places
         left = sorted(rows, key=lambda place: -len(rows[place]))
         while left:
@@ -123,7 +131,7 @@ class MixedEvaluator:
         whys[shape] = subject.explain(cycle, rows, cycle.filter(rows), not whys)
 
     def _tried(self, place: Region) -> Rows:
-        """Return the row of each member up to the refusal that makes the place hopeless."""
+        """Return the row of each member, up to the refusal that makes the minimum unreachable."""
         rows, slack = self._chosen[place], self._subject.slack
         refused = np.flatnonzero(rows == NO_ROW)
         return rows if len(refused) <= slack else rows[: refused[slack] + 1]

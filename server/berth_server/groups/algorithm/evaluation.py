@@ -1,8 +1,8 @@
-"""Evaluates a tree of groups: each in every domain that it may go to, the best of those that are feasible is taken.
+"""Evaluates a tree of groups: tries each group in every allowed domain and chooses the best feasible one.
 
-A child is tried within the place of its parent, and sees its earlier siblings there. Whatever is tried is taken back;
-what was decided is in the outcome, and nowhere else. Greedy on every level: exact where all members and all children
-are needed.
+A child is tried within its parent's domain and sees the placements of its earlier siblings. All tentative placements
+are undone, so the decision exists only in the returned Outcome. The search is greedy at every level. It is exact if all
+members and all children are required.
 """
 
 from collections.abc import Mapping, Sequence
@@ -25,11 +25,10 @@ NOWHERE: Final = "no feasible placements found"
 
 
 async def evaluate(context: PlacementContext, root: Tree, explain: Explain = unexplained) -> Outcome:
-    """Decide on a whole tree. The trial is afterwards what it was before.
+    """Evaluate a whole tree, and leave the trial unchanged.
 
-    It waits only where the ground pauses, and then goes on with the state as it is by then.
-
-    `explain` is asked about the members that a place refuses, at least once for each shape.
+    The evaluation yields only when the context pauses, and then continues with the current state. `explain` is called
+    for the members that a domain refuses, at least once per shape.
     """
     mark = context.trial.mark()
     try:
@@ -39,7 +38,7 @@ async def evaluate(context: PlacementContext, root: Tree, explain: Explain = une
     finally:
         context.trial.undo(mark)
     if outcome.fits and not outcome.placed:
-        # At the root alone: a child that needs nobody more does not fail its parent.
+        # This applies only to the root: a child that needs no more members must not fail its parent.
         return _without_places(outcome, Verdict.UNSCHEDULABLE, NOBODY)
     return outcome
 
@@ -50,14 +49,14 @@ class _Evaluation:
         self._explain = explain
 
     async def root(self, root: Tree) -> Outcome:
-        """Decide on a tree, and leave nothing of it in the trial."""
+        """Evaluate a tree, and undo its placements in the trial."""
         mark = self._context.trial.mark()
         outcome = await self._nominated(root) or await self.group(root, (), keep=False)
         await self._undo(mark)
         return outcome
 
     async def _nominated(self, root: Tree) -> Outcome | None:
-        """Try a PodGroup without a parent in the domain where room was made for it. That comes before all scores."""
+        """Try a root PodGroup in the domain of its nominated candidates. If it fits there, scores do not matter."""
         if not (isinstance(root, Leaf) and root.key and any(item.nominated for item in root.pending)):
             return None
         place = self._context.nominated(root, self._context.placements(root, ()))
@@ -65,12 +64,12 @@ class _Evaluation:
         return replace(outcome, tried=_tried([outcome], {})) if outcome is not None and outcome.placed else None
 
     async def group(self, group: Tree, region: Region, *, keep: bool = True) -> Outcome:
-        """Decide on one group within a region. With `keep`, what it places stays in the trial."""
+        """Evaluate one group within a region. With `keep`, its placements stay in the trial."""
         await self._context.pause()
         places = self._context.placements(group, region)
         if not places:
             return failed(group, NOWHERE)
-        taken = await self._surveyed(group, places) if isinstance(group, Leaf) else None
+        taken = await self._in_all_places(group, places) if isinstance(group, Leaf) else None
         if taken is None:
             if not group.key:
                 return await self._within(group, region)
@@ -81,8 +80,8 @@ class _Evaluation:
                 self._context.trial.place(each.item, each.candidate)
         return taken
 
-    async def _surveyed(self, leaf: Leaf, places: list[Region]) -> Outcome | None:
-        """Decide on a leaf in all places at once, without the trial; None: its members must be tried one by one."""
+    async def _in_all_places(self, leaf: Leaf, places: list[Region]) -> Outcome | None:
+        """Evaluate a leaf in all places at once, without the trial. Return None if members must be tried one by one."""
         context = self._context
         shapes = None if is_unresolvable(leaf) else await shapes_of(context, leaf.pending)
         if shapes is None:
@@ -100,12 +99,12 @@ class _Evaluation:
         try:
             return await evaluator.completed(taken)
         except IncomparableError:
-            # The counts hold, and so does the choice of the place.
+            # The counts are still valid, and so is the choice of the place.
             outcome, _ = await self._tentative(leaf, taken.region)
             return replace(outcome, tried=taken.tried)
 
     async def _tentative(self, group: Tree, place: Region) -> tuple[Outcome, Load]:
-        """Try a group in one place, and take it out of the trial again."""
+        """Try a group in one place, then undo its placements in the trial."""
         await self._context.pause()
         mark = self._context.trial.mark()
         outcome = await self._within(group, place)
@@ -119,7 +118,7 @@ class _Evaluation:
             await self._context.pause()
 
     async def _taken(self, group: Tree, found: Sequence[tuple[Outcome, Load]]) -> Outcome:
-        """Return the outcome of the best place, else of the first, with all that were tried."""
+        """Return the best feasible outcome, or the first if none is feasible, with a record of all places tried."""
         outcomes = [outcome for outcome, _ in found]
         feasible = [number for number, each in enumerate(outcomes) if each.fits]
         if not feasible:
@@ -138,7 +137,7 @@ class _Evaluation:
         return replace(best, tried=_tried(outcomes, dict(zip(feasible, points, strict=True))))
 
     async def _within(self, group: Tree, region: Region) -> Outcome:
-        """Decide on one group in one place. Unless it fits, nothing of it stays in the trial."""
+        """Evaluate one group in one place. Its placements stay in the trial only if it fits."""
         mark = self._context.trial.mark()
         outcome = await (self._leaf(group, region) if isinstance(group, Leaf) else self._composite(group, region))
         if not outcome.fits:
@@ -185,7 +184,7 @@ def _tried(outcomes: list[Outcome], points: Mapping[int, int]) -> tuple[Tried, .
 
 
 def _without_places(outcome: Outcome, verdict: Verdict, message: str) -> Outcome:
-    """Return the outcome of a group that fits and yet is not placed."""
+    """Turn the outcome of a group that fits into a failure without placements, and do the same for its children."""
     children = tuple(_without_places(each, verdict, message) if each.fits else each for each in outcome.children)
     return replace(outcome, verdict=verdict, message=message, placed=(), children=children)
 

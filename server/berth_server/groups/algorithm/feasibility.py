@@ -1,4 +1,7 @@
-"""The one rule of all levels: whether enough of a group can still be, or is, scheduled (KEP-4671, KEP-6089). Pure."""
+"""Decides whether a group has reached its minimum or still can. The rule is the same at every level of a tree.
+
+See KEP-4671 and KEP-6089.
+"""
 
 from enum import Enum, auto
 
@@ -6,24 +9,24 @@ from berth_server.groups.model.tree import Leaf, Tree
 
 
 class Prospect(Enum):
-    """What can be said of a group while its members, or its children, are tried one after another."""
+    """Whether a group can reach its minimum, while its members or children are tried one after another."""
 
     HOPELESS = auto()
-    """Too few are left: stop."""
+    """Too few remain to reach the minimum."""
     OPEN = auto()
-    """Not enough yet, and enough may follow."""
+    """The minimum is not reached yet, but enough remain."""
     ENOUGH = auto()
 
 
 def prospect(minimum: int, scheduled: int, remaining: int) -> Prospect:
-    """Say it of a group of which so many are scheduled and so many not yet tried."""
+    """Return the prospect of a group with `scheduled` members or children placed and `remaining` not yet tried."""
     if scheduled + remaining < minimum:
         return Prospect.HOPELESS
     return Prospect.OPEN if scheduled < minimum else Prospect.ENOUGH
 
 
 def is_unresolvable(tree: Tree) -> bool:
-    """Whether a group has too few members, or children, whatever the room."""
+    """Whether a group has too few members or children to reach its minimum, regardless of capacity."""
     if isinstance(tree, Leaf):
         return len(tree.seats) + len(tree.pending) < tree.minimum
     return sum(not is_unresolvable(child) for child in tree.children) < tree.minimum

@@ -1,7 +1,7 @@
-"""How the members of one leaf are placed within one region: one after another, each where it is best for it alone.
+"""Places the members of one leaf within one region, one at a time, each on its own best candidate.
 
-Greedy, without going back and without another order, as kube-scheduler does it: what that guarantees, it guarantees
-for members that are alike. It does not stop once enough are placed: as many go as fit.
+As in kube-scheduler, the algorithm is greedy: it does not backtrack or try another order, so its guarantees hold only
+for identical members. It continues past the minimum and places as many members as fit.
 """
 
 from collections.abc import Callable
@@ -17,25 +17,27 @@ from berth_server.groups.model.tree import Leaf
 from berth_server.state.view import Rows
 
 Explain = Callable[[Cycle, Rows, Codes, bool], Any]
-"""Says why none of `rows` takes the item of a cycle; the codes are theirs. True: it is the first one there."""
+"""Explains why a cycle's item fits none of the rows, given their codes. The bool marks a place's first refusal."""
 
 
 def unexplained(_cycle: Cycle, _rows: Rows, _codes: Codes, _first: bool) -> None:  # noqa: FBT001 -- see Explain
-    """Explain nothing: for whoever wants the decision alone."""
+    """Explain nothing. For callers that need only the decision."""
 
 
 @dataclass(slots=True)
 class Filled:
-    """What became of the members. What is placed is in the trial. `left`: how many were not tried."""
+    """The result of `fill`."""
 
     prospect: Prospect
     placed: list[Placed] = field(default_factory=list)
+    """The members that fit. They are placed in the trial."""
     refused: list[Refused] = field(default_factory=list)
     left: int = 0
+    """The number of members that were not tried."""
 
 
 async def fill(context: PlacementContext, leaf: Leaf, region: Region, explain: Explain = unexplained) -> Filled:
-    """Place the pending members in order, pausing between them. Raises PluginError; then some may be in the trial."""
+    """Place the pending members in order, pausing between them. A PluginError may leave some in the trial."""
     scheduled, remaining = len(leaf.seats), len(leaf.pending)
     filled = Filled(prospect(leaf.minimum, scheduled, remaining), left=remaining)
     for item in leaf.pending:
@@ -60,7 +62,7 @@ async def fill(context: PlacementContext, leaf: Leaf, region: Region, explain: E
 
 
 def _choose(context: PlacementContext, cycle: Cycle, rows: Rows, codes: Codes) -> int:
-    """Return the best row. One that room was made on for the item is taken, if it is among them and takes it."""
+    """Return the item's nominated row if it is among `rows` and feasible, else the best feasible row, or -1."""
     feasible = rows[codes == 0]
     nominated = context.kinds.of(cycle.item).nominated(cycle.item)
     row = cycle.view.columns.row_of_name.get(nominated, -1) if nominated else -1

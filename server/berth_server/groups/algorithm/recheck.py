@@ -1,7 +1,7 @@
-"""Checks that a decision on a tree of groups still holds. It was made in steps, and the cluster went on between them.
+"""Checks that the decision for a tree is still valid, because the cluster may have changed during its evaluation.
 
-Only what the decision rests on is checked: each member on its own candidate, and the shape of the tree. A heartbeat, or
-room that others took elsewhere, must never undo it, or a large group would never be placed.
+Only the decision's preconditions are checked: each member on its chosen candidate, and the structure of the tree. A
+heartbeat or an unrelated placement must not invalidate the decision, or a large group would never be placed.
 """
 
 from collections import Counter
@@ -23,7 +23,7 @@ from berth_server.state.domains import topology_value
 
 
 def placed_leaves(outcome: Outcome) -> Iterator[Outcome]:
-    """Yield the outcomes of the leaves that a decision counts on, in order."""
+    """Yield the outcomes of the leaves that are part of the decision, in order."""
     if isinstance(outcome.group, Leaf):
         yield outcome
     for child in outcome.children:
@@ -32,9 +32,11 @@ def placed_leaves(outcome: Outcome) -> Iterator[Outcome]:
 
 
 def tree_holds(state: ClusterState, objects: Mapping[str, Group], outcome: Outcome) -> bool:
-    """Whether the groups are unchanged, no other member got a place, and enough keep theirs, in the same domain.
+    """Whether the groups and their already scheduled members still match the decision.
 
-    `objects`: the groups that were evaluated, by UID. The members that the outcome places are not looked at.
+    The group objects must be unchanged, no scheduled member may be on a new candidate, and enough scheduled members
+    must remain, in the chosen domain. `objects` holds the evaluated groups by UID. The members that the outcome places
+    are not checked here.
     """
     for group in objects.values():
         now = state.groups.get(group.uid)
@@ -63,7 +65,7 @@ def _is_within(state: ClusterState, uid: str, region: Region) -> bool:
 
 
 def is_same(now: Item, then: Item) -> bool:
-    """Whether a member still is what was decided on. Our own message on it is no change."""
+    """Whether a member is unchanged in every field that the decision used. Berth's own status message is ignored."""
     return now is then or (
         (now.spec, now.labels, now.requests, now.pool, now.attempt, now.group)
         == (then.spec, then.labels, then.requests, then.pool, then.attempt, then.group)
@@ -71,9 +73,9 @@ def is_same(now: Item, then: Item) -> bool:
 
 
 def still_fit(context: PlacementContext, members: Sequence[tuple[Region, Placed]]) -> bool:
-    """Whether one or more members fit their candidates now, in their order, and each candidate is in its region.
+    """Whether the members still fit their candidates, placed in order, and each candidate is still in its region.
 
-    Raises PluginError. The trial is of no use afterwards.
+    `members` must not be empty. Discard the trial afterwards. Raises PluginError.
     """
     (region, *others), placed = {region for region, _ in members}, [each for _, each in members]
     shapes = Shapes(context, placed[0].item)
@@ -92,10 +94,11 @@ def still_fit(context: PlacementContext, members: Sequence[tuple[Region, Placed]
 
 
 async def caused_by_later(context: PlacementContext, placed: Sequence[Placed]) -> dict[str, tuple[int, ...]]:
-    """Return, by UID, the codes of the rejections that members get once all others are in place.
+    """Return the rejection codes that each member gets once all other members are placed, by UID.
 
-    Affinity and spread must hold at a member's turn only: a later member may end its right to seed, or raise its skew.
-    Raises PluginError. The trial is of no use afterwards.
+    Affinity and spread only have to hold when a member is placed. A later member may increase the skew, or end the
+    exception that lets the first item of an affinity group go anywhere. Discard the trial afterwards. Raises
+    PluginError.
     """
     dependent = [each for each in placed if not context.kinds.of(each.item).is_independent(each.item)]
     for some in chunks(placed if dependent else ()):
@@ -109,7 +112,7 @@ async def caused_by_later(context: PlacementContext, placed: Sequence[Placed]) -
         cycle = context.cycle(each.item)
         row = cycle.view.columns.row_of_uid.get(each.candidate)
         if row is not None:
-            # A lack of room is never waived: it can only come from a change since the evaluation.
+            # Never waive a row-local rejection such as capacity: only a change since the evaluation can cause it.
             local = {plugin.NAME for plugin in cycle.profile.filters if plugin.ROW_LOCAL}
             codes = cycle.filter_all(row)
             found[each.item.uid] = tuple(code for code in codes if cycle.profile.reasons[code - 1][0] not in local)

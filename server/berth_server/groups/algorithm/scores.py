@@ -1,7 +1,7 @@
-"""Which of several feasible domains a group takes: PodGroupPodsCount and NodeResourcesFit, as kube-scheduler scores.
+"""Scores the feasible domains of a group with kube-scheduler's PodGroupPodsCount and NodeResourcesFit.
 
-Both 0 to 100 with weight 1 each; every division is an integer division. NodeResourcesFit of a domain is always
-MostAllocated: the fuller one is taken, and whole domains stay free for the next group.
+Both scores range from 0 to 100, have weight 1 and use integer division. For domains, NodeResourcesFit always uses
+MostAllocated: it prefers the fuller domain, so that whole domains stay free for later groups.
 """
 
 from collections.abc import Mapping, Sequence
@@ -23,13 +23,15 @@ _SAFE: Final = 2**62
 
 @dataclass(slots=True)
 class Load:
-    """How much the members placed in a domain add, by (pool, capacity resource, use resource); `one` member a pool."""
+    """The resource use that the placed members add to a domain."""
 
     amounts: dict[tuple[PoolKey, str, str], int] = field(default_factory=dict)
+    """The amounts by (pool, `Share.resource`, `Share.use`)."""
     one: dict[PoolKey, Item] = field(default_factory=dict)
+    """One member of each pool, used to get a view of that pool."""
 
     def add(self, context: PlacementContext, item: Item, times: int = 1) -> None:
-        """Count a member, or so many alike."""
+        """Add the use of `times` members like `item`."""
         self.one.setdefault(item.pool, item)
         for share in context.kinds.of(item).shares(item):
             key = (item.pool, share.resource, share.use)
@@ -37,7 +39,7 @@ class Load:
 
 
 async def load_of(context: PlacementContext, placed: Sequence[Placed]) -> Load:
-    """Sum up what members add."""
+    """Sum the resource use of the placed members."""
     load = Load()
     for some in chunks(placed):
         await context.pause()
@@ -47,9 +49,9 @@ async def load_of(context: PlacementContext, placed: Sequence[Placed]) -> Load:
 
 
 async def scores(context: PlacementContext, counts: Sequence[int], loads: Mapping[Region, Load]) -> list[int]:
-    """Return the score of each domain, before any of the loads is in the trial.
+    """Return the score of each domain. The loads must not be in the trial yet.
 
-    `counts`: members scheduled and placed there, in the order of `loads`.
+    `counts` holds the number of scheduled and newly placed members in each domain, in the order of `loads`.
     """
     most = max(counts, default=0)
     one = {pool: item for load in loads.values() for pool, item in load.one.items()}
@@ -64,7 +66,7 @@ async def scores(context: PlacementContext, counts: Sequence[int], loads: Mappin
 def _fullness(
     context: PlacementContext, views: Mapping[PoolKey, View], loads: Sequence[tuple[Region, Load]]
 ) -> list[int]:
-    """Return how full each domain would be, 0 to 100."""
+    """Return the utilization of each domain with its load added, from 0 to 100."""
     rows = {pool: [context.rows(view, region) for region, _ in loads] for pool, view in views.items()}
     totals = {
         (pool, resource, use): _totals(views[pool], rows[pool], resource, use)
@@ -84,7 +86,7 @@ def _fullness(
 
 
 def _totals(view: View, domains: Sequence[Rows], resource: str, use: str) -> tuple[list[int], list[int]]:
-    """Return the capacity and the use of each domain. A candidate without the resource adds to neither."""
+    """Return the capacity and the use of each domain. Candidates without the resource are ignored."""
     rows, resources = np.concatenate(domains), view.columns.resources
     edges, nothing = np.cumsum([0, *map(len, domains)]), np.zeros(len(rows), np.int64)
     capacity = view.columns.capacity[resources[resource]][rows] if resource in resources else nothing
@@ -93,7 +95,7 @@ def _totals(view: View, domains: Sequence[Rows], resource: str, use: str) -> tup
 
 
 def _sums(values: Int64s, edges: Int64s) -> list[int]:
-    """Return the exact sums of the stretches between edges."""
+    """Return the sum of the values between each pair of adjacent edges, without overflow."""
     fits = int(values.max(initial=0)) * len(values) < _SAFE
     running = np.concatenate(([0], values)).cumsum(dtype=np.int64 if fits else object)
     sums: list[int] = np.diff(running[edges]).tolist()
@@ -101,5 +103,5 @@ def _sums(values: Int64s, edges: Int64s) -> list[int]:
 
 
 def best_of(scored: Sequence[int]) -> int:
-    """Return the position of the highest score, of several the first."""
+    """Return the position of the first highest score."""
     return int(np.argmax(scored))

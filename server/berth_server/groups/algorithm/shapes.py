@@ -1,8 +1,8 @@
-"""Sorts the members of a PodGroup into shapes: classes of members that every plugin treats alike.
+"""Classifies the members of a PodGroup into shapes: sets of members that no plugin can distinguish.
 
-This works where each verdict and score depends on one row alone. The plugins can then be asked about many rows, in many
-domains, in one call. Shapes share a snapshot of their pool, so they may be used after a pause; nothing here changes the
-state or a trial.
+This requires every filter result and score to depend on a single row. One plugin call can then evaluate many rows in
+many domains. Shapes share a snapshot of their pool, so they stay valid after a pause. This module changes neither the
+state nor a trial.
 """
 
 from collections.abc import Hashable, Iterable, Iterator, Sequence
@@ -22,9 +22,9 @@ from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows
 
 INFEASIBLE: Final = 2**63 - 1
-"""The first key of a row that a filter rejects."""
+"""The first sort key of a row that a filter rejects."""
 MAX_SHAPES: Final = 32
-"""Each shape keeps keys for the whole pool, and each member is compared with the shapes so far."""
+"""Limits the cost: each shape keeps keys for the whole pool, and each member is compared with the known shapes."""
 
 
 class IncomparableError(Exception):
@@ -32,7 +32,7 @@ class IncomparableError(Exception):
 
 
 class Shape:
-    """One class of members. `cycle` is that of its first member; `cycle.view.used` is scratch space."""
+    """A set of equivalent members. `cycle` belongs to the first member, and `cycle.view.used` is scratch space."""
 
     def __init__(self, cycle: Cycle) -> None:
         self.cycle = cycle
@@ -55,7 +55,7 @@ class Shape:
         return sum(plugin.FIXED or not plugin.SCALED for plugin, _, _ in self._scores) == speaking
 
     def has(self, item: Item) -> bool:
-        """Whether an item with the same pool and requests is of this shape."""
+        """Whether the item has this shape. The caller has already checked its pool and requests."""
         first = self.cycle.item
         if item.labels == first.labels and (item.spec is first.spec or item.spec == first.spec):
             return True
@@ -71,27 +71,28 @@ class Shape:
             used[rows] = np.minimum(used[rows], MAX_UNITS - added) + added
 
     def keys(self, rows: Rows) -> Int64s:
-        """Return int64[parts, rows]: the next member takes the row with the smallest keys, then the first by name.
+        """Return the sort keys as int64[parts, rows]. The row with the smallest key is best; ties go by name.
 
-        Scores that are scaled by other rows are left out: see `scaled`. Raises IncomparableError and PluginError.
+        The keys omit scores that are scaled relative to other rows (see `scaled`). Raises IncomparableError and
+        PluginError.
         """
         cycle_state, view = self.cycle.cycle_state, self.cycle.view
         if cycle_state.leading is None:
-            # Scores tie often. With the row in the key, fewer rows have to be followed and sorted.
+            # Scores often tie. Including the row in the key breaks ties, so BatchPlacer sorts fewer offers.
             keys = (rows - self._total(rows) * len(view.columns))[np.newaxis]
         else:
             plugin, prepared = cycle_state.leading
-            # `is_row_local` has checked this; a test against a Protocol is slow.
+            # `is_row_local` has checked the type, and isinstance with a Protocol is slow.
             parts = guarded(plugin.NAME, cast("Comparable", plugin).comparables, prepared, view, rows)
             if parts is None:
                 raise IncomparableError
             keys = np.array(parts)
-        for judge, _, prepared in cycle_state.filters:
-            np.putmask(keys[0], guarded(judge.NAME, judge.filter, prepared, view, rows), INFEASIBLE)
+        for plugin_filter, _, prepared in cycle_state.filters:
+            np.putmask(keys[0], guarded(plugin_filter.NAME, plugin_filter.filter, prepared, view, rows), INFEASIBLE)
         return keys
 
     def scaled(self, rows: Rows) -> Iterator[Int64s]:
-        """Yield the raw scores that `keys` leaves out. They decide nothing among rows for which they are equal."""
+        """Yield the raw scores that `keys` omits. They can be ignored if they are equal for all compared rows."""
         for plugin, _, prepared in self._scores:
             if plugin.SCALED:
                 yield guarded(plugin.NAME, plugin.score, prepared, self.cycle.view, rows)
@@ -118,7 +119,7 @@ class Shape:
 
 
 class Shapes:
-    """The shapes of some members of one PodGroup. `of_member`: the index in `distinct` of each member, in order."""
+    """The shapes of a list of members of one PodGroup."""
 
     def __init__(self, context: PlacementContext, first: Item) -> None:
         cycle = context.cycle(first)
@@ -127,12 +128,13 @@ class Shapes:
         self._by_requests: dict[Hashable, list[int]] = {}
         self.view = cycle.view.detached()
         self.base = self.view.used.copy()
-        """The use of every row without the members."""
+        """The use of every row before any member is placed."""
         self.distinct: list[Shape] = []
         self.of_member: list[int] = []
+        """The index in `distinct` of each member's shape, in member order."""
 
     def extend(self, members: Iterable[Item]) -> bool:
-        """Classify more members; False: they must be tried one by one. Raises PluginError."""
+        """Classify more members. Return False if they must be tried one by one instead. Raises PluginError."""
         pool = self.view.pool.key
         for item in members:
             index = None if item.terms or item.pool != pool or self._kind.nominated(item) else self._index(item)
@@ -142,7 +144,7 @@ class Shapes:
         return True
 
     def reset(self) -> None:
-        """Take all members off the rows again."""
+        """Remove the use of all members from the view."""
         self.view.used[:] = self.base
 
     def _index(self, item: Item) -> int | None:
@@ -159,7 +161,7 @@ class Shapes:
 
 
 async def shapes_of(context: PlacementContext, members: Sequence[Item]) -> Shapes | None:
-    """Classify the members; None: there are none, or they must be tried one by one. Raises PluginError."""
+    """Classify the members. Return None if there are none or they must be tried one by one. Raises PluginError."""
     if not members:
         return None
     shapes = Shapes(context, members[0])

@@ -1,4 +1,4 @@
-"""What is said of a group that can't have what it needs, in the words of kube-scheduler 1.38. Plain values."""
+"""Builds the outcomes and messages of groups that miss their minimum, in the wording of kube-scheduler 1.38."""
 
 from berth_server.groups.algorithm.feasibility import is_unresolvable
 from berth_server.groups.model.outcome import Outcome, Refused, Region, Verdict
@@ -6,7 +6,7 @@ from berth_server.groups.model.tree import Leaf, Tree
 
 
 def short(minimum: int, scheduled: int, unschedulable: int, left: int) -> str:
-    """Say how many of how many there are: members, or children."""
+    """Return the message for a group that misses its minimum of members or children."""
     return (
         f"scheduling policy's minimum threshold ({minimum}) cannot be satisfied: {scheduled} scheduled,"
         f" {unschedulable} unschedulable, {left} not-evaluated"
@@ -22,7 +22,7 @@ def failed(
     refused: tuple[Refused, ...] = (),
     children: tuple[Outcome, ...] = (),
 ) -> Outcome:
-    """Return the outcome of a group that does not fit, and whether room would help."""
+    """Return the outcome of a group that does not fit. It is UNRESOLVABLE if more capacity would not help."""
     verdict = Verdict.UNRESOLVABLE if is_unresolvable(group) else Verdict.UNSCHEDULABLE
     return Outcome(group, verdict, region, message, found, refused=refused, children=children)
 
@@ -30,9 +30,9 @@ def failed(
 def leaf_outcome(
     leaf: Leaf, region: Region, found: int, unschedulable: int, refused: tuple[Refused, ...] = ()
 ) -> Outcome:
-    """Return the outcome of a leaf in one place where so many members found a place, and so many did not.
+    """Return the outcome of a leaf in one place, where `found` members fit and `unschedulable` members did not.
 
-    Who goes where is not in it.
+    The outcome does not list the placements.
     """
     scheduled = len(leaf.seats) + found
     if scheduled >= leaf.minimum:

@@ -1,7 +1,7 @@
-"""From the objects of a cluster to the tree that is evaluated: who is in it, whether it is valid, whether it is ready.
+"""Builds the tree to evaluate from the cluster's objects, and checks that it is valid and ready.
 
-An invalid tree is told as kube-scheduler 1.38 tells it, an unready one is held. Every walk along parents and children
-is bounded, whatever the objects say.
+An invalid tree is reported as in kube-scheduler 1.38. An incomplete tree waits. Every traversal has a depth limit, so a
+cycle of parents cannot cause an endless loop.
 """
 
 from collections import defaultdict
@@ -17,11 +17,11 @@ from berth_server.objects.item import Item, Stage
 from berth_server.state.cluster import ClusterState
 
 MAX_DEPTH: Final = 5
-"""Levels of a tree, its leaves included, as in kube-scheduler 1.38."""
+"""The maximum number of levels in a tree, including its leaves, as in kube-scheduler 1.38."""
 
 
 class IncompleteReason(Enum):
-    """Why a group is not evaluated yet. Nothing is wrong with it."""
+    """Why a group is not ready to be evaluated. This is not an error."""
 
     GROUP_NOT_FOUND = "GroupNotFound"
     WAITING_FOR_MEMBERS = "WaitingForGroupMembers"
@@ -30,7 +30,7 @@ class IncompleteReason(Enum):
 
 @dataclass(frozen=True, slots=True)
 class IncompleteTree:
-    """A group that is held, and what it waits for."""
+    """A tree that is not ready to be evaluated, and what it is waiting for."""
 
     why: IncompleteReason
     message: str
@@ -38,38 +38,44 @@ class IncompleteTree:
 
 @dataclass(frozen=True, slots=True)
 class InvalidTree:
-    """A tree that is never placed as it is: every group of it has this error."""
+    """A tree that cannot be placed until it is changed. The error applies to all its groups."""
 
     message: str
 
 
 @dataclass(frozen=True, slots=True)
 class ReadyTree:
-    """A tree. `objects`: its groups by UID. `aside`: members that count and can't be placed now."""
+    """A tree that is valid and ready to be evaluated."""
 
     tree: Tree
     objects: Mapping[str, Group]
+    """The tree's groups, by UID."""
     aside: tuple[Item, ...]
+    """The members that count toward readiness but cannot be placed now."""
 
 
 Judge = Callable[[Item], bool]
-"""Says something of one member."""
+"""A predicate on one member."""
 
 
 @dataclass(slots=True)
 class _Members:
-    """Of one PodGroup. `pending` and `seats` as in a Leaf, unsorted. `count`: all that have not ended or given up."""
+    """The members of one PodGroup. `pending` and `seats` are as in Leaf, but unsorted."""
 
     pending: list[Item] = field(default_factory=list)
     seats: list[str] = field(default_factory=list)
     count: int = 0
+    """The number of members that are neither finished nor cancelled."""
 
 
 class Roster:
-    """The members of a tree, added a few at a time. `groups`: by name of their PodGroup. `aside`: as in Whole."""
+    """Collects the members of a tree incrementally.
+
+    `groups` holds them by PodGroup name. `aside` is as in ReadyTree.
+    """
 
     def __init__(self, state: ClusterState, *, takes_part: Judge, is_gated: Judge) -> None:
-        """`takes_part`: whether a member without a place can be placed now. `is_gated`: whether it has gates."""
+        """`takes_part` checks that an unscheduled member can be placed now. `is_gated` checks for scheduling gates."""
         self._state = state
         self._takes_part = takes_part
         self._is_gated = is_gated
@@ -78,7 +84,7 @@ class Roster:
         self.gated: list[Item] = []
 
     def add(self, uids: Iterable[str]) -> None:
-        """Add these members as they are now. Those that are gone are left out."""
+        """Add the current versions of these members. Deleted members are skipped."""
         for item in filter(None, map(self._state.items.get, uids)):
             members, seat = self.groups[item.group], seat_of(self._state, item)
             counts = item.stage is not Stage.TERMINAL and not item.cancelled
@@ -108,14 +114,14 @@ def root_of(state: ClusterState, group: Group) -> Group | IncompleteTree | Inval
 def assemble(
     state: ClusterState, root: Group, *, takes_part: Judge, is_gated: Judge
 ) -> ReadyTree | IncompleteTree | InvalidTree:
-    """Build the tree of a root as of now, in one step. See Roster for the arguments."""
+    """Build the tree below `root` from the current state, in one step. See Roster for the arguments."""
     roster = Roster(state, takes_part=takes_part, is_gated=is_gated)
     roster.add(members_below(state, root))
     return assemble_from(state, root, roster)
 
 
 def assemble_from(state: ClusterState, root: Group, roster: Roster) -> ReadyTree | IncompleteTree | InvalidTree:
-    """Build the tree of a root from its groups as of now, and from the members in a roster."""
+    """Build the tree below `root` from the current groups and the members in `roster`."""
     fault = fault_of(state, root)
     if fault:
         return InvalidTree(fault)
@@ -134,14 +140,17 @@ def _tree(state: ClusterState, group: Group, roster: Roster) -> Tree:
         children = tuple(_tree(state, child, roster) for child in state.groups.children(group))
         return Composite(group.name, group.minimum, children, group.key, group.uid)
     members = roster.groups[group.name]
-    # By age, then name; all have their group's priority. Three stable sorts are faster than one by tuples.
+    # Sort by age, then name; all members have the group's priority. Three stable sorts beat one sort by tuples.
     for key in ("kind", "name", "arrival"):
         members.pending.sort(key=attrgetter(key))
     return Leaf(group.name, group.minimum, tuple(members.pending), tuple(sorted(members.seats)), group.key, group.uid)
 
 
 def seat_of(state: ClusterState, item: Item) -> str | None:
-    """Return the candidate that a member is assigned to or reserved on, "" if it is not known; None: it is nowhere."""
+    """Return the UID of the candidate on which a member is assigned or reserved.
+
+    Return "" if that candidate is unknown, and None if the member is unscheduled or finished.
+    """
     if item.stage is Stage.TERMINAL:
         return None
     if item.holds_capacity:
@@ -150,14 +159,14 @@ def seat_of(state: ClusterState, item: Item) -> str | None:
 
 
 def below(state: ClusterState, group: Group, depth: int = MAX_DEPTH) -> Iterator[Group]:
-    """Yield a group and all below it, each before its children, to the depth that a tree may have."""
+    """Yield a group and its descendants, parents first, down to `depth` levels."""
     yield group
     for child in state.groups.children(group) if depth > 1 else ():
         yield from below(state, child, depth - 1)
 
 
 def members_below(state: ClusterState, group: Group) -> list[str]:
-    """Return the UIDs of the members of a group and of all below it, in no order."""
+    """Return the UIDs of the members of a group and its descendants, in any order."""
     return [uid for each in below(state, group) for uid in state.groups.linked(each)]
 
 
@@ -165,7 +174,7 @@ def members_below(state: ClusterState, group: Group) -> list[str]:
 
 
 def missing(state: ClusterState, root: Group, size: Callable[[Group], int]) -> str:
-    """Say what a valid tree lacks before it can be decided; empty: nothing. `size` counts a PodGroup's members."""
+    """Describe what a valid tree is waiting for, or return "" if it is ready. `size` counts a PodGroup's members."""
 
     def strength(group: Group) -> int:
         if group.kind == POD_GROUP:
@@ -181,7 +190,7 @@ def missing(state: ClusterState, root: Group, size: Callable[[Group], int]) -> s
 
 
 def fault_of(state: ClusterState, root: Group) -> str:
-    """Return what is wrong with a tree; empty: nothing."""
+    """Return why a tree is invalid, or "" if it is valid."""
     level: list[tuple[Group, Group | None]] = [(root, None)]
     for _ in range(MAX_DEPTH):
         lower: list[tuple[Group, Group | None]] = []
@@ -197,7 +206,7 @@ def fault_of(state: ClusterState, root: Group) -> str:
 
 
 def _mismatch(group: Group, root: Group, parent: Group | None) -> str:
-    """Return in what a group contradicts the tree that it is in (kube-scheduler 1.38)."""
+    """Return how a group conflicts with its root or parent, or "" if it does not (rules of kube-scheduler 1.38)."""
     if group.workload != root.workload:
         return f"it is of Workload {group.workload or '(none)'}, its root of {root.workload or '(none)'}"
     if group.priority != root.priority:

@@ -1,6 +1,6 @@
-"""How much of a group is where it is to be, by its members as they are now. Pure.
+"""Counts how much of a group is currently scheduled.
 
-A member that has succeeded was scheduled and is not missed; one that failed, or is gone, is.
+A member that has succeeded still counts as scheduled. A failed or deleted member does not.
 """
 
 from dataclasses import dataclass
@@ -12,17 +12,20 @@ from berth_server.state.cluster import ClusterState
 
 @dataclass(frozen=True, slots=True)
 class Headcount:
-    """Of a PodGroup its members are counted, of a composite its children that have enough.
+    """A group's progress toward its minimum.
 
-    `there`: those that are assigned. `coming`: those that will be once what is reserved is bound. `active`, `waiting`:
-    members of the whole subtree that are assigned and have not ended, and that are nowhere.
+    A PodGroup counts its members. A CompositePodGroup counts the children that have reached their own minimum.
     """
 
     minimum: int
     there: int
+    """The number that are assigned."""
     coming: int
+    """The number that will be added once all reservations are bound."""
     active: int
+    """The members of the whole subtree that are assigned and not finished."""
     waiting: int
+    """The members of the whole subtree that are neither assigned, reserved nor finished."""
 
     @property
     def enough(self) -> bool:
@@ -31,12 +34,12 @@ class Headcount:
 
     @property
     def enough_soon(self) -> bool:
-        """Whether it is, or will be once what is reserved is bound."""
+        """Whether the minimum is assigned, or will be once all reservations are bound."""
         return self.there + self.coming >= self.minimum
 
 
 def headcount(state: ClusterState, group: Group, *, with_succeeded: bool = True) -> Headcount:
-    """Count a group of a valid tree as of now. A decision counts without the members that have succeeded."""
+    """Count a group of a valid tree. Placement decisions pass `with_succeeded=False`."""
     if group.kind != POD_GROUP:
         children = state.groups.children(group)
         return _of_children(group, [headcount(state, each, with_succeeded=with_succeeded) for each in children])

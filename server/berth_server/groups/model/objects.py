@@ -1,8 +1,8 @@
-"""The groups of scheduling.k8s.io that are read: as structs that msgspec decodes straight from JSON, and as a Group.
+"""The group resources of scheduling.k8s.io as msgspec structs, and their translation to a Group.
 
-v1beta1 and v1alpha3 spell what is read here alike; v1alpha2 (Kubernetes 1.36) has other words for two fields. What the
-API server would have refused is a fault of the group, not of the reading: it is shown where one asks about it, and
-nothing of it is placed.
+The fields read here are the same in v1beta1 and v1alpha3. Two of them differ in v1alpha2 (Kubernetes 1.36). A spec that
+the API server would reject still decodes: the error is stored in `Group.fault` and reported for the group, and the
+group is not placed.
 """
 
 from typing import Any, ClassVar, Final
@@ -20,12 +20,12 @@ MAX_KEYS: Final = 1
 
 
 class GroupSpec(msgspec.Struct, frozen=True, rename="camel"):
-    """`spec` of a group of either kind, as far as it is read. Unions stay untyped."""
+    """The fields that Berth reads from the `spec` of a PodGroup or CompositePodGroup. Unions stay untyped."""
 
     parent_composite_pod_group_name: str | None = None
     workload_ref: dict[str, Any] | None = None
     pod_group_template_ref: dict[str, Any] | None = None
-    """What v1alpha2 has in the place of `workload_ref`."""
+    """The v1alpha2 equivalent of `workload_ref`."""
     scheduling_policy: dict[str, Any] | None = None
     scheduling_constraints: dict[str, Any] | None = None
     disruption_mode: Any = None
@@ -34,13 +34,13 @@ class GroupSpec(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class GroupStatus(msgspec.Struct, frozen=True):
-    """`status` of a group of either kind. `conditions` stays raw JSON, to be written back whole with ours replaced."""
+    """The `status` of a group. `conditions` stays raw JSON, so that a write preserves other writers' conditions."""
 
     conditions: msgspec.Raw = msgspec.Raw()
 
 
 class GroupResource(Resource, frozen=True, rename="camel"):
-    """A group of either kind."""
+    """A PodGroup or a CompositePodGroup."""
 
     spec: GroupSpec | None = None
     status: GroupStatus | None = None
@@ -69,7 +69,7 @@ class CompositePodGroup(GroupResource, frozen=True, rename="camel"):
 
 
 def follows(*, pod_group: str, composite_pod_group: str) -> tuple[Followed, ...]:
-    """Return what is followed of groups, each kind in that version of its API; an empty version: not at all."""
+    """Return the group resources to watch. Each argument is an API version, or "" to skip that resource."""
     found = []
     if pod_group:
         api = Api(POD_GROUP, API_GROUP, pod_group, "podgroups")
@@ -81,7 +81,7 @@ def follows(*, pod_group: str, composite_pod_group: str) -> tuple[Followed, ...]
 
 
 def group_of(resource: GroupResource) -> Group:
-    """Translate a group."""
+    """Translate a group resource to a Group."""
     metadata, spec = resource.metadata, resource.spec or GroupSpec()
     counted = "minCount" if isinstance(resource, PodGroup) else "minGroupCount"
     gang, minimum, fault = _policy(spec.scheduling_policy or {}, counted)
@@ -113,7 +113,7 @@ def _is_all(mode: Any) -> bool:
 
 
 def _policy(policy: dict[str, Any], counted: str) -> tuple[bool, int, str]:
-    """Return whether the policy is gang, the minimum, and what is wrong with it."""
+    """Return whether the policy is gang, its minimum, and a validation error or ""."""
     gang = policy.get("gang")
     if gang is None:
         return False, 1, "" if policy.get("basic") is not None else "spec.schedulingPolicy: must be basic or gang"
@@ -124,7 +124,7 @@ def _policy(policy: dict[str, Any], counted: str) -> tuple[bool, int, str]:
 
 
 def _key(constraints: dict[str, Any]) -> tuple[str, str]:
-    """Return the topology key, and what is wrong with it."""
+    """Return the topology key, and a validation error or ""."""
     topology = constraints.get("topology") or []
     if not isinstance(topology, list) or len(topology) > MAX_KEYS:
         return "", f"spec.schedulingConstraints.topology: must be a list of at most {MAX_KEYS}"

@@ -1,4 +1,4 @@
-"""What an evaluation comes to: for each group of the tree where it goes, or why it does not. Plain values."""
+"""The result of an evaluation: where each group of the tree is placed, or why it is not."""
 
 from dataclasses import dataclass, field
 from enum import Enum
@@ -8,24 +8,24 @@ from berth_server.groups.model.tree import Tree
 from berth_server.objects.item import Item
 
 NOBODY: Final = "no pods were schedulable"
-"""kube-scheduler's message for a tree of which no member was placed."""
+"""kube-scheduler's message for a tree in which no member was placed."""
 Region = tuple[tuple[str, str], ...]
-"""Where a group may go: the candidates that are in all of these (label key, domain). Empty: all that there are."""
+"""The candidates that match all of these (label key, value) pairs. An empty region contains every candidate."""
 
 
 class Verdict(Enum):
-    """What becomes of a group."""
+    """Whether a group can be placed."""
 
     FITS = "Fits"
     UNSCHEDULABLE = "Unschedulable"
     UNRESOLVABLE = "Unresolvable"
-    """It has too few members, or children, whatever the room."""
+    """The group has too few members or children, so more capacity would not help."""
     ERROR = "SchedulerError"
 
 
 @dataclass(frozen=True, slots=True)
 class Placed:
-    """Where a member would go: a candidate by its UID."""
+    """A member and the UID of the candidate chosen for it."""
 
     item: Item
     candidate: str
@@ -33,55 +33,55 @@ class Placed:
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """A member that found no place. `why`: what the one who asked made of that."""
+    """A member that fits no candidate."""
 
     item: Item
     why: Any = None
+    """The result of the caller's `explain` function."""
 
 
 @dataclass(frozen=True, slots=True)
 class Tried:
-    """One domain that was tried: what became of the group there, and how many of its members got a place.
-
-    `first`: the first member of a leaf that got none. `blocker`: as in Outcome. `score`: among several that are
-    feasible, the highest is taken. `children`: of a composite, those that were tried there.
-    """
+    """The result of trying a group in one domain."""
 
     region: Region
     verdict: Verdict
     placed: int
+    """The number of members that fit."""
     message: str
     first: Refused | None = None
+    """The first member that did not fit."""
     blocker: str = ""
+    """See `Outcome.blocker`."""
     score: int | None = None
+    """The domain's score, if several domains are feasible. The highest wins."""
     children: "tuple[Outcome, ...]" = field(default=(), compare=False, repr=False)
+    """For a composite, the outcomes of the children that were tried in this domain."""
 
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What becomes of one group.
-
-    `placed`: the members of the whole subtree that go with it, none unless it fits. `found`: for how many there was
-    room in that place, whether they go or not.
-
-    `refused`: of a leaf, in the place that it got, else in the first that was tried. `region`: that place. `blocker`:
-    the leaf below a composite for which that failed, whose refusals `refused` then are.
-    `children`: of a composite, those that were tried there. `tried`: all domains in name order; empty where the group
-    has no topology key.
-    """
+    """The result of evaluating one group."""
 
     group: Tree
     verdict: Verdict
     region: Region = ()
+    """The chosen region, or the first one tried if none is feasible."""
     message: str = ""
     found: int = 0
+    """The number of members that fit in `region`, even if the group as a whole does not."""
     placed: tuple[Placed, ...] = ()
+    """The placements of the whole subtree. Empty unless the group fits."""
     refused: tuple[Refused, ...] = ()
+    """The members that did not fit in `region`. For a composite, these are members of `blocker`."""
     blocker: str = ""
+    """For a composite that does not fit, the name of the first leaf that failed."""
     children: "tuple[Outcome, ...]" = ()
+    """For a composite, the outcomes of the children that were tried in `region`."""
     tried: tuple[Tried, ...] = field(default=(), repr=False)
+    """All domains that were tried, in name order. Empty if the group has no topology key."""
 
     @property
     def fits(self) -> bool:
-        """Whether all that the group needs has a place."""
+        """Whether the group's minimum can be placed."""
         return self.verdict is Verdict.FITS

@@ -1,6 +1,6 @@
-"""What is evaluated: a group with its members or its children, as one snapshot has them. Plain values.
+"""The input of an evaluation: a snapshot of a group with its members or children.
 
-Whether the objects make a valid tree, and who of the members takes part, is settled before (`assembly`).
+`assembly` builds these values. It validates the tree and selects the members that can be placed.
 """
 
 from collections.abc import Iterator
@@ -11,31 +11,31 @@ from berth_server.objects.item import Item
 
 @dataclass(frozen=True, slots=True)
 class Leaf:
-    """A PodGroup. `minimum`: gang.minCount, 1 for a basic group. `key`: the label of its topology domains, or empty.
-
-    `pending`: the members to be placed, in the order in which they are tried. `seats`: the UIDs of the candidates of
-    members that are assigned or reserved; "" if that candidate is not known. `uid`: of the object.
-    """
+    """A PodGroup."""
 
     name: str
     minimum: int
+    """`gang.minCount`, or 1 for a basic group."""
     pending: tuple[Item, ...] = ()
+    """The members to place, in the order in which they are tried."""
     seats: tuple[str, ...] = ()
+    """The candidate UID of each assigned or reserved member, or "" if that candidate is unknown."""
     key: str = ""
+    """The topology key, or "" if the group has no topology constraint."""
     uid: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Composite:
-    """A CompositePodGroup. `minimum`: gang.minGroupCount, 1 for a basic one.
-
-    `children`: in the order in which they are tried. `key`, `uid`: as of a leaf.
-    """
+    """A CompositePodGroup."""
 
     name: str
     minimum: int
+    """`gang.minGroupCount`, or 1 for a basic group."""
     children: "tuple[Tree, ...]" = ()
+    """The child groups, in the order in which they are tried."""
     key: str = ""
+    """The topology key, or "" if the group has no topology constraint."""
     uid: str = ""
 
 
@@ -52,5 +52,5 @@ def leaves(tree: Tree) -> Iterator[Leaf]:
 
 
 def seats(tree: Tree) -> list[str]:
-    """Return the candidates of all members of a tree that are scheduled."""
+    """Return the candidate UID of every assigned or reserved member of a tree."""
     return [seat for leaf in leaves(tree) for seat in leaf.seats]

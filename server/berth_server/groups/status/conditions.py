@@ -1,7 +1,7 @@
-"""What the status of a tree's groups is to say: the words of kube-scheduler 1.38, and one condition of ours. Pure.
+"""Computes the status conditions of a tree's groups: those of kube-scheduler 1.38, and one of Berth's own.
 
-`PodGroupInitiallyScheduled` is True for good once a group and all above it had what they need, and tells nothing of
-what is lost later. That is what `berth.dev/MinCountSatisfied` is for. Whether it is worth a write is not asked here.
+`PodGroupInitiallyScheduled` becomes True once a group and all its ancestors reach their minimums, and then stays True.
+`berth.dev/MinCountSatisfied` also reports members that are lost later. The caller decides whether to write a condition.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -18,29 +18,29 @@ INITIALLY_SCHEDULED: Final = {
     COMPOSITE_POD_GROUP: "CompositePodGroupInitiallyScheduled",
 }
 SCHEDULED_IN_V1ALPHA2: Final = {**INITIALLY_SCHEDULED, POD_GROUP: "PodGroupScheduled"}
-"""What v1alpha2 (Kubernetes 1.36) calls them."""
+"""The condition types in v1alpha2 (Kubernetes 1.36)."""
 MIN_COUNT_SATISFIED: Final = "berth.dev/MinCountSatisfied"
 SCHEDULED: Final = "Scheduled"
 SATISFIED: Final = "Satisfied"
 PARTIALLY_BOUND: Final = "PartiallyBound"
-"""Members are assigned, fewer than the minimum, and there never were more."""
+"""Some members are assigned, but the group has never reached its minimum."""
 BELOW_MIN_COUNT: Final = "BelowMinCount"
-"""It had its minimum, and has lost members since."""
+"""The group reached its minimum and has since dropped below it."""
 INVALID: Final = {POD_GROUP: "PodGroupError", COMPOSITE_POD_GROUP: "CompositePodGroupError"}
-"""Of a tree that is not valid, by the kind of the group."""
+"""The reason for a group in an invalid tree, by group kind."""
 EVENTS: Final = {
     SCHEDULED: ("Scheduled", "all that it needs is scheduled"),
     BELOW_MIN_COUNT: ("GroupBelowMinCount", ""),
 }
-"""Reasons of conditions that are worth an Event when they are written: its reason, and its note if they have none."""
+"""The condition reasons that also emit an Event: the Event's reason, and its note if the condition has no message."""
 
 
 Wanted = Iterator[tuple[Group, list[OwnCondition]]]
-"""Groups, each with the conditions that it is to have now; all others stay as they are."""
+"""Groups, each with the conditions to set. Their other conditions are left unchanged."""
 
 
 def invalid(groups: Iterable[Group], message: str, first: Mapping[str, str]) -> Wanted:
-    """Yield the conditions of groups that are of no valid tree. `first` as in `wanted`."""
+    """Yield the conditions for the groups of an invalid tree. See `wanted` for `first`."""
     for group in groups:
         yield group, [OwnCondition(first[group.kind], FALSE, INVALID[group.kind], message, final=True)]
 
@@ -51,39 +51,45 @@ def wanted(
     failures: Mapping[str, GroupFailure],
     first: Mapping[str, str] = INITIALLY_SCHEDULED,
 ) -> Wanted:
-    """Yield what holds for the groups of a valid tree.
+    """Yield the conditions for the groups of a valid tree.
 
-    `failures`: of the last attempt, by UID. `first`: by kind, what the condition of the first success is called.
+    `failures` holds the failures of the last attempt, by UID. `first` maps each group kind to the type of its
+    InitiallyScheduled condition.
     """
-    return _wanted(state, root, failures, first, lifted=True)
+    return _wanted(state, root, failures, first, ancestors_ok=True)
 
 
 def _wanted(
-    state: ClusterState, group: Group, failures: Mapping[str, GroupFailure], first: Mapping[str, str], *, lifted: bool
+    state: ClusterState,
+    group: Group,
+    failures: Mapping[str, GroupFailure],
+    first: Mapping[str, str],
+    *,
+    ancestors_ok: bool,
 ) -> Wanted:
-    """`lifted`: everything above the group has what it needs."""
+    """Yield the conditions of a subtree. `ancestors_ok` is True if all ancestors have reached their minimums."""
     count = headcount(state, group)
-    lifted = lifted and count.enough
+    ancestors_ok = ancestors_ok and count.enough
     stored = read_conditions(group.conditions)
     kind = first[group.kind]
     was_scheduled = kind in stored and stored[kind].status == TRUE
     found = []
     failure = failures.get(group.uid)
-    if lifted:
+    if ancestors_ok:
         found.append(OwnCondition(kind, TRUE, SCHEDULED, final=True))
     elif failure is not None and not was_scheduled:
         found.append(OwnCondition(kind, FALSE, failure.reason, failure.message, final=True))
-    satisfied = _satisfied(group, count, was_scheduled=was_scheduled, told=MIN_COUNT_SATISFIED in stored)
+    satisfied = _satisfied(group, count, was_scheduled=was_scheduled, has_condition=MIN_COUNT_SATISFIED in stored)
     yield group, found if satisfied is None else [*found, satisfied]
     for child in state.groups.children(group):
-        yield from _wanted(state, child, failures, first, lifted=lifted)
+        yield from _wanted(state, child, failures, first, ancestors_ok=ancestors_ok)
 
 
-def _satisfied(group: Group, count: Headcount, *, was_scheduled: bool, told: bool) -> OwnCondition | None:
-    """Return whether the group has its minimum; None: nothing new can be said, as of one that never had anybody."""
+def _satisfied(group: Group, count: Headcount, *, was_scheduled: bool, has_condition: bool) -> OwnCondition | None:
+    """Return the MinCountSatisfied condition, or None to leave it unchanged, as for a group never scheduled."""
     if count.enough:
         return OwnCondition(MIN_COUNT_SATISFIED, TRUE, SATISFIED)
-    if count.enough_soon or not (count.active or (told and count.waiting)):
+    if count.enough_soon or not (count.active or (has_condition and count.waiting)):
         return None
     what = "members" if group.kind == POD_GROUP else "groups"
     message = f"{count.there} of {count.minimum} {what} that it needs are there"

@@ -1,7 +1,7 @@
-"""What an attempt on a tree says of each group that failed, in the reasons and texts of kube-scheduler 1.38. Pure.
+"""Derives a reason and message for each group that failed in an attempt, as kube-scheduler 1.38 does.
 
-A group that could go, but not without its ancestors, names the nearest of them that failed. An error weighs more than
-a lack of room.
+A group that fits but has a failed ancestor names the nearest such ancestor. An error takes precedence over
+Unschedulable.
 """
 
 from collections.abc import Iterator
@@ -15,16 +15,17 @@ from berth_server.groups.model.tree import Composite, Tree
 UNSCHEDULABLE: Final = "Unschedulable"
 SCHEDULER_ERROR: Final = "SchedulerError"
 _MAX_MESSAGE: Final = 1024
-"""What a plugin says when it fails is not bounded."""
+"""Messages are truncated to this length, because a plugin's error can be arbitrarily long."""
 
 
 @dataclass(frozen=True, slots=True)
 class GroupFailure:
-    """Why a group is not scheduled. `own`: not for an ancestor's sake."""
+    """Why a group is not scheduled."""
 
     reason: str
     message: str
     own: bool = True
+    """False if the failure is inherited from an ancestor."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +34,7 @@ class _Failed:
     error: bool
 
     def inherited(self) -> GroupFailure:
-        """Return what is said of a group below."""
+        """Return the failure to report for a descendant of this group."""
         if self.error:
             return GroupFailure(
                 SCHEDULER_ERROR, f'ancestor composite pod group "{self.name}" encountered an error', own=False
@@ -42,12 +43,15 @@ class _Failed:
 
 
 def failures(outcome: Outcome) -> dict[str, GroupFailure]:
-    """Return the failures of a tree's groups by UID, the root's first; none if all of them go."""
+    """Return the failures of a tree's groups by UID, root first. The result is empty if all groups fit."""
     return dict(_failures(outcome.group, outcome, None))
 
 
 def _failures(tree: Tree, outcome: Outcome | None, above: _Failed | None) -> Iterator[tuple[str, GroupFailure]]:
-    """Yield those of a subtree. `outcome` None: the evaluation did not come to it. `above`: the nearest that failed."""
+    """Yield the failures of a subtree.
+
+    `outcome` is None if the evaluation did not reach the subtree. `above` is the nearest ancestor that failed.
+    """
     own = None if outcome is None or outcome.fits else _own(outcome)
     if above is not None and (own is None or _is_inherited(own, above) or (above.error and not _is_error(own))):
         yield tree.uid, above.inherited()
@@ -70,5 +74,5 @@ def _is_error(failure: GroupFailure) -> bool:
 
 
 def _is_inherited(own: GroupFailure, above: _Failed) -> bool:
-    """Whether the evaluation has said that the group could go but for its ancestors."""
+    """Whether the group itself fits and failed only because of an ancestor."""
     return own.message in (NOBODY, above.inherited().message)

@@ -1,4 +1,4 @@
-"""From a Node to a candidate: what it has, what keeps Pods off it, and which images are there. Pure."""
+"""Translates a Node's allocatable resources, taints and images to a Candidate."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -16,37 +16,38 @@ from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.sensitive import PSEUDONYM
 
 _MAX_IMAGE: Final = 2**40
-"""Bytes. What is larger counts as this: scores are cut far below."""
+"""The cap on an image's size, in bytes. The ImageLocality score saturates far below it."""
 NODES: Final = PoolKey(POD, "", "")
 """All Nodes are one pool."""
 
 
 class Unavailable(IntEnum):
-    """`Candidate.unavailable`: why a Node takes nothing, whatever is asked."""
+    """The values of `Candidate.unavailable`: why a Node accepts no Pod at all."""
 
     NO = 0
     INVALID_NODE = 1
-    """What it has, or its taints, can't be read."""
+    """The Node's allocatable resources or taints are malformed."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeFacts:
-    """What else bears on Pods (`Candidate.status`). `images`: bytes by name, read-only."""
+    """The Node-specific fields of a candidate, stored in `Candidate.status`."""
 
     taints: tuple[Taint, ...] = ()
     unschedulable: bool = False
     images: Mapping[str, int] | None = field(default=None, metadata=PSEUDONYM)
+    """The size in bytes of each image, by name. Read-only."""
     fault: Fault | None = None
 
 
 def facts_of(candidate: Candidate) -> NodeFacts:
-    """Return what a candidate of this kind keeps."""
+    """Return the NodeFacts of a Node."""
     facts: NodeFacts = candidate.status
     return facts
 
 
 def candidate_of(node: Node) -> Candidate:
-    """Translate a Node. What is malformed makes it unavailable, with the fault in its facts."""
+    """Translate a Node. A malformed Node is unavailable, and `NodeFacts.fault` holds the error."""
     metadata, spec, status = node.metadata, node.spec or NodeSpec(), node.status or NodeStatus()
     faults = Faults()
     allocatable = amounts(status.allocatable, "status.allocatable", faults)

@@ -1,4 +1,4 @@
-"""The scheduling constraints of a Pod that Berth cannot evaluate, because it lacks a feature or a right to list."""
+"""The scheduling constraints of a Pod that Berth cannot evaluate, because it lacks a feature or a list permission."""
 
 from collections.abc import Iterator
 from typing import Any, Final
@@ -14,7 +14,7 @@ _NO_NAMESPACES: Final = "InterPodAffinity (cannot list namespaces)"
 
 
 def blockers(item: Item, view: View) -> tuple[str, ...]:
-    """Return the caveats that can make a feasible Node wrong. Berth does not bind a Pod that has one."""
+    """Return the caveats that could hide an infeasible Node. Berth does not bind a Pod that has one."""
     needs = needs_of(item)
     found = (*needs.caveats, *_of_claims(item, view)) if needs.claims else needs.caveats
     if view.is_forbidden(NAMESPACE):
@@ -53,7 +53,7 @@ def _needs_namespaces(term: Term) -> bool:
 
 
 def _selected_by_others(item: Item, view: View, roles: set[TermRole]) -> bool:
-    """Whether another Pod has a term in one of these roles that selects this Pod, given the right namespace labels."""
+    """Whether another Pod's term in one of `roles` might select this Pod, depending on the namespace's labels."""
 
     def selects(each: Any) -> bool:
         return (

@@ -16,12 +16,12 @@ from berth_server.objects.faults import Faults
 from berth_server.objects.related import Related, RelatedKey
 
 _CONDITION: Final = "node.kubernetes.io/"
-"""Taints with this prefix tell the condition of one Node, such as not-ready."""
+"""Taints with this prefix report a condition of one particular Node, such as not-ready."""
 _CORDON: Final = Taint(f"{_CONDITION}unschedulable", "", NO_SCHEDULE)
 
 
 def replica(node: Candidate, name: str, related: Mapping[RelatedKey, Related]) -> tuple[Candidate, list[Related]]:
-    """See Kind. It has the labels, taints and volume limits of the original, and no images."""
+    """See Kind. The replica has the original's labels, volume limits and non-condition taints, and no images."""
     taints = tuple(each for each in facts_of(node).taints if not each.key.startswith(_CONDITION))
     new = replace(node, name=name, node=name, labels={**(node.labels or {}), HOSTNAME: name}, status=NodeFacts(taints))
     limits = related.get((POD, CSI_NODE, "", node.name))
@@ -29,7 +29,7 @@ def replica(node: Candidate, name: str, related: Mapping[RelatedKey, Related]) -
 
 
 def cordoned(node: Candidate) -> Candidate:
-    """See Kind. The node controller adds the taint, which counts where Pods are spread with nodeTaintsPolicy Honor."""
+    """See Kind. Also adds the taint, as the node controller does. It affects spreading with nodeTaintsPolicy Honor."""
     facts = facts_of(node)
     return replace(node, status=replace(facts, unschedulable=True, taints=(*facts.taints, _CORDON)))
 

@@ -1,4 +1,4 @@
-"""From a Pod to an Item: this is where the wording of its API ends. Pure."""
+"""Translates a Pod to an Item, so that the rest of the scheduler does not depend on the Pod API."""
 
 from dataclasses import dataclass
 from functools import lru_cache
@@ -12,7 +12,7 @@ from berth_server.objects.resources import ObjectMeta
 from berth_server.objects.timestamps import micros
 
 RUNTIME_LABEL: Final = "runtime"
-"""On Pods that kruntimes brings up, which are the candidates of Runs."""
+"""The label of kruntimes' Runtime Pods, which are the candidates for Runs."""
 
 _STAGE_OF_PHASE: Final = {
     "": Stage.PENDING,
@@ -24,7 +24,7 @@ _STAGE_OF_PHASE: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Routing:
-    """What a Pod says of how it is to be scheduled."""
+    """The Pod fields that decide which scheduler places it, and when."""
 
     scheduler: str
     gates: tuple[str, ...] = ()
@@ -32,13 +32,13 @@ class Routing:
 
 
 def routing_of(item: Item) -> Routing:
-    """Return how an item of this kind is to be scheduled."""
-    ways: Routing = item.status
-    return ways
+    """Return the Routing of a Pod."""
+    routing: Routing = item.status
+    return routing
 
 
 def item_of(pod: Pod, *, before: Item | None = None) -> Item:
-    """Translate a Pod. `before` is the same UID as last observed, if it was."""
+    """Translate a Pod. `before` is the previous version of the item with the same UID, if any."""
     metadata, spec, status = pod.metadata, pod.spec or PodSpec(), pod.status or PodStatus()
     needs = parse_pod(spec, metadata, status)
     node, phase = spec.node_name or "", status.phase or ""
@@ -58,7 +58,7 @@ def item_of(pod: Pod, *, before: Item | None = None) -> Item:
         labels=_shared_labels(tuple(sorted((metadata.labels or {}).items()))),
         stage=stage,
         spec=before.spec if before is not None and before.spec == needs else needs,
-        status=_ways(needs, metadata),
+        status=_routing(needs, metadata),
         phase=_shared_text(phase),
         priority=needs.priority,
         arrival=micros(metadata.creation_timestamp) or 0,
@@ -86,9 +86,9 @@ def _max_run_time(spec: PodSpec) -> int | None:
     return seconds if type(seconds) is int and 0 < seconds < 2**31 else None
 
 
-def _ways(needs: PodNeeds, metadata: ObjectMeta) -> Routing:
+def _routing(needs: PodNeeds, metadata: ObjectMeta) -> Routing:
     is_runtime = bool((metadata.labels or {}).get(RUNTIME_LABEL))
-    return _shared_ways(needs.scheduler_name, needs.gates, is_runtime)
+    return _shared_routing(needs.scheduler_name, needs.gates, is_runtime)
 
 
 def _group(spec: PodSpec) -> str | None:
@@ -96,7 +96,7 @@ def _group(spec: PodSpec) -> str | None:
     return name if isinstance(name, str) and name else None
 
 
-# Pods come in their thousands and differ in little: what is equal is kept once. Bounded, so that what is gone goes.
+# Thousands of Pods have equal values, so intern them. The caches are bounded, so that unused values are freed.
 
 
 @lru_cache(maxsize=8192)
@@ -110,5 +110,5 @@ def _shared_labels(labels: tuple[tuple[str, str], ...]) -> dict[str, str]:
 
 
 @lru_cache(maxsize=1024)
-def _shared_ways(scheduler: str, gates: tuple[str, ...], is_runtime: bool) -> Routing:  # noqa: FBT001
+def _shared_routing(scheduler: str, gates: tuple[str, ...], is_runtime: bool) -> Routing:  # noqa: FBT001
     return Routing(scheduler, gates, is_runtime)

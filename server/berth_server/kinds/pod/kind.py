@@ -1,4 +1,4 @@
-"""The kind Pod, as the engine asks about it: every answer is given by the module that knows it."""
+"""The Kind implementation for Pods. It delegates to the other modules of this package."""
 
 from collections.abc import Mapping, Sequence
 from typing import ClassVar
@@ -27,7 +27,7 @@ from berth_server.state.view import View
 
 
 class PodKind(Kind):
-    """Pods on Nodes. A binding is final: Kubernetes itself deletes the Pods of a Node that is gone."""
+    """Pods on Nodes. A binding is final: if a Node is removed, Kubernetes itself deletes its Pods."""
 
     NAME: ClassVar[str] = POD
     MESSAGES: ClassVar[Messages] = MESSAGES
@@ -35,7 +35,7 @@ class PodKind(Kind):
     PLUGINS: ClassVar[Sequence[Factory]] = PLUGINS
 
     def __init__(self, claims: Ownership) -> None:
-        """`claims`: which Pods are scheduled; all are read."""
+        """`claims` selects the Pods that this server schedules. All Pods are watched regardless."""
         self._claims = claims
 
     def translate(self, resource: Resource, *, monotonic: float, before: Item | None) -> Seen:  # noqa: ARG002 -- see Kind
@@ -45,7 +45,7 @@ class PodKind(Kind):
         return candidate_of(resource) if isinstance(resource, Node) else related_of(resource)
 
     def is_assigned(self, resource: Resource, candidate: Candidate) -> bool:
-        """See Kind. A binding names the Node alone, so that is all that can be told."""
+        """See Kind. Compares only the Node's name, because a Pod does not record the Node's UID."""
         assert isinstance(resource, Pod)
         return resource.spec is not None and resource.spec.node_name == candidate.name
 
@@ -79,16 +79,16 @@ class PodKind(Kind):
         return None if found is None else (found.reason, found.message)
 
     def nominated(self, item: Item) -> str:
-        """See Kind. As under kube-scheduler, the Node in status.nominatedNodeName comes before all scores."""
+        """See Kind. As in kube-scheduler, status.nominatedNodeName takes precedence over scores."""
         return item.nominated
 
     def is_independent(self, item: Item) -> bool:
-        """See Kind. A later Pod can end its right to seed an affinity, or raise the skew of its domain."""
+        """See Kind. A later Pod can end the first-Pod exception of an affinity term, or increase a domain's skew."""
         needs = needs_of(item)
         return not (needs.affinities.required or needs.spreads)
 
     def shares(self, item: Item) -> Sequence[Share]:
-        """See Kind. As the score NodeResourcesFit: cpu and memory, a little for a container that does not ask."""
+        """See Kind. Uses cpu and memory as NodeResourcesFit does, with defaults for containers without requests."""
         cpu, memory = needs_of(item).asked.assumed
         return Share(CPU, ASSUMED_CPU, cpu), Share(MEMORY, ASSUMED_MEMORY, memory)
 
@@ -102,7 +102,7 @@ class PodKind(Kind):
         return blockers(item, view)
 
     def is_unclaimed(self, item: Item) -> bool:
-        """See Kind. A kubelet claims a Pod by bringing it on from Pending."""
+        """See Kind. A Pod has started once the kubelet moves it out of the Pending phase."""
         return item.assigned and item.phase in ("", "Pending")
 
     def assignment(self, candidate: Candidate) -> Write:

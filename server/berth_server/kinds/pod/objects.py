@@ -1,7 +1,8 @@
-"""The objects that placing Pods reads, as structs that msgspec decodes straight from JSON, and what is followed.
+"""The resources that Pod placement reads, as msgspec structs, and the list of resources to watch.
 
-What may be wrong in a manifest (selectors, quantities, tolerations) stays untyped: `spec` and `candidate` say what is
-wrong with it, and where. What is large and not read is skipped while decoding. This module must not interpret anything.
+Fields that may be malformed in a manifest (selectors, quantities, tolerations) stay untyped, so that the `spec` and
+`candidate` modules can report the error with its path. Unused fields are skipped while decoding. This module only
+decodes.
 """
 
 from typing import Any, ClassVar, Final
@@ -29,7 +30,7 @@ class Container(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class Volume(msgspec.Struct, frozen=True, rename="camel"):
-    """One volume, as far as it bears on where a Pod may be."""
+    """The fields of a volume that affect placement."""
 
     name: Any = None
     persistent_volume_claim: Any = None
@@ -43,17 +44,17 @@ class Volume(msgspec.Struct, frozen=True, rename="camel"):
 
     @property
     def bears(self) -> bool:
-        """Whether it has anything to say about where the Pod may be, or how soon it starts there."""
+        """Whether the volume affects filtering or the ImageLocality score."""
         sources = (self.persistent_volume_claim, self.ephemeral, self.image)
         return any(each is not None for each in (*sources, *(getattr(self, disk) for disk in INLINE_DISKS)))
 
 
 INLINE_DISKS: Final = ("gce_persistent_disk", "aws_elastic_block_store", "azure_disk", "iscsi", "rbd")
-"""Of a Volume: disks that only one Node may attach, named in the Pod."""
+"""The Volume fields that name a disk inline which only one Node can attach."""
 
 
 class PodSpec(resources.PodSpec, frozen=True, rename="camel"):
-    """`spec` of a Pod, unjudged."""
+    """The unvalidated `spec` of a Pod."""
 
     scheduler_name: str | None = None
     scheduling_gates: Any = None
@@ -73,7 +74,7 @@ class PodSpec(resources.PodSpec, frozen=True, rename="camel"):
 
 
 class ContainerStatus(msgspec.Struct, frozen=True, rename="camel"):
-    """What the kubelet says of a container: what it has allocated while a resize is under way."""
+    """The resources that the kubelet reports for a container. They differ from the spec during a resize."""
 
     name: Any = None
     allocated_resources: Any = None
@@ -87,9 +88,9 @@ class PodCondition(resources.Condition, frozen=True, rename="camel"):
 
 
 class PodStatus(resources.PodStatus, frozen=True, rename="camel"):
-    """`status` of a Pod, as far as it is read."""
+    """The fields that Berth reads from the `status` of a Pod."""
 
-    conditions: list[PodCondition] | None = None  # type: ignore[assignment]  # each is what the core struct has
+    conditions: list[PodCondition] | None = None  # type: ignore[assignment]  # PodCondition extends Condition
     nominated_node_name: str | None = None
     start_time: str | None = None
     container_statuses: list[ContainerStatus] | None = None
@@ -98,7 +99,7 @@ class PodStatus(resources.PodStatus, frozen=True, rename="camel"):
     allocated_resources: Any = None
 
     def of_resources(self) -> "PodStatus | None":
-        """Return what a kubelet says of resources alone, None if that is nothing; so Pods of one template are equal."""
+        """Return only the resource fields, so that Pods from one template compare equal, or None if none is set."""
         resizing = [
             PodCondition(each.type, reason=each.reason) for each in self.conditions or () if each.type == RESIZE_PENDING
         ]
@@ -117,58 +118,58 @@ _NO_RESOURCES: Final = PodStatus()
 
 
 class Pod(resources.Pod, frozen=True, rename="camel"):
-    """A Pod, with all that bears on its Node."""
+    """A Pod, with all fields that affect placement."""
 
     spec: PodSpec | None = None
     status: PodStatus | None = None
 
     def raw_conditions(self) -> bytes:
-        """See Resource. Ours alone: the API merges conditions by their type."""
+        """See Resource. Returns only PodScheduled, because the API server merges conditions by type."""
         scheduled = None if self.status is None else pod_scheduled(self.status)
         return b"" if scheduled is None else msgspec.json.encode([scheduled])
 
 
 def pod_scheduled(status: PodStatus) -> PodCondition | None:
-    """Return the condition that says whether the Pod is scheduled, the one that is ours to write."""
+    """Return the PodScheduled condition, which is the only one that Berth writes."""
     return next((each for each in status.conditions or () if each.type == "PodScheduled"), None)
 
 
 class NodeSpec(msgspec.Struct, frozen=True, rename="camel"):
-    """`spec` of a Node, as far as it is read."""
+    """The fields that Berth reads from the `spec` of a Node."""
 
     unschedulable: bool | None = None
     taints: Any = None
 
 
 class ContainerImage(msgspec.Struct, frozen=True, rename="camel"):
-    """An image that a Node has. Sizes in bytes."""
+    """An image that is present on a Node."""
 
     names: list[str] | None = None
     size_bytes: int | None = None
 
 
 class NodeStatus(msgspec.Struct, frozen=True, rename="camel"):
-    """`status` of a Node, as far as it is read."""
+    """The fields that Berth reads from the `status` of a Node."""
 
     allocatable: Any = None
     images: list[ContainerImage] | None = None
 
 
 class Node(resources.Node, frozen=True, rename="camel"):
-    """A Node, with all that bears on the Pods that it takes."""
+    """A Node, with all fields that affect placement."""
 
     spec: NodeSpec | None = None
     status: NodeStatus | None = None
 
 
 class Namespace(Resource, frozen=True, rename="camel"):
-    """A namespace: its labels are what a namespaceSelector looks at."""
+    """A Namespace. Berth reads its labels to evaluate namespaceSelector."""
 
     kind: ClassVar[str] = "Namespace"
 
 
 class PersistentVolumeClaimSpec(msgspec.Struct, frozen=True, rename="camel"):
-    """`spec` of a PersistentVolumeClaim, as far as it is read."""
+    """The fields that Berth reads from the `spec` of a PersistentVolumeClaim."""
 
     volume_name: str | None = None
 
@@ -181,28 +182,28 @@ class PersistentVolumeClaim(Resource, frozen=True, rename="camel"):
 
 
 class CSIVolumeSource(msgspec.Struct, frozen=True, rename="camel"):
-    """The driver of a volume, and its name for it."""
+    """The CSI driver of a volume, and the driver's ID for that volume."""
 
     driver: str = ""
     volume_handle: str = ""
 
 
 class PersistentVolumeSpec(msgspec.Struct, frozen=True, rename="camel"):
-    """`spec` of a PersistentVolume, as far as it is read."""
+    """The fields that Berth reads from the `spec` of a PersistentVolume."""
 
     node_affinity: Any = None
     csi: CSIVolumeSource | None = None
 
 
 class PersistentVolume(Resource, frozen=True, rename="camel"):
-    """A volume. Its node affinity and its labels of zone and region decide where a Pod that uses it can be."""
+    """A volume. Its node affinity and its zone and region labels restrict the Nodes of the Pods that use it."""
 
     kind: ClassVar[str] = "PersistentVolume"
     spec: PersistentVolumeSpec | None = None
 
 
 class CSINodeDriver(msgspec.Struct, frozen=True, rename="camel"):
-    """One driver on a Node. `allocatable`: `{"count": most volumes}`."""
+    """One CSI driver on a Node. `allocatable["count"]` is its attach limit."""
 
     name: str = ""
     allocatable: Any = None
@@ -215,7 +216,7 @@ class CSINodeSpec(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class CSINode(Resource, frozen=True, rename="camel"):
-    """How many volumes a Node can attach. Its name is the Node's."""
+    """The volume attach limits of the Node with the same name."""
 
     kind: ClassVar[str] = "CSINode"
     spec: CSINodeSpec | None = None
@@ -231,7 +232,7 @@ FOLLOWS: Final = (
         metadata_only=True,
         limitation="Pods that a required affinity term with a namespaceSelector affects are not bound",
     ),
-    # A kubelet writes the status of its Node every five minutes, and its lease elsewhere: heartbeats bring nothing.
+    # Nodes need no heartbeat handling: a kubelet renews a Lease and writes the Node status only every five minutes.
     Followed(Api("Node", plural="nodes", namespaced=False), Node, Role.CANDIDATE, moderation=0.04),
     Followed(
         Api("CSINode", "storage.k8s.io", "v1", "csinodes", namespaced=False, has_status=False),

@@ -1,6 +1,6 @@
-"""What else bears on Pods: namespaces by their labels, claims by their volumes, volumes by where they can be used.
+"""Translates the other objects that affect Pod placement: Namespaces, claims, volumes and CSINodes.
 
-The state keeps these values by name; plugins look them up through the view. Pure.
+The state stores the translated values by name, and plugins look them up through the view.
 """
 
 from collections.abc import Hashable, Mapping
@@ -33,18 +33,24 @@ _MAX_COUNT: Final = 2**31 - 1
 
 @dataclass(frozen=True, slots=True)
 class VolumeFacts:
-    """A PersistentVolume. `nodes`: where it can be used, None for everywhere. `zones`: label and its values."""
+    """The fields of a PersistentVolume that affect placement."""
 
     nodes: tuple[NodeTerm, ...] | None
+    """The required node affinity, or None if every Node can use the volume."""
     zones: tuple[tuple[str, frozenset[str]], ...]
+    """The zone and region labels, each with its allowed values."""
     driver: str
     handle: str = field(metadata=PSEUDONYM)
 
 
 def related_of(resource: Resource) -> Related | None:
-    """Translate a resource that is followed as related; None: it is nothing of the kind.
+    """Translate a related resource, or return None if the resource is of another type.
 
-    Values: a namespace's labels, the name of a claim's volume (empty: unbound), VolumeFacts, most volumes by driver.
+    The stored value depends on the type:
+    - Namespace: its labels.
+    - PersistentVolumeClaim: the name of its volume, or "" if it is unbound.
+    - PersistentVolume: a VolumeFacts.
+    - CSINode: the attach limit of each driver.
     """
     metadata = resource.metadata
     value: Hashable | Mapping[str, str] | Mapping[str, int]
@@ -63,13 +69,13 @@ def related_of(resource: Resource) -> Related | None:
 
 
 def namespace_labels(view: View, namespace: str) -> Mapping[str, str]:
-    """Return the labels of a namespace; none if it is not known."""
+    """Return the labels of a namespace, or an empty mapping if the namespace is unknown."""
     found: Mapping[str, str] | None = view.related(NAMESPACE, "", namespace)
     return found or {}
 
 
 def volume_of(view: View, claim: ClaimUse) -> VolumeFacts | None:
-    """Return the volume that a claim is bound to; None: it is unbound, or one of both is not known."""
+    """Return the volume to which a claim is bound, or None if it is unbound or either object is unknown."""
     name: str | None = view.related(CLAIM, claim.namespace, claim.name)
     found: VolumeFacts | None = view.related(VOLUME, "", name) if name else None
     return found
@@ -81,7 +87,7 @@ def is_missing(view: View, claim: ClaimUse) -> bool:
 
 
 def attach_limits(view: View, node: str) -> Mapping[str, int]:
-    """Return how many volumes of which driver a Node can attach."""
+    """Return the maximum number of volumes that a Node can attach, by CSI driver."""
     found: Mapping[str, int] | None = view.related(CSI_NODE, "", node)
     return found or {}
 
@@ -90,7 +96,7 @@ def _volume(volume: PersistentVolume) -> VolumeFacts:
     spec, labels = volume.spec, volume.metadata.labels or {}
     affinity = spec.node_affinity if spec is not None else None
     required = affinity.get("required") if isinstance(affinity, dict) else None
-    # A volume whose affinity can't be read is taken to be usable nowhere, as kube-scheduler takes it.
+    # As in kube-scheduler, a volume with a malformed node affinity matches no Node.
     faults = Faults()
     nodes = compile_node_selector(required, "spec.nodeAffinity.required", faults)
     zones = tuple((key, frozenset(labels[key].split("__"))) for key in _ZONE_LABELS if key in labels)

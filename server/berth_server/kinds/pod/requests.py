@@ -1,9 +1,9 @@
-"""What a Pod asks of a Node, summed up as kube-scheduler 1.37 does (`PodRequests` of k8s.io/component-helpers).
+"""Computes a Pod's resource requests as kube-scheduler 1.37 does (`PodRequests` in k8s.io/component-helpers).
 
-Containers run together, init containers one after another beside the sidecars that were started before them. Pod-level
-resources replace the sum, overhead is added. While a resize is under way the larger of what is wanted and what the
-kubelet has allocated counts. Amounts are exact until the end, cpu in milli and everything else in units; then they are
-rounded up. This module must not decide what fits.
+Containers run together. Init containers run one at a time, alongside the sidecars that started before them. Pod-level
+resources replace the sum, and overhead is added. During a resize, the larger of the desired and the allocated amount
+counts. cpu is in millicores and other resources are in base units. Amounts stay exact and are rounded up only at the
+end.
 """
 
 from collections.abc import Iterable, Mapping
@@ -25,38 +25,37 @@ PODS: Final = "pods"
 ASSUMED_CPU: Final = "assumed:cpu"
 ASSUMED_MEMORY: Final = "assumed:memory"
 TALLIED: Final = (ASSUMED_CPU, ASSUMED_MEMORY)
-"""What scores count of Pods on a Node: a container without a request is taken to use a little."""
+"""The pseudo-resources that scores count on a Node. They include a default for containers without a request."""
 INVALID_RESOURCES: Final = "InvalidResources"
 
 _ASSUMED: Final = {CPU: 100, MEMORY: 200 * 2**20}
-"""Of a container that does not ask: 100 millicores and 200 MiB (`GetNonzeroRequests`)."""
+"""The defaults for a container without a request: 100 millicores and 200 MiB (`GetNonzeroRequests`)."""
 _NATIVE: Final = frozenset({CPU, MEMORY, EPHEMERAL_STORAGE, PODS})
 _SCALAR_PREFIXES: Final = ("hugepages-", "attachable-volumes-")
 _INFEASIBLE: Final = "Infeasible"
 MILLI: Final = 1000
-"""Units of a core."""
+"""Millicores per core."""
 
 Amount = int | Fraction
-"""cpu in milli, everything else in units. A Fraction is the exception: sums of ints are a tenth of the work."""
+"""Millicores for cpu, base units otherwise. A Fraction is used only if needed: ints add ten times faster."""
 Amounts = dict[str, Amount]
 
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """What a Pod asks for.
-
-    `requests`: what must fit, with `pods: 1`. `assumed`: cpu (milli) and memory (bytes) that the score of room takes
-    it to use; as kube-scheduler's, it looks at containers and not at the resources of the Pod as a whole. `tally`: what
-    scores count once it is on a Node, where those do count.
-    """
+    """The resource requests of a Pod, for filtering and for scoring."""
 
     requests: Requests
+    """The requests that must fit on the Node, including `pods: 1`."""
     assumed: tuple[int, int]
+    """The cpu (millicores) and memory (bytes) with which NodeResourcesFit scores this Pod. As in kube-scheduler, they
+    ignore pod-level resources."""
     tally: Requests
+    """The amounts that scores count for this Pod once it is on a Node. They include pod-level resources."""
 
 
 def asked_by(spec: PodSpec, status: PodStatus | None, faults: Faults) -> Asked:
-    """Sum up the requests of a Pod. `status`: None for a Pod that no kubelet has seen."""
+    """Compute the requests of a Pod. `status` is None if no kubelet has reported resources for it."""
     own = _Declared(spec, status, faults)
     requests = own.total({})
     missing = {name: amount for name, amount in _ASSUMED.items() if not own.pod_level or name not in requests}
@@ -80,7 +79,7 @@ def is_counted(name: str) -> bool:
 
 
 def amounts(raw: Any, path: str, faults: Faults) -> Amounts:
-    """Read a ResourceList, cpu in milli; null is none. What is not a quantity, or is negative, is reported."""
+    """Parse a ResourceList, with cpu in millicores. Null is empty. Malformed and negative quantities are reported."""
     if raw is None:
         return {}
     if not isinstance(raw, dict):
@@ -101,16 +100,17 @@ def amounts(raw: Any, path: str, faults: Faults) -> Amounts:
 
 
 def written(resource: str, units: int) -> str:
-    """Write an amount as manifests have it: cpu comes in milli."""
+    """Format an amount as a Kubernetes quantity. For cpu, `units` are millicores."""
     cores, milli = divmod(units, MILLI)
     return quantity.amount(units) if resource != CPU else f"{units}m" if milli else str(cores)
 
 
 class _Declared:
-    """The amounts that a Pod's fields hold, parsed once.
+    """The parsed resource amounts from a Pod's spec and status.
 
-    `_lists`: amounts by container, then by init container, each way to see them once: as wanted, as the kubelet has
-    allocated them, and as they are in force. `_reported`: the last two of the whole Pod, which then take their place.
+    `_lists` holds up to three distinct lists of amounts: desired, allocated by the kubelet, and actuated. Each list has
+    one entry per container, followed by the init containers. `_reported` holds the allocated and actuated amounts of
+    the whole Pod. If present, they replace the corresponding lists.
     """
 
     def __init__(self, spec: PodSpec, status: PodStatus | None, faults: Faults) -> None:
@@ -143,11 +143,11 @@ class _Declared:
             self._lists = [each for index, each in enumerate(every) if each not in every[:index]]
 
     def of_containers(self, missing: Mapping[str, Amount]) -> Amounts:
-        """Return what containers ask for, with overhead; `missing` stands for what one does not name."""
+        """Return the containers' requests plus overhead. `missing` holds defaults for requests that are not set."""
         return added(self._aggregate([{**missing, **own} for own in self._wanted]), self._overhead)
 
     def total(self, missing: Mapping[str, Amount]) -> Amounts:
-        """Return what the Pod asks for; `missing` stands for what a container does not name."""
+        """Return the Pod's effective requests. `missing` holds defaults for container requests that are not set."""
         total = largest(
             *self._reported, *(self._aggregate([{**missing, **own} for own in each]) for each in self._lists)
         )
@@ -187,7 +187,7 @@ class _Declared:
 
 
 def _of_the_whole(status: PodStatus | None) -> tuple[Amounts, ...]:
-    """Return what was allocated to the Pod as a whole, and what is in force; none unless it says both."""
+    """Return the allocated and the actuated amounts of the whole Pod, or () unless the status has both."""
     requests = status.resources.get("requests") if status is not None and isinstance(status.resources, dict) else None
     if status is None or status.allocated_resources is None or requests is None:
         return ()
@@ -195,7 +195,7 @@ def _of_the_whole(status: PodStatus | None) -> tuple[Amounts, ...]:
 
 
 def added(one: Amounts, other: Mapping[str, Amount]) -> Amounts:
-    """Return the sum of both by resource."""
+    """Return the sum of two sets of amounts, by resource."""
     result = dict(one)
     for name, amount in other.items():
         result[name] = result.get(name, 0) + amount
@@ -219,7 +219,7 @@ def _actuated(allocated: Amounts, status: ContainerStatus | None) -> Amounts:
 
 
 def _seen(raw: Any) -> Amounts:
-    """Amounts that the kubelet wrote; a user can't mend them, so what is odd in them is passed over."""
+    """Parse amounts that the kubelet wrote. Malformed values are ignored, because the user cannot fix them."""
     return amounts(raw, "status", Faults())
 
 
@@ -231,7 +231,7 @@ def _requests_of(resources: Any, path: str, faults: Faults) -> Amounts:
         return {}
     limits = resources.get("limits")
     found = amounts(resources.get("requests"), f"{path}.requests", faults)
-    # The API server fills a request in from its limit; a manifest that it has not seen yet counts alike.
+    # The API server defaults a missing request to its limit. Do the same for manifests that it has not seen.
     if isinstance(limits, dict):
         return {**amounts(limits, f"{path}.limits", faults), **found}
     return found

@@ -1,7 +1,7 @@
-"""Which Nodes a Pod selects: node selectors and node affinity as values, and how they match labels and names.
+"""Parses node selectors and node affinity, and matches them against Node labels and names.
 
-Rules of k8s.io/component-helpers `nodeaffinity`: terms are alternatives, requirements of a term hold together, and an
-empty term selects nothing. This module must not know what follows from a match.
+The rules are those of `nodeaffinity` in k8s.io/component-helpers: terms are ORed, the requirements of a term are ANDed,
+and an empty term selects nothing. The plugins decide what a match means for placement.
 """
 
 import re
@@ -39,7 +39,7 @@ class NodeRequirement:
     values: tuple[str, ...] = ()
 
     def holds(self, value: str | None) -> bool:
-        """Whether a label with this value meets it; None: the Node has no such label."""
+        """Whether a label value satisfies the requirement. `value` is None if the Node lacks the label."""
         match self.operator:
             case NodeOperator.IN:
                 return value is not None and value in self.values
@@ -58,13 +58,14 @@ class NodeRequirement:
 
 @dataclass(frozen=True, slots=True)
 class NodeTerm:
-    """Requirements that hold together. `names`: (a Node's name, whether it must be or must not be that)."""
+    """One NodeSelectorTerm. All its requirements must hold."""
 
     requirements: tuple[NodeRequirement, ...] = ()
     names: tuple[tuple[str, bool], ...] = ()
+    """The matchFields on the Node's name, as (name, True for In or False for NotIn)."""
 
     def matches(self, name: str, labels: Mapping[str, str]) -> bool:
-        """Whether it selects a Node."""
+        """Whether the term selects a Node with this name and these labels."""
         if not self.requirements and not self.names:
             return False
         return all((name == wanted) is equal for wanted, equal in self.names) and all(
@@ -73,7 +74,7 @@ class NodeTerm:
 
 
 def integer(text: str | None) -> int | None:
-    """Return a decimal int64, or None if the text is none."""
+    """Parse a decimal int64, or return None if the text is not one."""
     if text is None or not _INTEGER.fullmatch(text):
         return None
     value = int(text)
@@ -81,7 +82,7 @@ def integer(text: str | None) -> int | None:
 
 
 def compile_node_selector(raw: Any, path: str, faults: Faults) -> tuple[NodeTerm, ...] | None:
-    """Compile a NodeSelector (nodeSelectorTerms); None if there is none, or if a fault was reported."""
+    """Compile the terms of a NodeSelector. Return None if it is absent, or malformed (which is reported)."""
     if raw is None:
         return None
     if not isinstance(raw, dict):
@@ -96,7 +97,7 @@ def compile_node_selector(raw: Any, path: str, faults: Faults) -> tuple[NodeTerm
 
 
 def compile_term(raw: Any, path: str, faults: Faults) -> NodeTerm:
-    """Compile a NodeSelectorTerm. After a fault it selects nothing."""
+    """Compile a NodeSelectorTerm. A malformed term is reported and selects nothing."""
     if not isinstance(raw, dict):
         faults.unsupported(path, raw)
         return NodeTerm()

@@ -1,7 +1,7 @@
-"""What a Pod needs of a Node, parsed once from its spec into one value that equal Pods share.
+"""Parses a Pod's scheduling requirements into one value, which Pods with equal requirements share.
 
-Nothing in a manifest is an error here: what is malformed is reported as the Pod's fault, with path and sentence, and
-what Berth does not judge as a caveat. This module must not look at any Node.
+Parsing never raises. A malformed field becomes the Pod's `fault`, with a path and a message. A constraint that Berth
+cannot evaluate becomes a caveat. This module does not read Nodes.
 """
 
 from collections.abc import Hashable, Mapping
@@ -38,21 +38,21 @@ VOLUME_BINDING: Final = "VolumeBinding"
 
 _MAX_CONTAINERS: Final = 512
 _MAX_PORT: Final = 65535
-_ANY_ADDRESS: Final = "0.0.0.0"  # noqa: S104 -- as the API spells every address; nothing is bound here
+_ANY_ADDRESS: Final = "0.0.0.0"  # noqa: S104 -- the API's wildcard address; no socket is bound here
 _MAX_KEPT: Final = 16 * 1024
-"""Bytes of a manifest. What is larger is parsed anew each time: what is kept must not grow with users' texts."""
+"""The largest manifest to cache, in bytes. Larger ones are parsed each time, which bounds the cache's memory."""
 
 
 @dataclass(frozen=True, slots=True)
 class HostPort:
-    """A port of the Node that a Pod takes; kept in `Item.terms`."""
+    """A host port that a Pod uses. Stored in `Item.terms`."""
 
     address: str
     protocol: str
     port: int
 
     def conflicts(self, other: "HostPort") -> bool:
-        """Whether both can't be taken on one Node: the same port on the same address, or on every address."""
+        """Whether both have the same protocol and port, and either the same address or a wildcard address."""
         return (self.protocol, self.port) == (other.protocol, other.port) and (
             self.address == other.address or _ANY_ADDRESS in (self.address, other.address)
         )
@@ -60,7 +60,7 @@ class HostPort:
 
 @dataclass(frozen=True, slots=True)
 class ClaimUse:
-    """A PersistentVolumeClaim that a Pod uses; kept in `Item.terms`, because volumes per Node are limited."""
+    """A PersistentVolumeClaim that a Pod uses. Stored in `Item.terms`, to count the volumes on each Node."""
 
     namespace: str
     name: str
@@ -68,33 +68,34 @@ class ClaimUse:
 
 @dataclass(frozen=True, slots=True)
 class PodNeeds:
-    """A Pod's spec. With a `fault` it cannot be placed; `caveats`: what of it is not judged, from a closed list.
-
-    `selector`: nodeSelector, sorted. `nodes`: required node affinity, None if there is none. `preferred_nodes`: with
-    weights. `images`: by normalised name, one for each container. `scheduler_name`, `gates`, `priority`: as the
-    manifest has them.
-    """
+    """The scheduling requirements of a Pod."""
 
     asked: Asked
     selector: tuple[tuple[str, str], ...]
+    """`spec.nodeSelector`, sorted."""
     nodes: tuple[NodeTerm, ...] | None
+    """The required node affinity, or None if there is none."""
     preferred_nodes: tuple[tuple[int, NodeTerm], ...]
+    """The preferred node affinity terms, with their weights."""
     tolerations: tuple[Toleration, ...]
     affinities: Affinities
     spreads: tuple[Spread, ...]
     preferred_spreads: tuple[Spread, ...]
     host_ports: tuple[HostPort, ...]
     images: tuple[str, ...] = field(metadata=PSEUDONYM)
+    """The normalized image name of each container and image volume."""
     claims: tuple[ClaimUse, ...]
     scheduler_name: str
     gates: tuple[str, ...]
     priority: int
     fault: Fault | None
+    """The error that prevents the Pod from being placed, if any."""
     caveats: tuple[str, ...]
+    """The constraints that Berth cannot evaluate, as phrases from a fixed list."""
 
     @property
     def requests(self) -> Requests:
-        """What must fit: cpu in milli, `pods: 1`."""
+        """The requests that must fit on the Node, including `pods: 1`. cpu is in millicores."""
         return self.asked.requests
 
     @property
@@ -104,18 +105,18 @@ class PodNeeds:
 
     @property
     def terms(self) -> tuple[Hashable, ...]:
-        """By what it bears on others where it is: affinity, ports, claims. See `Item.terms`."""
+        """The affinity terms, host ports and claims through which the Pod affects other Pods. See `Item.terms`."""
         return (*self.affinities.bearings, *self.host_ports, *self.claims)
 
 
 def needs_of(item: Item) -> PodNeeds:
-    """Return the spec of an item of this kind."""
+    """Return the scheduling requirements of a Pod."""
     needs: PodNeeds = item.spec
     return needs
 
 
 class _Manifest(msgspec.Struct, frozen=True):
-    """All of a Pod that is parsed here, and nothing else: Pods of one template are equal in it."""
+    """The cache key: only the parts of a Pod that are parsed here, so that Pods from one template are equal."""
 
     spec: PodSpec
     kubelet: PodStatus | None
@@ -128,7 +129,7 @@ _manifests: Final = msgspec.json.Decoder(_Manifest)
 
 
 def parse_pod(spec: PodSpec, metadata: ObjectMeta, status: PodStatus | None = None) -> PodNeeds:
-    """Parse a Pod. `status`: for the resources that a kubelet has allocated. Never raises, whatever JSON it holds."""
+    """Parse a Pod. `status` provides the resources that the kubelet has allocated. Never raises, for any JSON."""
     volumes = [volume for volume in spec.volumes or () if volume.bears]
     names_claims = any(volume.ephemeral is not None for volume in volumes)
     looks_at_labels = spec.affinity is not None or spec.topology_spread_constraints is not None
@@ -145,13 +146,13 @@ def parse_pod(spec: PodSpec, metadata: ObjectMeta, status: PodStatus | None = No
 
 @lru_cache(maxsize=2048)
 def _parse_template(data: bytes) -> PodNeeds:
-    """Pods come in their thousands and are of few templates: one is parsed once."""
+    """Parse an encoded manifest. The result is cached, because thousands of Pods often share a few templates."""
     return _shared(_parse(_manifests.decode(data)))
 
 
 @lru_cache(maxsize=4096)
 def _shared(needs: PodNeeds) -> PodNeeds:
-    """One object for equal needs, whatever their manifests say besides."""
+    """Intern the value, so that different manifests with equal requirements share one object."""
     return needs
 
 
@@ -192,7 +193,7 @@ def _parse(manifest: _Manifest) -> PodNeeds:
 
 
 def image_name(name: str) -> str:
-    """Return an image as Nodes list it: without a tag it is the latest."""
+    """Return the image name as Nodes list it: append `:latest` if it has no tag."""
     return name if name.rfind(":") > name.rfind("/") else f"{name}:latest"
 
 
@@ -226,7 +227,7 @@ def _preferred_nodes(affinity: Mapping[str, Any], path: str, faults: Faults) -> 
 
 
 def _host_ports(spec: PodSpec, faults: Faults) -> tuple[HostPort, ...]:
-    """The host ports of containers and sidecars; other init containers have ended before anybody else could care."""
+    """Return the host ports of containers and sidecars. Other init containers exit early and are ignored."""
     sources = [
         *((one, f"spec.containers[{index}]") for index, one in enumerate(spec.containers or ())),
         *(
@@ -288,14 +289,14 @@ def _gates(raw: Any, faults: Faults) -> tuple[str, ...]:
 
 
 def _caveats(spec: PodSpec) -> tuple[str, ...]:
-    """What is not judged, as far as the spec alone tells; `volumes.unbound` adds what the claims tell."""
+    """Return the caveats that follow from the spec alone. The `caveats` module adds the others."""
     found = []
     if isinstance(spec.resource_claims, list) and spec.resource_claims:
         found.append(f"{DYNAMIC_RESOURCES} ({_many(len(spec.resource_claims), 'resource claim')})")
     disks = sum(any(getattr(volume, disk) is not None for disk in INLINE_DISKS) for volume in spec.volumes or ())
     if disks:
         found.append(f"{VOLUME_RESTRICTIONS} ({_many(disks, 'inline disk')})")
-    # Of a Pod that nobody has submitted yet.
+    # A claim without a name occurs in a manifest that has not been submitted yet.
     unmade = sum(
         isinstance(volume.persistent_volume_claim, dict) and not volume.persistent_volume_claim.get("claimName")
         for volume in spec.volumes or ()

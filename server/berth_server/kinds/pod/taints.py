@@ -1,4 +1,4 @@
-"""Taints of Nodes and tolerations of Pods as values (rules of k8s.io/api `Toleration.ToleratesTaint`)."""
+"""Parses and matches taints and tolerations, by the rules of `Toleration.ToleratesTaint` in k8s.io/api."""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -27,7 +27,7 @@ class Taint:
 
     @property
     def repels(self) -> bool:
-        """Whether a Pod that does not tolerate it must not go there."""
+        """Whether the taint rejects Pods that do not tolerate it."""
         return self.effect in (NO_SCHEDULE, NO_EXECUTE)
 
     def __str__(self) -> str:
@@ -36,7 +36,7 @@ class Taint:
 
 @dataclass(frozen=True, slots=True)
 class Toleration:
-    """One toleration. An empty key is every key, an empty effect every effect."""
+    """One toleration. An empty key matches every key, and an empty effect matches every effect."""
 
     key: str
     operator: str
@@ -44,7 +44,7 @@ class Toleration:
     effect: str
 
     def tolerates(self, taint: Taint) -> bool:
-        """Whether it lets a Pod pass over the taint. Lt and Gt are behind a gate of Kubernetes that is off: never."""
+        """Whether the toleration matches the taint. Lt and Gt never match: their Kubernetes feature gate is off."""
         if self.effect and self.effect != taint.effect:
             return False
         if self.key and self.key != taint.key:
@@ -55,16 +55,16 @@ class Toleration:
 
 
 UNSCHEDULABLE: Final = Taint("node.kubernetes.io/unschedulable", "", NO_SCHEDULE)
-"""What a cordoned Node is taken to have, even before its controller has put it there."""
+"""The taint that a cordoned Node is assumed to have, even before the node controller adds it."""
 
 
 def tolerated(taint: Taint, tolerations: Iterable[Toleration]) -> bool:
-    """Whether any of them tolerates it."""
+    """Whether any of the tolerations matches the taint."""
     return any(toleration.tolerates(taint) for toleration in tolerations)
 
 
 def first_untolerated(taints: Sequence[Taint], tolerations: Sequence[Toleration]) -> Taint | None:
-    """Return the first taint that repels and is not tolerated."""
+    """Return the first NoSchedule or NoExecute taint that is not tolerated."""
     return next((taint for taint in taints if taint.repels and not tolerated(taint, tolerations)), None)
 
 

@@ -1,7 +1,7 @@
-"""Inter-pod affinity and topology spread as values: what a Pod wants to be near to, away from, or spread over.
+"""Parses inter-pod affinity terms and topology spread constraints.
 
-A term stands for itself: the namespace of its owner and the values of its match label keys are in it, so equal terms
-are one value whoever has them. This module must not count anything.
+A parsed term is self-contained: it includes its owner's namespace and the values of its matchLabelKeys. Equal terms of
+different Pods therefore compare equal. Counting the matching Pods is left to the plugins.
 """
 
 from collections.abc import Mapping
@@ -20,7 +20,7 @@ _MAX_TERMS: Final = 64
 
 @dataclass(frozen=True, slots=True)
 class Term:
-    """One PodAffinityTerm. `namespaces`: by name; `namespace_selector`: more of them, by their labels."""
+    """One PodAffinityTerm. It covers the listed `namespaces` and those that `namespace_selector` matches."""
 
     selector: Selector
     topology_key: str
@@ -28,16 +28,16 @@ class Term:
     namespace_selector: Selector = NOTHING
 
     def looks_at(self, namespace: str, labels: Mapping[str, str] | None) -> bool:
-        """Whether it speaks of Pods in a namespace; `labels`: the namespace's, None if they are not known."""
+        """Whether the term covers a namespace. `labels` are the namespace's labels, or None if they are unknown."""
         return namespace in self.namespaces or self.namespace_selector.matches(labels or {})
 
     def matches(self, namespace: str, namespace_labels: Mapping[str, str] | None, labels: Mapping[str, str]) -> bool:
-        """Whether it selects a Pod."""
+        """Whether the term selects a Pod with this namespace and these labels."""
         return self.looks_at(namespace, namespace_labels) and self.selector.matches(labels)
 
 
 class TermRole(Enum):
-    """How a term bears on other Pods."""
+    """How a term affects other Pods."""
 
     REPELS = "required anti-affinity"
     REQUIRES = "required affinity"
@@ -46,7 +46,7 @@ class TermRole(Enum):
 
 @dataclass(frozen=True, slots=True)
 class PlacedTerm:
-    """A term of a Pod that is there, as it bears on one that comes: kept in `Item.terms`."""
+    """A term of an already placed Pod, which affects Pods that are scheduled later. Stored in `Item.terms`."""
 
     role: TermRole
     term: Term
@@ -55,30 +55,32 @@ class PlacedTerm:
 
 @dataclass(frozen=True, slots=True)
 class Spread:
-    """One topology spread constraint.
-
-    `honors_affinity`, `honors_taints`: the Nodes that it counts are only those that the Pod selects, or tolerates.
-    """
+    """One topology spread constraint."""
 
     topology_key: str
     max_skew: int
     selector: Selector
     min_domains: int = 1
     honors_affinity: bool = True
+    """Count only the Nodes that the Pod selects (nodeAffinityPolicy: Honor)."""
     honors_taints: bool = False
+    """Count only the Nodes whose taints the Pod tolerates (nodeTaintsPolicy: Honor)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Affinities:
-    """All terms of one Pod. `preferred`: with weights, negative for anti-affinity."""
+    """The inter-pod affinity and anti-affinity terms of one Pod."""
 
     required: tuple[Term, ...] = ()
+    """The required affinity terms."""
     repelled: tuple[Term, ...] = ()
+    """The required anti-affinity terms."""
     preferred: tuple[tuple[int, Term], ...] = ()
+    """The preferred terms with their weights, which are negative for anti-affinity."""
 
     @property
     def bearings(self) -> tuple[PlacedTerm, ...]:
-        """The terms as they bear on others."""
+        """All terms, in the form in which they affect other Pods once this Pod is placed."""
         return (
             *(PlacedTerm(TermRole.REPELS, term) for term in self.repelled),
             *(PlacedTerm(TermRole.REQUIRES, term) for term in self.required),
@@ -88,7 +90,7 @@ class Affinities:
 
 @dataclass(frozen=True, slots=True)
 class Owner:
-    """Whose terms they are."""
+    """The namespace and labels of the Pod whose terms are being parsed."""
 
     namespace: str
     labels: Mapping[str, str]
@@ -149,7 +151,7 @@ def _term(raw: Any, path: str, owner: Owner, faults: Faults) -> Term | None:
 
 
 def _narrowed(selector: Selector, keys: tuple[str, ...], operator: Operator, owner: Owner) -> Selector:
-    """Add the owner's own values of some label keys; keys that it does not have are passed over."""
+    """Add a requirement on the owner's value of each label in `keys`. Labels that the owner lacks are skipped."""
     if selector.requirements is None:
         return selector
     own = {Requirement(key, operator, frozenset((owner.labels[key],))) for key in keys if key in owner.labels}
@@ -163,7 +165,7 @@ def _narrowed(selector: Selector, keys: tuple[str, ...], operator: Operator, own
 
 
 def parse_spreads(raw: Any, owner: Owner, faults: Faults) -> tuple[tuple[Spread, ...], tuple[Spread, ...]]:
-    """Read `spec.topologySpreadConstraints`: those that must hold, and those that are preferred."""
+    """Parse `spec.topologySpreadConstraints` into the DoNotSchedule and the ScheduleAnyway constraints."""
     hard, soft = [], []
     path = "spec.topologySpreadConstraints"
     for entry, where in _listed(raw, path, faults):
@@ -216,7 +218,7 @@ def _honors(raw: Any, path: str, faults: Faults, *, default: bool) -> bool | Non
 
 
 def mapping(raw: Any, path: str, faults: Faults) -> Mapping[str, Any]:
-    """Return an object; null is an empty one, and so is, once it is reported, anything else."""
+    """Return `raw` as a mapping. Null gives an empty mapping. So does any other type, which is also reported."""
     if raw is None or isinstance(raw, dict):
         return raw or {}
     faults.unsupported(path, raw)
@@ -224,7 +226,7 @@ def mapping(raw: Any, path: str, faults: Faults) -> Mapping[str, Any]:
 
 
 def texts(raw: Any, path: str, faults: Faults) -> tuple[str, ...]:
-    """Return a list of strings; null is an empty one."""
+    """Return `raw` as a tuple of strings. Null gives an empty tuple. So does any other type, which is also reported."""
     if raw is None:
         return ()
     if not isinstance(raw, list):

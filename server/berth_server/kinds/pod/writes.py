@@ -1,7 +1,7 @@
-"""What is written on a Pod: a binding, and its condition PodScheduled. Plain values.
+"""Builds the writes for a Pod: the Binding and the PodScheduled condition.
 
-Conditions are merged by their type, so those of others need not be known. A Pod is never ended: whatever is wrong with
-it, it stays Pending and says why, as under kube-scheduler.
+The API server merges conditions by type, so a patch can omit the other conditions. As with kube-scheduler, a Pod is
+never failed: it stays Pending, and the condition explains why.
 """
 
 from typing import Final
@@ -26,14 +26,14 @@ def waiting(message: str) -> StatusPatch:
 
 
 def end(reason: str, message: str) -> StatusPatch:
-    """See Kind: it stays Pending."""
+    """See Kind. The Pod stays Pending."""
     return _unscheduled(UNSCHEDULABLE, f"{reason}: {message}")
 
 
 def invalidate(sent: int) -> StatusPatch:
     """See Kind.
 
-    It names the version, so it differs from what is stored, also if that is the text of an earlier fence.
+    The message includes the version, so that the patch changes the Pod even after an earlier message of this type.
     """
     return _unscheduled(SCHEDULER_ERROR, f"the outcome of a binding at version {sent} was unknown: it is decided again")
 

@@ -1,1 +1,1 @@
-"""Runs on warm Runtime Pods: what is special about them, and nothing of how anything is placed."""
+"""The kind Run: Runs on warm Runtime Pods."""

@@ -1,4 +1,4 @@
-"""From a Pod to a candidate: labels, annotations and conditions of a Runtime Pod become fields here. Pure."""
+"""Translates a Runtime Pod's labels, annotations and conditions to a Candidate."""
 
 from typing import Final
 
@@ -11,13 +11,13 @@ from berth_server.objects.resources import Condition, Pod, PodStatus
 from berth_server.objects.timestamps import micros
 
 DEFAULT_RUNS: Final = 2
-"""What a Runtime Pod without the annotation `kruntimes.io/capacity.runs` takes."""
+"""The capacity of a Runtime Pod that lacks the annotation `kruntimes.io/capacity.runs`."""
 
 _HEARD: Final = (Availability.STALE_HEARTBEAT, Availability.SKEWED_CLOCK)
 
 
 def candidate_of(pod: Pod) -> Candidate | None:
-    """Translate a Pod; None if it is no Runtime Pod."""
+    """Translate a Pod, or return None if it is not a Runtime Pod."""
     metadata = pod.metadata
     runtime = (metadata.labels or {}).get(RUNTIME_LABEL)
     if not runtime:
@@ -37,9 +37,9 @@ def candidate_of(pod: Pod) -> Candidate | None:
         capacity=capacity,
         unavailable=down or (Availability.INVALID_CAPACITY if capacity is None else Availability.AVAILABLE),
         stamp=micros(runtimed.last_probe_time),
-        # What is down stays so whether it is heard from or not; capacity is asked about last.
+        # Terminating and NotReady take precedence over heartbeat problems, which take precedence over invalid capacity.
         silent=(down, down) if down else _HEARD,
-        # Each is a domain of its own, by the key that kruntimes gives to its affinity.
+        # Each Runtime Pod is its own topology domain, under the key that kruntimes uses for affinity.
         labels={**(metadata.labels or {}), TOPOLOGY_KEY: metadata.name},
         node=(pod.spec.node_name or "") if pod.spec is not None else "",
     )
@@ -52,7 +52,7 @@ def _down(*, terminating: bool, ready: bool) -> Availability:
 
 
 def _capacity(annotations: dict[str, str]) -> dict[str, int] | None:
-    """Return whole units, rounded down and at most 2^62 each; None if any annotation is unparsable or negative."""
+    """Return the capacities, rounded down and capped at 2^62, or None if one is malformed or negative."""
     capacity = {RUNS: DEFAULT_RUNS}
     for key, text in annotations.items():
         if key.startswith(CAPACITY_PREFIX):

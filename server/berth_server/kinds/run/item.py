@@ -1,4 +1,4 @@
-"""From a Run to an Item: this is where the wording of kruntimes' API ends. Pure."""
+"""Translates a Run to an Item, so that the rest of the scheduler does not depend on the kruntimes API."""
 
 from dataclasses import dataclass, field
 from typing import Final
@@ -13,7 +13,7 @@ from berth_server.objects.resources import Condition
 from berth_server.objects.timestamps import micros
 
 NEVER: Final = 2**62
-"""Wall microseconds of an instant that does not come."""
+"""A time that is never reached, in wall-clock microseconds."""
 
 _STAGE_OF_PHASE: Final = {
     "": Stage.PENDING,
@@ -31,29 +31,27 @@ _conditions = msgspec.json.Decoder(list[Condition])
 
 @dataclass(frozen=True, slots=True)
 class Retry:
-    """A Run that ended before and waits to be retried.
-
-    `since`: transition time of condition Running=False in wall microseconds. `seen`: when that was first seen here, in
-    monotonic seconds.
-    """
+    """The state of a Run that is waiting to be retried."""
 
     since: int
+    """When the condition Running became False, in wall-clock microseconds."""
     seen: float = field(default=0.0, compare=False)
+    """When this process first observed that transition, in monotonic seconds."""
 
 
 def retry_of(item: Item) -> Retry | None:
-    """Return since when an item of this kind waits to be retried; None: it does not."""
+    """Return the retry state of a Run, or None if it is not waiting for a retry."""
     retry: Retry | None = item.status
     return retry
 
 
 def stage_of(phase: str) -> Stage:
-    """Return what a phase of a Run means for placement."""
+    """Return the Stage for a Run's phase."""
     return _STAGE_OF_PHASE.get(phase, Stage.UNKNOWN)
 
 
 def item_of(run: Run, *, monotonic: float, before: Item | None = None) -> Item:
-    """Translate a Run. `before` is the same UID as last observed, if it was."""
+    """Translate a Run. `before` is the previous version of the item with the same UID, if any."""
     metadata, status = run.metadata, run.status or RunStatus()
     attempt = 1 if status.attempt is None else status.attempt
     spec, phase = _spec_of(run, before), status.phase or ""
@@ -85,13 +83,13 @@ def item_of(run: Run, *, monotonic: float, before: Item | None = None) -> Item:
         conditions=conditions,
         generation=metadata.generation,
         max_run_time=spec.timeout_seconds,
-        # Until runtimed claims the Run, a startTime is that of an earlier attempt.
+        # Until runtimed claims the Run, startTime belongs to an earlier attempt.
         started=micros(status.start_time) if spec.timeout_seconds and phase in ("Running", "Ready") else None,
     )
 
 
 def _spec_of(run: Run, before: Item | None) -> ParsedSpec:
-    # The API server counts the changes of a spec in metadata.generation; most of what is observed is of the status.
+    # Most updates change only the status. Reuse the parsed spec unless metadata.generation changed.
     generation = run.metadata.generation
     if before is not None and generation is not None and generation == before.generation:
         return parsed(before)
@@ -99,7 +97,7 @@ def _spec_of(run: Run, before: Item | None) -> ParsedSpec:
 
 
 def _retry(raw: bytes, attempt: int, monotonic: float, before: Item | None) -> Retry | None:
-    """Note since when the Run waits for its retry: another machine's clock must not hold it for an hour."""
+    """Return when the Run began to wait for a retry. The local time is kept too, in case the clocks are skewed."""
     try:
         conditions = {condition.type: condition for condition in _conditions.decode(raw or b"[]") or ()}
     except msgspec.DecodeError:
@@ -108,7 +106,7 @@ def _retry(raw: bytes, attempt: int, monotonic: float, before: Item | None) -> R
     if ended.status != "False":
         return None
     since = micros(ended.last_transition_time)
-    # A condition without a time has ended "now": what is left is the delay from first sight.
+    # If the condition has no time, the delay counts from when it was first observed.
     found = Retry(NEVER if since is None else since, monotonic)
     known = None if before is None or before.attempt != attempt else retry_of(before)
     return known if known == found else found

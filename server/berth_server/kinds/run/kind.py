@@ -1,4 +1,4 @@
-"""The kind Run, as the engine asks about it: every answer is given by the module that knows it."""
+"""The Kind implementation for Runs. It delegates to the other modules of this package."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -34,7 +34,7 @@ class RunKind(Kind):
     follows: Sequence[Followed]
 
     def __init__(self, *, required: bool = False) -> None:
-        """`required`: the server is not ready until the Run API is served."""
+        """With `required`, the server is not ready until the Run API is served."""
         self.follows = [replace(each, addon=False) if required and each.kind == RUN else each for each in FOLLOWS]
 
     def translate(self, resource: Resource, *, monotonic: float, before: Item | None) -> Seen:
@@ -48,7 +48,7 @@ class RunKind(Kind):
         return workspace_of(resource) if isinstance(resource, PersistentWorkspace) else None
 
     def is_assigned(self, resource: Resource, candidate: Candidate) -> bool:
-        """See Kind. The CRD of kruntimes v0.0.3 prunes the UID, which leaves the name."""
+        """See Kind. Falls back to the Pod's name, because the CRD of kruntimes v0.0.3 prunes the UID."""
         assert isinstance(resource, Run)
         status = resource.status or RunStatus()
         if status.assigned_pod_uid:
@@ -64,7 +64,7 @@ class RunKind(Kind):
         return eligibility.settled(item)
 
     def delayed(self, item: Item, *, wall: int, monotonic: float) -> Settled | None:
-        """See Kind. That is the delay between two attempts."""
+        """See Kind. This is the backoff between two attempts."""
         return eligibility.delayed(item, wall=wall, monotonic=monotonic)
 
     def is_queued(self, item: Item) -> bool:
@@ -88,7 +88,7 @@ class RunKind(Kind):
         return fault
 
     def is_independent(self, item: Item) -> bool:
-        """See Kind. A later Run can end its right to seed an affinity, or join it where anti-affinity is one-way."""
+        """See Kind. A later Run can end the first-Run exception of an affinity term, or violate an anti-affinity."""
         spec = parsed(item)
         return not (spec.required_affinity or spec.required_anti)
 
@@ -139,12 +139,12 @@ class RunKind(Kind):
     def replica(
         self, candidate: Candidate, name: str, related: Mapping[RelatedKey, Related]
     ) -> tuple[Candidate, list[Related]]:
-        """See Kind. It is on the same Node, and so in the same topology domains."""
+        """See Kind. The replica is on the same Node, and therefore in the same topology domains."""
         del related
         return replace(candidate, name=name, labels={**(candidate.labels or {}), TOPOLOGY_KEY: name}), []
 
     def cordoned(self, candidate: Candidate) -> Candidate:
-        """See Kind. A Runtime Pod is drained by advertising no slots."""
+        """See Kind. A Runtime Pod is cordoned by setting its `runs` capacity to 0."""
         return replace(candidate, capacity={**(candidate.capacity or {}), RUNS: 0})
 
     def units(self, resource: str, quantity: str) -> int | None:

@@ -1,4 +1,4 @@
-"""What a Node says to the placement of Runs: the labels by which the Runtime Pods on it are in topology domains."""
+"""Translates a Node for Runs. Its labels define the topology domains of the Runtime Pods on it."""
 
 from berth_server.kinds.run.objects import RUN
 from berth_server.objects.candidate import PoolKey
@@ -7,7 +7,7 @@ from berth_server.objects.resources import Node
 
 
 def node_of(node: Node) -> Related:
-    """Translate a Node. It bears on no Run that is placed alone, so its changes wake nobody: `near` is no namespace."""
+    """Translate a Node. Nodes affect only groups, so `near` has no namespace and a change wakes no single Run."""
     metadata = node.metadata
     near = PoolKey(RUN, "", "")
     return Related(near, node.kind, "", metadata.name, metadata.uid, metadata.version, metadata.labels or {})

@@ -1,7 +1,7 @@
-"""The objects of kruntimes that are read, as structs that msgspec decodes straight from JSON, and what is followed.
+"""The kruntimes resources as msgspec structs, and the list of resources to watch.
 
-Fields of `RunSpec` stay untyped: a newer CRD may put there what this version does not know, and that must be told apart
-from what is wrong (`spec`). This module must not interpret anything.
+The fields of `RunSpec` stay untyped, because a newer CRD may allow values that this version does not know. The `spec`
+module distinguishes those from invalid values. This module only decodes.
 """
 
 from typing import Any, ClassVar, Final
@@ -21,7 +21,7 @@ GROUP_ANNOTATION: Final = "berth.dev/pod-group-name"
 
 
 class RunSpec(msgspec.Struct, frozen=True, rename="camel"):
-    """`spec` of a Run, unjudged: `spec.parse_spec` says what it means."""
+    """The unvalidated `spec` of a Run. `spec.parse_spec` interprets it."""
 
     runtime: Any = None
     resources: Any = None
@@ -33,7 +33,7 @@ class RunSpec(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class RunStatus(msgspec.Struct, frozen=True, rename="camel"):
-    """`status` of a Run. `conditions` stays raw JSON, to be written back whole with ours replaced."""
+    """The `status` of a Run. `conditions` stays raw JSON, so that a write preserves other writers' conditions."""
 
     phase: str | None = None
     assigned_pod: str | None = None
@@ -52,7 +52,7 @@ class Run(Resource, frozen=True, rename="camel"):
     status: RunStatus | None = None
 
     def detach(self) -> None:
-        """See Resource. The input may be a list of every Run there is."""
+        """See Resource. Without the copy, one Run could keep the response of a whole list call in memory."""
         if self.status is not None and (raw := self.status.conditions):
             check_conditions(raw)
             msgspec.structs.force_setattr(self.status, "conditions", raw.copy())
@@ -63,13 +63,13 @@ class Run(Resource, frozen=True, rename="camel"):
 
 
 class WorkspaceSpec(msgspec.Struct, frozen=True, rename="camel"):
-    """`spec` of a PersistentWorkspace, as far as it is read."""
+    """The fields that Berth reads from the `spec` of a PersistentWorkspace."""
 
     runtime: str | None = None
 
 
 class WorkspaceStatus(msgspec.Struct, frozen=True, rename="camel"):
-    """`status` of a PersistentWorkspace, as far as it is read."""
+    """The fields that Berth reads from the `status` of a PersistentWorkspace."""
 
     phase: str | None = None
     bound_pod: str | None = None
@@ -85,14 +85,14 @@ class PersistentWorkspace(Resource, frozen=True, rename="camel"):
 
 
 def heartbeat_of(pod: Pod) -> str | None:
-    """Return the stamp of runtimed's last sign of life."""
+    """Return the timestamp of runtimed's last heartbeat."""
     conditions = (pod.status.conditions if pod.status is not None else None) or ()
     return next((each.last_probe_time for each in conditions if each.type == RUNTIMED_READY), None)
 
 
 FOLLOWS: Final = (
     Followed(Api("Node", plural="nodes", namespaced=False), Node, Role.RELATED, metadata_only=True),
-    # Heartbeats: two thousand a second of ten thousand Pods, and none of them is urgent.
+    # Ten thousand Pods send two thousand heartbeats per second. None is urgent, so the watch is moderated.
     Followed(
         Api("Pod", plural="pods"),
         Pod,

@@ -1,9 +1,10 @@
-"""What the spec of a Run says, parsed once into one hashable value.
+"""Parses the spec of a Run into one hashable value.
 
-A spec may come from a newer CRD than this version knows, or hold a user's mistake. The two are told apart, and the
-whole spec is read before the answer, because one unsupported value outweighs every invalid one: an older scheduler must
-never fail the Runs of a newer cluster. What cannot be parsed still counts: such a Run occupies `runs: 1`.
-This module must not judge eligibility or placement.
+A value that cannot be used is either unsupported (it may come from a newer CRD) or invalid (a user's mistake). The
+parser reads the whole spec, and an unsupported value takes precedence over invalid ones, because an older scheduler
+must never fail the Runs of a newer cluster. A Run whose requests cannot be parsed still occupies `runs: 1`.
+
+This module does not decide eligibility or placement.
 """
 
 from collections.abc import Callable
@@ -24,7 +25,7 @@ T = TypeVar("T")
 WeightedSelector = tuple[int, Selector]
 
 RUNS: Final = "runs"
-"""The resource that every Run asks for: 1 when it names none."""
+"""The resource that every Run requests. The default amount is 1."""
 
 DEFAULT_REQUESTS: Final = ((RUNS, 1),)
 DEFAULT_BACKOFF_SECONDS: Final = 1.0
@@ -40,36 +41,37 @@ _MAX_WEIGHT: Final = 100
 
 @dataclass(frozen=True, slots=True)
 class ParsedSpec:
-    """The spec of a Run. Equal specs are one object for as long as the bounded table of recent ones holds it.
+    """The parsed spec of a Run. Equal specs share one object through a bounded cache.
 
-    `requests`: whole units sorted by name, without zeros, `runs` always among them; `DEFAULT_REQUESTS` if one of them
-    is faulty. The four lists of affinity hold the terms that compile; `uncompiled_anti` counts the required
-    anti-affinity terms that do not, and so repel nobody. `timeout_seconds`: None is unbounded. With a `fault` the Run
-    cannot be placed.
+    The four affinity fields hold only the terms that compile.
     """
 
     runtime: str
     requests: tuple[tuple[str, int], ...]
+    """Nonzero requests in whole units, sorted by name, always with `runs`. `DEFAULT_REQUESTS` if any is malformed."""
     required_affinity: tuple[Selector, ...]
     required_anti: tuple[Selector, ...]
     preferred_affinity: tuple[WeightedSelector, ...]
     preferred_anti: tuple[WeightedSelector, ...]
     uncompiled_anti: int
+    """The number of required anti-affinity terms that do not compile and therefore repel no Run."""
     workspace_name: str | None
     cancel_requested: bool
     timeout_seconds: float | None
+    """None if the Run has no timeout."""
     retry_backoff_seconds: float
     fault: Fault | None
+    """The error that prevents the Run from being placed, if any."""
 
 
 def parsed(item: Item) -> ParsedSpec:
-    """Return the spec of an item of this kind."""
+    """Return the parsed spec of a Run."""
     spec: ParsedSpec = item.spec
     return spec
 
 
 def parse_spec(spec: RunSpec) -> ParsedSpec:
-    """Parse the untyped values of a Run's spec; null fields are absent ones. Never raises, whatever JSON they hold."""
+    """Parse the untyped values of a Run's spec. Null fields count as absent. Never raises, for any JSON."""
     faults = Faults()
     runtime = _typed(str, spec.runtime, "spec.runtime", faults) or ""
     requests = _requests(spec.resources, faults)
@@ -101,7 +103,7 @@ def parse_spec(spec: RunSpec) -> ParsedSpec:
 
 @lru_cache(maxsize=4096)
 def _shared(parsed: ParsedSpec) -> ParsedSpec:
-    """One object for equal specs: Runs come in their thousands and differ in name only."""
+    """Intern the spec. Thousands of Runs often differ only in name."""
     return parsed
 
 
@@ -113,7 +115,7 @@ def _typed(kind: type[T], raw: object, path: str, faults: Faults) -> T | None:
 
 
 def _seconds(raw: object, path: str, faults: Faults) -> float | None:
-    """A span of time that only informs: what cannot be parsed, or is negative, is as if absent."""
+    """Parse a duration in seconds. A malformed or negative duration counts as absent and is not an error."""
     text = _typed(str, raw, path, faults)
     seconds = None if text is None else parse_duration(text)
     return seconds if seconds is not None and seconds >= 0 else None
@@ -138,7 +140,7 @@ def _requests(raw: object, faults: Faults) -> tuple[tuple[str, int], ...]:
 
 
 def _units(raw: object, path: str, faults: Faults) -> int | None:
-    """A request in whole units, or None after a fault was reported. JSON numbers count by their text."""
+    """Parse a request into whole units, or report an error and return None. A JSON float is parsed as its text."""
     amount: int | Fraction | None
     match raw:
         case None:
@@ -174,7 +176,7 @@ def _problem(amount: int | Fraction | None) -> str:
 def _terms(
     affinity: dict[str, object], name: str, faults: Faults
 ) -> tuple[list[Selector | None], list[WeightedSelector | None]]:
-    """The required and the preferred terms of one direction; None for each that does not compile."""
+    """Compile the required and preferred terms of runAffinity or runAntiAffinity. A malformed term becomes None."""
     if not affinity:
         return [], []
     path = f"spec.affinity.{name}"

@@ -1,4 +1,4 @@
-"""What a PersistentWorkspace says to placement."""
+"""Translates a PersistentWorkspace to the fields that placement uses."""
 
 from dataclasses import dataclass
 

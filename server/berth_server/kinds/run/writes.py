@@ -1,6 +1,6 @@
-"""What is written on a Run: assignment, message, end, fence. Patches of its status, as plain values.
+"""Builds the status patches for a Run: assign, report waiting, end, unassign and invalidate.
 
-`status.conditions` of others stay as they are: a patch names ours alone, and the writer puts them in.
+A patch lists only Berth's own conditions. The writer merges them into `status.conditions` and preserves the others.
 """
 
 from typing import Final
@@ -24,7 +24,7 @@ def waiting(message: str) -> StatusPatch:
 
 
 def end(reason: str, message: str) -> StatusPatch:
-    """See Kind. A Run that was cancelled ends as Cancelled, every other as Failed."""
+    """See Kind. A cancelled Run ends as Cancelled, and any other Run as Failed."""
     message = _cut(message)
     phase = reason if reason == "Cancelled" else "Failed"
     over = [OwnCondition(kind, "False", reason, message) for kind in ("Running", "Completed")]
@@ -32,7 +32,7 @@ def end(reason: str, message: str) -> StatusPatch:
 
 
 def unassigned(reason: str, message: str) -> StatusPatch:
-    """See Kind. The attempt stays what it was: nothing of it was executed."""
+    """See Kind. The attempt number does not change, because the Run never started."""
     message = _cut(message)
     status = {"phase": "Pending", "assignedPod": None, "assignedPodUID": None, "message": message}
     return StatusPatch(status, [OwnCondition("Scheduled", "False", reason, message)])
@@ -41,8 +41,8 @@ def unassigned(reason: str, message: str) -> StatusPatch:
 def invalidate(sent: int) -> StatusPatch:
     """See Kind.
 
-    It names the version, so it differs from what is stored, also if that is the text of an earlier fence: a patch that
-    changes nothing succeeds and keeps no other write out.
+    The message includes the version, so that it differs even from an earlier message of this type. A patch that changes
+    nothing would succeed without bumping the version, and would not block the assignment.
     """
     return StatusPatch({"message": f"the outcome of an assignment at version {sent} was unknown: it is decided again"})
 

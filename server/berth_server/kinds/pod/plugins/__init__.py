@@ -1,4 +1,4 @@
-"""The plugins for Pods, one a module, and the one list of them, in the order of kube-scheduler's default profile."""
+"""The registry of the plugins for Pods, in the order of kube-scheduler's default profile."""
 
 from berth_server.framework.profile import Factory
 from berth_server.kinds.pod.plugins.image_locality import ImageLocality

@@ -1,4 +1,4 @@
-"""What filters of Nodes share: their reasons in kube-scheduler's words, and that no Node is nearer than another."""
+"""The base class of the Pod filters, with kube-scheduler's messages and a default nearest miss."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar
@@ -8,21 +8,22 @@ from berth_server.state.view import Rows, View
 
 
 class Flat:
-    """A filter whose reasons say it all. `MESSAGES`: for each reason, what kube-scheduler writes in its messages."""
+    """A filter with one fixed message per reason, for which no rejected Node is closer to fitting than another."""
 
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
     MESSAGES: ClassVar[tuple[str, ...]] = ()
+    """kube-scheduler's message for each entry of REASONS."""
 
     def words(self, prepared: Any, view: View, row: int, code: int) -> tuple[str, ...]:
-        """Return the reasons of one row as kube-scheduler counts them; NodeResourcesFit alone can give several."""
+        """Return kube-scheduler's messages for one row. Only NodeResourcesFit can return more than one."""
         del prepared, view, row
         return (self.MESSAGES[code - 1],)
 
     def detail(self, prepared: Any, view: View, row: int, code: int) -> str:
-        """Return the reasons in one line."""
+        """Return the messages in one line."""
         return ", ".join(self.words(prepared, view, row, code))
 
     def nearest(self, prepared: Any, view: View, rows: Rows, code: int) -> Nearest | None:
-        """Return the first Node: none is nearer, but people are to see the words."""
+        """Return the first Node as an example, so that the user sees the message."""
         row = int(rows[0])
         return Nearest(row, self.detail(prepared, view, row, code))

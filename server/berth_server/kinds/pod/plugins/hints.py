@@ -1,4 +1,4 @@
-"""What can cure the reasons of filters of Nodes: all Nodes are one pool, so every scope is that pool or everything."""
+"""The queueing hints that the Pod filters share. All Nodes form one pool, so each scope covers the whole cluster."""
 
 from typing import Final
 
@@ -6,7 +6,7 @@ from berth_server.objects.changes import ChangeKind
 from berth_server.queue.events import ADDED, QueueingHint, Scope
 
 CHANGED: Final = frozenset({ADDED, QueueingHint(ChangeKind.CANDIDATE_CHANGED, Scope.POOL)})
-"""Labels, taints, or whether it is cordoned."""
+"""A Node was added, or its labels, taints or cordon changed."""
 READABLE: Final = CHANGED | {QueueingHint(ChangeKind.CANDIDATE_AVAILABLE, Scope.POOL)}
 ROOM: Final = frozenset(
     {
@@ -16,7 +16,7 @@ ROOM: Final = frozenset(
     }
 )
 GONE: Final = frozenset({ADDED, QueueingHint(ChangeKind.TARGET_REMOVED, Scope.NAMESPACE)})
-"""A Pod that stood in the way."""
+"""A Node was added, or a Pod that may have conflicted was removed."""
 TARGETS: Final = frozenset(
     {
         *CHANGED,
@@ -26,5 +26,5 @@ TARGETS: Final = frozenset(
         QueueingHint(ChangeKind.RELATED_CHANGED, Scope.NAMESPACE),
     }
 )
-"""Pods that are counted came or went, or a domain did, or a namespace has other labels."""
+"""Matching Pods or topology domains were added or removed, or a namespace's labels changed."""
 VOLUMES: Final = frozenset({*CHANGED, *GONE, QueueingHint(ChangeKind.RELATED_CHANGED, Scope.NAMESPACE)})

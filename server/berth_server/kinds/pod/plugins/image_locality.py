@@ -1,4 +1,4 @@
-"""A Node that has a Pod's images already starts it sooner; images that few Nodes have count less, not to heat those."""
+"""Prefers Nodes that already have a Pod's images. Rare images count less, so that their Nodes are not overloaded."""
 
 from collections.abc import Hashable, Mapping, Sequence
 from typing import ClassVar, Final
@@ -16,11 +16,11 @@ from berth_server.state.view import Rows, View
 _MIB: Final = 2**20
 _LEAST: Final = 23 * _MIB
 _MOST: Final = 1000 * _MIB
-"""For each image: what is less or more counts as this."""
+"""The total size is clamped between _LEAST and _MOST times the number of images."""
 
 
 class ImageLocality:
-    """Score: the bytes of the Pod's images that are there, each times the share of Nodes that have it."""
+    """Score: the sum of the sizes of the Pod's images on the Node, each times the fraction of Nodes that have it."""
 
     NAME: ClassVar[str] = "ImageLocality"
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
@@ -29,13 +29,13 @@ class ImageLocality:
     SCALED: ClassVar[bool] = False
 
     def prepare(self, item: Item, view: View) -> Int64s | None:
-        """Sum up the images by row; None if no Node has any of them."""
+        """Compute the score of every row, or return None if no Node has any of the images."""
         wanted = needs_of(item).images
-        # Only these are looked up: an index of all images of 5,000 Nodes takes most of a second after every change.
+        # Look up only these images. Indexing all images of 5,000 Nodes takes most of a second after every change.
         found = view.facet(("nodes with", wanted), lambda candidates: _images(candidates, wanted))
         if not found:
             return None
-        # Pods of one template have the same images.
+        # Cache the scores, because Pods from one template have the same images.
         return view.facet(("images", wanted), lambda _: self._scores(found, len(wanted), len(view.columns)))
 
     @staticmethod
@@ -44,14 +44,14 @@ class ImageLocality:
         for rows, scaled in found:
             sums[rows] += scaled
         most = _MOST * count
-        # Many Nodes have none of them, and dividing integers is slow: they score 0.
+        # Integer division is slow, so skip the many Nodes that score 0.
         rows = np.flatnonzero(sums > _LEAST)
         scores = np.zeros(len(sums), np.int64)
         scores[rows] = MAX_NODE_SCORE * (np.minimum(sums[rows], most) - _LEAST) // (most - _LEAST)
         return scores
 
     def class_key(self, item: Item) -> Hashable:
-        """The images."""
+        """Return the images."""
         return needs_of(item).images
 
     def score(self, prepared: Int64s, view: View, rows: Rows | slice) -> Int64s:
@@ -64,7 +64,7 @@ class ImageLocality:
         return keys
 
     def scale(self, keys: Int64s, low: int, high: int) -> Int64s:
-        """See Patched."""
+        """See IncrementalScore."""
         del low, high
         return keys
 
@@ -75,7 +75,7 @@ class ImageLocality:
 
 
 def _images(candidates: Sequence[Candidate], wanted: Sequence[str]) -> list[tuple[Rows, Int64s]]:
-    """Return for each wanted image that is anywhere its rows, and its size there times their share of Nodes, cut."""
+    """For each wanted image on any Node, return its rows and its sizes times the fraction of Nodes that have it."""
     every = [facts_of(candidate).images or {} for candidate in candidates]
     found = []
     for name in wanted:

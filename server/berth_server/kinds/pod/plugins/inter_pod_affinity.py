@@ -1,7 +1,9 @@
-"""Pods that want to be near to other Pods, or away from them, in domains such as Nodes or zones. It holds both ways.
+"""Filters and scores Nodes by inter-pod affinity and anti-affinity, both the Pod's own and that of existing Pods.
 
-Rules of kube-scheduler's InterPodAffinity: one Pod must match all required terms at once; the first of a group that
-would match itself may go anywhere; anti-affinity of Pods that are there counts as the Pod's own.
+The rules are those of kube-scheduler's InterPodAffinity:
+- A single existing Pod must match all required affinity terms.
+- If no Pod matches them but the new Pod does, it may go to any Node that has the topology keys.
+- The required anti-affinity of existing Pods is enforced like the Pod's own.
 """
 
 from collections.abc import Hashable, Iterable, Mapping
@@ -26,19 +28,21 @@ from berth_server.state.view import Rows, View
 
 _AFFINITY, _ANTI_AFFINITY, _EXISTING = 1, 2, 3
 _HARD_WEIGHT = 1
-"""What required affinity of a Pod that is there adds to a score (hardPodAffinityWeight)."""
+"""The score weight of an existing Pod's required affinity term (hardPodAffinityWeight)."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Judged:
-    """`codes` uint8[N]; `sums` int64[N]: the weights of all preferred terms that hold, of either side."""
+class _Prepared:
+    """The affinity terms, evaluated on every row."""
 
     codes: Codes
+    """uint8[N]: the filter results."""
     sums: Int64s
+    """int64[N]: the sum of the weights of the matching terms, both the Pod's own and those of existing Pods."""
 
 
 class InterPodAffinity(Flat):
-    """Filter: required terms of the Pod, and anti-affinity of others. Score: the weights of preferred terms."""
+    """Filter: the Pod's required terms and existing Pods' anti-affinity. Score: the weights of preferred terms."""
 
     NAME: ClassVar[str] = "InterPodAffinity"
     ROW_LOCAL: ClassVar[bool] = False
@@ -51,8 +55,8 @@ class InterPodAffinity(Flat):
     )
     HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, TARGETS)
 
-    def prepare(self, item: Item, view: View) -> _Judged | None:
-        """Find who matches the Pod's terms, and whose terms match the Pod."""
+    def prepare(self, item: Item, view: View) -> _Prepared | None:
+        """Find the Pods that match this Pod's terms, and the terms of existing Pods that match this Pod."""
         own = needs_of(item).affinities
         bearing = _bearing(item, view) if view.bears_anywhere else []
         if own == _NONE and not bearing:
@@ -65,35 +69,35 @@ class InterPodAffinity(Flat):
             codes[_in_domains(term.topology_key, _count((term,), view), view)] = _ANTI_AFFINITY
         if own.required:
             codes[~_near(own.required, item, view)] = _AFFINITY
-        return _Judged(codes, _sums(own, bearing, view))
+        return _Prepared(codes, _sums(own, bearing, view))
 
     def class_key(self, item: Item) -> Hashable:
-        """The terms, and what the terms of others look at."""
+        """Return the Pod's terms, and the namespace and labels that other Pods' terms can select."""
         return needs_of(item).affinities, item.namespace, frozenset(item.labels.items())
 
     def signature(self, item: Item, view: View) -> Hashable:
-        """The same, if the Pod has terms or is selected by somebody's."""
+        """Return the class key, or None if the Pod has no terms and no other Pod's term selects it."""
         moot = needs_of(item).affinities == _NONE and not (view.bears_anywhere and _bearing(item, view))
         return None if moot else self.class_key(item)
 
-    def filter(self, prepared: _Judged, view: View, rows: Rows | slice) -> Codes:
+    def filter(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Codes:
         """See Filter."""
         del view
         return prepared.codes[rows]
 
-    def score(self, prepared: _Judged, view: View, rows: Rows | slice) -> Int64s:
+    def score(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Int64s:
         """Return the sum of weights."""
         del view
         return prepared.sums[rows]
 
     def normalize(self, keys: Int64s) -> Int64s:
-        """Return 0 for the least sum, 100 for the largest, the others in between, in float64 and cut."""
+        """Scale the sums linearly from 0 for the smallest to 100 for the largest, in float64, and truncate."""
         low, high = int(keys.min()), int(keys.max())
         if low == high:
             return np.zeros(len(keys), np.int64)
         return (MAX_NODE_SCORE * ((keys - low) / (high - low))).astype(np.int64)
 
-    def raw(self, prepared: _Judged, view: View, row: int) -> int:
+    def raw(self, prepared: _Prepared, view: View, row: int) -> int:
         """Return the sum of weights."""
         del view
         return int(prepared.sums[row])
@@ -103,7 +107,7 @@ _NONE = Affinities()
 
 
 def _bearing(item: Item, view: View) -> list[tuple[PlacedTerm, Int64s]]:
-    """Return the terms of Pods that are there which match this Pod, and how often each is on which row."""
+    """Return the terms of existing Pods that match this Pod, each with its count per row."""
     labels, namespace = item.labels, item.namespace
     around = namespace_labels(view, namespace)
 
@@ -128,13 +132,13 @@ def _sums(own: Affinities, bearing: Iterable[tuple[PlacedTerm, Int64s]], view: V
 
 
 def _in_domains(key: str, counts: Int64s, view: View) -> np.ndarray[tuple[int], np.dtype[np.bool_]]:
-    """Return the rows in whose domain anything is counted."""
+    """Return the rows whose topology domain has a nonzero count."""
     domains = view.domains(key)
     return domains.spread(domains.sums(counts)) > 0
 
 
 def _near(terms: tuple[Term, ...], item: Item, view: View) -> np.ndarray[tuple[int], np.dtype[np.bool_]]:
-    """Return the rows where every term has a Pod that matches all of them, or where the first of a group may be."""
+    """Return the rows that satisfy the required affinity terms, with the exception for the first matching Pod."""
     counts = _count(terms, view)
     labelled = np.ones(len(view.columns), np.bool_)
     met = np.ones(len(view.columns), np.bool_)
@@ -163,7 +167,10 @@ def _count(terms: tuple[Term, ...], view: View) -> Int64s:
 
 
 def _looks_at(term: Term, namespace: str, view: View) -> bool:
-    """Whether a term of the Pod itself looks at a namespace; of one that is not known only by name, or if at all."""
+    """Whether one of the Pod's own terms covers a namespace.
+
+    An unknown namespace is covered only if the term lists it by name or selects all namespaces.
+    """
     if term.namespace_selector == EVERYTHING or namespace in term.namespaces:
         return True
     labels: Mapping[str, str] | None = view.related(NAMESPACE, "", namespace)

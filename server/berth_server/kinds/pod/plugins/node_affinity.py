@@ -1,4 +1,4 @@
-"""Nodes that a Pod selects by their labels: those that it must be on, and those that it prefers."""
+"""Filters and scores Nodes by a Pod's nodeSelector and node affinity."""
 
 from collections.abc import Hashable
 from dataclasses import dataclass
@@ -18,7 +18,7 @@ from berth_server.state.view import Rows, View
 
 
 @dataclass(frozen=True, slots=True)
-class _Judged:
+class _Prepared:
     chosen: Mask
     weights: Int64s
 
@@ -35,7 +35,7 @@ class NodeAffinity(Flat):
     MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) didn't match Pod's node affinity/selector",)
     HINTS: ClassVar[QueueingHints] = {"NodeAffinity": CHANGED}
 
-    def prepare(self, item: Item, view: View) -> _Judged | None:
+    def prepare(self, item: Item, view: View) -> _Prepared | None:
         """Match every term."""
         needs = needs_of(item)
         if not needs.selector and needs.nodes is None and not needs.preferred_nodes:
@@ -43,33 +43,33 @@ class NodeAffinity(Flat):
         weights = np.zeros(len(view.columns), np.int64)
         for weight, term in needs.preferred_nodes:
             weights += weight * term_rows(view, term)
-        return _Judged(selected(view, needs), weights)
+        return _Prepared(selected(view, needs), weights)
 
     def class_key(self, item: Item) -> Hashable:
-        """All terms."""
+        """Return the node selector and all node affinity terms."""
         needs = needs_of(item)
         return needs.selector, needs.nodes, needs.preferred_nodes
 
-    def filter(self, prepared: _Judged, view: View, rows: Rows | slice) -> Codes:
+    def filter(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Codes:
         """See Filter."""
         del view
         return (~prepared.chosen[rows]).astype(np.uint8)
 
-    def score(self, prepared: _Judged, view: View, rows: Rows | slice) -> Int64s:
+    def score(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Int64s:
         """Return the sum of weights."""
         del view
         return prepared.weights[rows]
 
     def normalize(self, keys: Int64s) -> Int64s:
-        """Return 100 for the largest sum, the others in proportion, rounded down."""
+        """Scale the sums so that the largest is 100, rounding down."""
         return self.scale(keys, 0, int(keys.max()))
 
     def scale(self, keys: Int64s, low: int, high: int) -> Int64s:
-        """See Patched."""
+        """See IncrementalScore."""
         del low
         return keys * MAX_NODE_SCORE // high if high else keys
 
-    def raw(self, prepared: _Judged, view: View, row: int) -> int:
+    def raw(self, prepared: _Prepared, view: View, row: int) -> int:
         """Return the sum of weights."""
         del view
         return int(prepared.weights[row])

@@ -1,4 +1,4 @@
-"""A Pod that names its Node goes nowhere else."""
+"""Restricts a Pod that sets `spec.nodeName` to that Node."""
 
 from collections.abc import Hashable
 from typing import ClassVar
@@ -23,12 +23,12 @@ class NodeName(Flat):
     HINTS: ClassVar[QueueingHints] = {"OtherNode": frozenset({ADDED})}
 
     def prepare(self, item: Item, view: View) -> str | None:
-        """Return the name, if there is one."""
+        """Return the Pod's node name, or None if it has none."""
         del view
         return item.assigned_name or None
 
     def class_key(self, item: Item) -> Hashable:
-        """The name."""
+        """Return the node name."""
         return item.assigned_name
 
     def filter(self, prepared: str, view: View, rows: Rows | slice) -> Codes:

@@ -1,4 +1,4 @@
-"""Two Pods can't take the same port of one Node."""
+"""Rejects Nodes on which another Pod already uses one of the Pod's host ports."""
 
 from collections.abc import Hashable
 from typing import ClassVar
@@ -25,7 +25,7 @@ class NodePorts(Flat):
     HINTS: ClassVar[QueueingHints] = {"PortsTaken": GONE}
 
     def prepare(self, item: Item, view: View) -> Mask | None:
-        """Find the Nodes on which a port is taken."""
+        """Find the Nodes on which one of the Pod's host ports is in use."""
         wanted = needs_of(item).host_ports
         if not wanted:
             return None
@@ -37,7 +37,7 @@ class NodePorts(Flat):
         return taken
 
     def class_key(self, item: Item) -> Hashable:
-        """The ports."""
+        """Return the host ports."""
         return needs_of(item).host_ports
 
     def filter(self, prepared: Mask, view: View, rows: Rows | slice) -> Codes:

@@ -1,4 +1,4 @@
-"""A Node of which cpu and memory are used alike can take more: a Pod that mends the balance is better there."""
+"""Prefers Nodes on which the Pod brings cpu and memory utilization closer together, so that more Pods fit later."""
 
 from collections.abc import Hashable, Mapping, Sequence
 from typing import ClassVar
@@ -16,7 +16,7 @@ _HALF = MAX_NODE_SCORE // 2
 
 
 class NodeResourcesBalancedAllocation:
-    """Score: 75 if the Pod changes nothing of the balance between cpu and memory, more if it mends it."""
+    """Score: 75 if the Pod does not change the balance between cpu and memory, and more if it improves the balance."""
 
     NAME: ClassVar[str] = "NodeResourcesBalancedAllocation"
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
@@ -25,24 +25,25 @@ class NodeResourcesBalancedAllocation:
     SCALED: ClassVar[bool] = False
 
     def prepare(self, item: Item, view: View) -> Int64s | None:
-        """Return what is asked of cpu and memory; a Pod that asks for neither has no balance."""
+        """Return the cpu and memory requests, or None if the Pod requests neither."""
         del view
         amounts = dict(item.requests)
         cpu, memory = amounts.get(CPU, 0), amounts.get(MEMORY, 0)
         return np.array([[cpu], [memory]], np.int64) if cpu or memory else None
 
     def class_key(self, item: Item) -> Hashable:
-        """What is asked for."""
+        """Return the requests."""
         return item.requests
 
     def score(self, prepared: Int64s, view: View, rows: Rows | slice) -> Int64s:
         """Return the score."""
         have = capacities(view)
-        # Where float64 is exact for what a Node has, more than that is a share of 1 however it is rounded.
+        # If capacities are exact in float64, so is any use below them. Larger use is capped at 1, so rounding is
+        # harmless.
         now = by_use(view, "used", _used_now, rows) if have.exact else used(view, have.indexes, rows)
-        # Half of 50 more than the gain, and 50: as one half of 150 more than it.
+        # 50 + (50 + after - before) / 2, computed as (after + (150 - before)) / 2.
         score = _balance(now + prepared.astype(now.dtype), have, rows)
-        score += by_use(view, "balance", _owed_now, rows)
+        score += by_use(view, "balance", _offset_now, rows)
         score >>= 1
         return score
 
@@ -59,7 +60,7 @@ class NodeResourcesBalancedAllocation:
         return keys
 
     def scale(self, keys: Int64s, low: int, high: int) -> Int64s:
-        """See Patched."""
+        """See IncrementalScore."""
         del low, high
         return keys
 
@@ -69,7 +70,7 @@ class NodeResourcesBalancedAllocation:
 
 
 def _balance_of(cpu: int, memory: int, have: Capacities, row: int) -> int:
-    """Do as `_balance` for one row, in the same steps."""
+    """Compute `_balance` for one row, with the same float64 operations."""
     has_cpu, has_memory = have.amounts[:, row].tolist()
     if not has_cpu or not has_memory:
         return MAX_NODE_SCORE
@@ -81,13 +82,13 @@ def _used_now(view: View, rows: Rows | slice) -> Float64s:
     return used(view, capacities(view).indexes, rows).astype(np.float64)
 
 
-def _owed_now(view: View, rows: Rows | slice) -> Int64s:
+def _offset_now(view: View, rows: Rows | slice) -> Int64s:
     have = capacities(view)
     return 3 * _HALF - _balance(used(view, have.indexes, rows), have, rows)
 
 
 def _balance(taken: Int64s | Float64s, have: Capacities, rows: Rows | slice) -> Int64s:
-    """Return 100 less the deviation of both shares, in the float64 steps that kube-scheduler takes."""
+    """Return (1 - standard deviation of the two utilizations) * 100, with kube-scheduler's float64 operations."""
     amounts = of_rows(have.amounts, rows)
     if have.complete:
         shares: Float64s = taken / amounts

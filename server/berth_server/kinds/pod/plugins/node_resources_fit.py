@@ -1,4 +1,4 @@
-"""A Node must have room for all that the Pod asks for; which of those that have it is best is the profile's choice."""
+"""Rejects Nodes that lack capacity for a Pod's requests, and scores the rest by the profile's scoring strategy."""
 
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -34,18 +34,20 @@ _OTHER: Final = 5
 
 @dataclass(frozen=True, slots=True)
 class _Wanted:
-    """`requests`: in the order in which they are asked. `indexes`: rows of the capacity matrix, -1 for none."""
+    """The Pod's requests, resolved against the pool's columns."""
 
     requests: Requests
+    """The requests, in the order in which they are checked."""
     indexes: list[int]
+    """Each request's index in the capacity matrix, or -1 if no Node has the resource."""
     amounts: Int64s
     asked: Sequence[tuple[tuple[str, int], int, int]]
-    """Each request with its index and its code."""
+    """Each request with its index and its rejection code."""
     assumed: Int64s
 
 
 class NodeResourcesFit(Flat):
-    """Filter: room for every request. Score: how full cpu and memory would be."""
+    """Filter: every request must fit. Score: the projected utilization of cpu and memory."""
 
     NAME: ClassVar[str] = "NodeResourcesFit"
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {"scoringStrategy": (LEAST, MOST, RATIO)}
@@ -63,14 +65,14 @@ class NodeResourcesFit(Flat):
     HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, ROOM)
 
     def __init__(self, scoringStrategy: str = LEAST) -> None:  # noqa: N803 -- an argument's name in a profile
-        """`scoringStrategy`: as in kube-scheduler's NodeResourcesFitArgs, for cpu and memory of weight 1 each.
+        """`scoringStrategy` is as in kube-scheduler's NodeResourcesFitArgs, with cpu and memory at weight 1 each.
 
-        RequestedToCapacityRatio is the straight line from empty 0 to full 100.
+        RequestedToCapacityRatio is linear, from 0 for an empty Node to 100 for a full one.
         """
         self._strategy = scoringStrategy
 
     def prepare(self, item: Item, view: View) -> _Wanted:
-        """Look up the columns of what is asked for."""
+        """Look up the columns of the requested resources."""
         requests = sorted(item.requests, key=lambda request: (_ORDER.get(request[0], _OTHER), request[0]))
         known = view.columns.resources
         indexes = [known.get(name, -1) for name, _ in requests]
@@ -84,11 +86,11 @@ class NodeResourcesFit(Flat):
         )
 
     def class_key(self, item: Item) -> Hashable:
-        """What is asked for, and what is assumed of it."""
+        """Return the requests, and the amounts that are assumed for scoring."""
         return item.requests, needs_of(item).asked.assumed
 
     def filter(self, prepared: _Wanted, view: View, rows: Rows | slice) -> Codes:
-        """See Filter. Never adds use and request: int64 would wrap."""
+        """See Filter. Compares requests with free capacity, because adding them to the use could overflow int64."""
         free = by_use(view, "free", _free_now, rows)
         if view.nominated is not None:
             free = free - view.nominated[:, rows]
@@ -114,7 +116,7 @@ class NodeResourcesFit(Flat):
         return 0
 
     def words(self, prepared: _Wanted, view: View, row: int, code: int) -> tuple[str, ...]:
-        """Return every resource that is short, as kube-scheduler counts them all."""
+        """Return a message for every insufficient resource, as kube-scheduler does."""
         del code
         short = self._short(prepared, view, slice(row, row + 1))[:, 0]
         return tuple(
@@ -124,7 +126,7 @@ class NodeResourcesFit(Flat):
         )
 
     def nearest(self, prepared: _Wanted, view: View, rows: Rows, code: int) -> Nearest | None:
-        """Of Nodes that are short, the one that is short of the fewest resources, then of the least share."""
+        """Return the Node that lacks the fewest resources. Ties go to the smallest relative shortfall."""
         del code
         short = self._short(prepared, view, rows)
         asked = prepared.amounts.astype(np.float64)
@@ -133,11 +135,11 @@ class NodeResourcesFit(Flat):
         return Nearest(row, lacks=tuple(self._lacks(prepared, view, row)))
 
     def score(self, prepared: _Wanted, view: View, rows: Rows | slice) -> Int64s:
-        """Return the mean of both resources' scores, 0 to 100."""
+        """Return the mean of the cpu and memory scores, from 0 to 100."""
         have = capacities(view)
         if self._strategy == LEAST and have.exact and have.complete:
             amounts = of_rows(have.amounts, rows)
-            # A row that would be more than full scores 0, not less.
+            # An overcommitted row scores 0, not a negative number.
             scores = by_use(view, "left as assumed", _left_now, rows) - prepared.assumed.astype(np.float64)
             np.maximum(scores, 0.0, out=scores)
             scores *= MAX_NODE_SCORE
@@ -151,7 +153,7 @@ class NodeResourcesFit(Flat):
         return mean_score(_least if self._strategy == LEAST else _most, asked, whole)
 
     def score_row(self, prepared: _Wanted, view: View, row: int) -> int:
-        """See RowScore: the float64 steps of `score`, one by one."""
+        """See RowScore. Uses the same float64 operations as `score`, so that both round alike."""
         have = capacities(view)
         if self._strategy != LEAST or not (have.exact and have.complete):
             return self.raw(prepared, view, row)
@@ -168,7 +170,7 @@ class NodeResourcesFit(Flat):
         return keys
 
     def scale(self, keys: Int64s, low: int, high: int) -> Int64s:
-        """See Patched."""
+        """See IncrementalScore."""
         del low, high
         return keys
 
@@ -187,7 +189,7 @@ class NodeResourcesFit(Flat):
     def _short(
         self, prepared: _Wanted, view: View, rows: Rows | slice
     ) -> np.ndarray[tuple[int, int], np.dtype[np.bool_]]:
-        # What a Node does not have is -1, and so short of any request.
+        # A resource that a Node lacks has capacity -1, so it is insufficient for any request.
         return prepared.amounts > self._free(prepared, view, rows)
 
     def _lacks(self, prepared: _Wanted, view: View, row: int) -> Iterator[Lack]:
@@ -198,13 +200,13 @@ class NodeResourcesFit(Flat):
 
 
 def _free_now(view: View, rows: Rows | slice) -> Int64s:
-    """int64[R, rows]; at most -1 where a Node does not have the resource."""
+    """Return the free capacity as int64[R, rows]. It is at most -1 where a Node lacks the resource."""
     free: Int64s = of_rows(view.columns.capacity, rows) - of_rows(view.used, rows)
     return free
 
 
 def _left_now(view: View, rows: Rows | slice) -> Float64s:
-    """float64[2, rows]: of cpu and memory, as scores count them; below 0 where a Node is more than full."""
+    """Return the free cpu and memory for scoring, as float64[2, rows]. It is negative on an overcommitted Node."""
     have = capacities(view)
     return have.amounts[:, rows] - used(view, have.assumed, rows)
 
@@ -218,7 +220,7 @@ def _most(asked: Int64s, whole: Int64s) -> Int64s:
 
 
 def _ratio(asked: Int64s, whole: Int64s) -> Int64s:
-    """Return the mean over resources that score above 0, rounded half up (kube-scheduler leaves zeros out)."""
+    """Return the mean of the nonzero resource scores, rounded half up. kube-scheduler also omits zeros."""
     present = whole > 0
     scores = np.where(present, quotient(np.minimum(asked, whole), np.where(present, whole, 1)), 0)
     count = (scores > 0).sum(axis=0)

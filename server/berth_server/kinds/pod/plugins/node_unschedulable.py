@@ -1,4 +1,4 @@
-"""A Node that is cordoned takes only Pods that tolerate it, and one that can't be read takes none."""
+"""Rejects malformed Nodes, and cordoned Nodes unless the Pod tolerates the unschedulable taint."""
 
 from collections.abc import Hashable
 from typing import ClassVar
@@ -20,7 +20,7 @@ _INVALID, _UNSCHEDULABLE = 1, 2
 
 
 class NodeUnschedulable(Flat):
-    """Filter: Nodes that take Pods at all."""
+    """Filter: rejects Nodes that are cordoned or malformed."""
 
     NAME: ClassVar[str] = "NodeUnschedulable"
     ROW_LOCAL: ClassVar[bool] = True
@@ -30,13 +30,13 @@ class NodeUnschedulable(Flat):
     HINTS: ClassVar[QueueingHints] = {"InvalidNode": READABLE, "NodeUnschedulable": CHANGED}
 
     def prepare(self, item: Item, view: View) -> bool | None:
-        """Return whether the Pod tolerates a cordon; None where no Node has anything to say."""
+        """Return whether the Pod tolerates a cordon, or None if no Node is cordoned or malformed."""
         if not view.columns.availability.any() and not any_unschedulable(view):
             return None
         return tolerated(UNSCHEDULABLE, needs_of(item).tolerations)
 
     def class_key(self, item: Item) -> Hashable:
-        """The tolerations."""
+        """Return the tolerations."""
         return needs_of(item).tolerations
 
     def filter(self, prepared: bool, view: View, rows: Rows | slice) -> Codes:  # noqa: FBT001 -- see Filter
@@ -48,7 +48,7 @@ class NodeUnschedulable(Flat):
         return codes[rows]
 
     def detail(self, prepared: bool, view: View, row: int, code: int) -> str:  # noqa: FBT001 -- see Filter
-        """Say what of a Node is malformed."""
+        """See Filter. For a malformed Node, return its parse error."""
         if code == _INVALID:
             fault = facts_of(view.pool.candidates()[row]).fault
             if fault is not None:

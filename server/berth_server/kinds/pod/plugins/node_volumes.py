@@ -1,7 +1,7 @@
-"""What bound claims decide: where their volumes can be used, and how many more a Node can attach.
+"""Filters Nodes by a Pod's bound claims: the volumes' node affinity and zones, and the Nodes' attach limits.
 
-Rules of kube-scheduler's NodeVolumeLimits, VolumeBinding (its bound part) and VolumeZone, asked in that order. A claim
-that is not bound yet is not judged here: it is a caveat.
+The checks are kube-scheduler's NodeVolumeLimits, VolumeBinding (for bound claims) and VolumeZone, in that order. An
+unbound claim is not evaluated here; it is reported as a caveat.
 """
 
 from collections.abc import Hashable
@@ -41,7 +41,7 @@ class NodeVolumes(Flat):
     HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, VOLUMES)
 
     def prepare(self, item: Item, view: View) -> Codes | None:
-        """Judge all Nodes."""
+        """Compute the filter result for all Nodes."""
         claims = needs_of(item).claims
         if not claims:
             return None
@@ -59,7 +59,7 @@ class NodeVolumes(Flat):
         return codes
 
     def class_key(self, item: Item) -> Hashable:
-        """The claims."""
+        """Return the claims."""
         return needs_of(item).claims
 
     def filter(self, prepared: Codes, view: View, rows: Rows | slice) -> Codes:
@@ -69,14 +69,14 @@ class NodeVolumes(Flat):
 
 
 def _zoned(view: View, volume: VolumeFacts) -> Mask:
-    """Return the Nodes in a zone and region of the volume; a Node that tells neither passes."""
+    """Return the Nodes in the volume's zones and regions. A Node without any zone or region label passes."""
     size = len(view.columns)
     fits = np.ones(size, np.bool_)
     if not volume.zones:
         return fits
-    told = np.zeros(size, np.bool_)
+    labelled = np.zeros(size, np.bool_)
     for beta, stable in _GA_LABELS.items():
-        told |= view.domains(beta).present | view.domains(stable).present
+        labelled |= view.domains(beta).present | view.domains(stable).present
     for key, values in volume.zones:
         own, stable_ = view.domains(key), view.domains(_GA_LABELS.get(key, key))
         fits &= np.where(
@@ -84,11 +84,11 @@ def _zoned(view: View, volume: VolumeFacts) -> Mask:
             np.isin(own.codes, [own.values[each] for each in values if each in own.values]),
             np.isin(stable_.codes, [stable_.values[each] for each in values if each in stable_.values]),
         )
-    return fits | ~told
+    return fits | ~labelled
 
 
 def _crowded(view: View, volumes: list[VolumeFacts]) -> Mask:
-    """Return the Nodes that can't attach as many more volumes of some driver as the Pod brings."""
+    """Return the Nodes on which the Pod's volumes would exceed a driver's attach limit."""
     full = np.zeros(len(view.columns), np.bool_)
     wanted = {(volume.driver, volume.handle) for volume in volumes if volume.driver}
     if not wanted:

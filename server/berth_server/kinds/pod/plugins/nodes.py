@@ -1,7 +1,7 @@
-"""Masks of Nodes: which rows a Pod selects and tolerates, from labels and taints that are laid out once.
+"""Computes masks of the Nodes that a Pod selects and tolerates, from cached indexes of labels and taints.
 
-Many Nodes share a value or a set of taints, so each is judged once and spread over its rows. Of a Pod only its
-tolerations are a key of what is kept: most Pods have the same.
+Many Nodes share a label value or a list of taints, so each distinct one is evaluated once. The only Pod field in a
+cache key is the tolerations, which are the same for most Pods.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -24,14 +24,15 @@ Mask = NDArray[np.bool_]
 
 @dataclass(frozen=True, slots=True)
 class TaintSets:
-    """`codes` intp[N]: the index in `sets` of each row's taints."""
+    """The distinct lists of taints in the pool."""
 
     codes: NDArray[np.intp]
+    """intp[N]: the index in `sets` of each row's taints."""
     sets: tuple[tuple[Taint, ...], ...]
 
 
 def taint_sets(view: View) -> TaintSets:
-    """Return the distinct lists of taints, and which row has which."""
+    """Return the distinct lists of taints, and the list of each row."""
     return view.facet("taints", _taint_sets)
 
 
@@ -45,14 +46,14 @@ def any_unschedulable(view: View) -> bool:
     return view.facet("any unschedulable", lambda candidates: any(facts_of(each).unschedulable for each in candidates))
 
 
-def by_taints(view: View, judge: Callable[[tuple[Taint, ...]], int]) -> Int64s:
-    """Return for each row what `judge` says of its taints."""
+def by_taints(view: View, evaluate: Callable[[tuple[Taint, ...]], int]) -> Int64s:
+    """Return the result of `evaluate` for the taints of each row."""
     found = taint_sets(view)
-    return np.array([judge(taints) for taints in found.sets], np.int64)[found.codes]
+    return np.array([evaluate(taints) for taints in found.sets], np.int64)[found.codes]
 
 
 def tolerated(view: View, tolerations: tuple[Toleration, ...]) -> Mask:
-    """Return the rows of which every taint that repels is tolerated."""
+    """Return the rows whose NoSchedule and NoExecute taints are all tolerated."""
     return view.facet(
         ("tolerated", tolerations),
         lambda _: by_taints(view, lambda taints: first_untolerated(taints, tolerations) is None).astype(np.bool_),
@@ -96,7 +97,7 @@ def term_rows(view: View, term: NodeTerm) -> Mask:
 
 
 def _holding(domains: Domains, requirement: NodeRequirement) -> Mask:
-    # One more entry than values: code ABSENT (-1) reads the last one.
+    # The extra last entry is for Nodes without the label, whose code is ABSENT (-1).
     holds = np.zeros(len(domains.values) + 1, np.bool_)
     match requirement.operator:
         case NodeOperator.IN | NodeOperator.NOT_IN:

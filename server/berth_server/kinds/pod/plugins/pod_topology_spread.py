@@ -1,7 +1,7 @@
-"""Pods of one kind are spread over domains such as zones: no domain may have, or is wanted to have, many more of them.
+"""Spreads matching Pods across topology domains such as zones.
 
-Rules of kube-scheduler's PodTopologySpread: which Nodes are counted at all, the least number over domains, minDomains,
-and for scores the weight that a key has by the number of its domains.
+This follows kube-scheduler's PodTopologySpread: the node inclusion policies, the global minimum, minDomains, and the
+score weight that grows with a key's number of domains.
 """
 
 import math
@@ -29,15 +29,17 @@ _WORDS = "node(s) didn't match pod topology spread constraints"
 
 @dataclass(frozen=True, slots=True)
 class _Spreading:
-    """`codes`: of the constraints that must hold. `counts`: for each preferred one, matching Pods by row."""
+    """The Pod's spread constraints, evaluated on every row."""
 
     codes: Codes
+    """The filter results of the DoNotSchedule constraints."""
     needs: PodNeeds
     counts: tuple[Int64s, ...]
+    """For each ScheduleAnyway constraint, the number of matching Pods on each row."""
 
 
 class PodTopologySpread(Flat):
-    """Filter: Nodes on which no constraint is broken. Score: domains with fewer matching Pods are better."""
+    """Filter: rejects Nodes that would violate a constraint. Score: domains with fewer matching Pods are better."""
 
     NAME: ClassVar[str] = "PodTopologySpread"
     ROW_LOCAL: ClassVar[bool] = False
@@ -52,10 +54,10 @@ class PodTopologySpread(Flat):
         if not needs.spreads and not needs.preferred_spreads:
             return None
         counts = tuple(_count(spread, item, view) for spread in needs.preferred_spreads)
-        return _Spreading(_judge(needs, item, view), needs, counts)
+        return _Spreading(_filter_codes(needs, item, view), needs, counts)
 
     def class_key(self, item: Item) -> Hashable:
-        """The constraints, and where there are any the labels and what decides which Nodes are counted."""
+        """Return the constraints and the Pod fields that affect their counts, or None if there are no constraints."""
         needs = needs_of(item)
         if not needs.spreads and not needs.preferred_spreads:
             return None
@@ -68,7 +70,7 @@ class PodTopologySpread(Flat):
         return prepared.codes[rows]
 
     def score(self, prepared: _Spreading, view: View, rows: Rows) -> Int64s:
-        """Return a sum over the preferred constraints, the less the better; -1: the Node lacks a label."""
+        """Return a sum over the preferred constraints, where less is better, or -1 if the Node lacks a topology key."""
         spreads = prepared.needs.preferred_spreads
         if not spreads:
             return np.full(len(rows), _IGNORED, np.int64)
@@ -84,7 +86,7 @@ class PodTopologySpread(Flat):
         return np.where(known, np.floor(sums + 0.5), _IGNORED).astype(np.int64)
 
     def normalize(self, keys: Int64s) -> Int64s:
-        """Return 100 for the least sum, less for more; 0 for a Node that lacks a label."""
+        """Scale the sums so that the smallest scores 100. A Node that lacks a topology key scores 0."""
         known = keys != _IGNORED
         if not known.any():
             return np.zeros(len(keys), np.int64)
@@ -102,10 +104,10 @@ class PodTopologySpread(Flat):
         )
 
 
-def _judge(needs: PodNeeds, item: Item, view: View) -> Codes:
+def _filter_codes(needs: PodNeeds, item: Item, view: View) -> Codes:
     codes = np.zeros(len(view.columns), np.uint8)
     counted = _labelled(needs.spreads, view)
-    # The first constraint in the Pod's order that fails gives the reason.
+    # Iterate in reverse, so that the Pod's first failing constraint sets the reason.
     for spread in reversed(needs.spreads):
         domains = view.domains(spread.topology_key)
         included = counted & _included(spread, needs, view)
@@ -132,7 +134,7 @@ def _labelled(spreads: Sequence[Spread], view: View) -> Mask:
 
 
 def _included(spread: Spread, needs: PodNeeds, view: View) -> Mask:
-    """Return the Nodes whose Pods count, by the constraint's inclusion policies."""
+    """Return the Nodes whose Pods are counted under the constraint's node inclusion policies."""
     mask = np.ones(len(view.columns), np.bool_)
     if spread.honors_affinity:
         mask &= selected(view, needs)
@@ -142,7 +144,7 @@ def _included(spread: Spread, needs: PodNeeds, view: View) -> Mask:
 
 
 def _of_domains(spread: Spread, counts: Int64s, needs: PodNeeds, view: View, rows: Rows) -> tuple[Int64s, int]:
-    """Return matching Pods in each row's domain, and how many domains the feasible rows have."""
+    """Return the number of matching Pods in each row's domain, and the number of domains among `rows`."""
     domains = view.domains(spread.topology_key)
     labelled = _labelled(needs.preferred_spreads, view)
     sums = domains.sums(counts, labelled & _included(spread, needs, view))

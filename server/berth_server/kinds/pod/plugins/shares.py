@@ -1,7 +1,7 @@
-"""What scores of Nodes compute with: cpu and memory that a Node has and that Pods on it use, as float64 where exact.
+"""Helpers for resource scores: the cpu and memory capacity and use of Nodes, as float64 where that is exact.
 
-A Node that has none of a resource is left out of that resource's score, as kube-scheduler does. Capacities change
-seldom, so what depends on them alone is kept in `Pool.derived`.
+As in kube-scheduler, a Node's score ignores a resource of which the Node has none. Capacities rarely change, so values
+derived from them are cached in `Pool.derived`.
 """
 
 from collections.abc import Callable
@@ -19,31 +19,35 @@ from berth_server.state.view import Rows, View
 Float64s = NDArray[np.float64]
 
 _EXACT: Final = 2**44
-"""Up to here (16 TiB, in bytes) `floor` of a float64 quotient of two amounts, times 100, is the integer quotient: it
-lies at least 1 / 2^44 below the next integer, and float64 rounds by less.
+"""Up to this amount (16 TiB in bytes), `floor(a * 100 / b)` in float64 equals the integer quotient. The true
+quotient is at least 1 / 2^44 below the next integer, and the rounding error is smaller than that.
 """
 
 
 @dataclass(frozen=True, slots=True)
 class Capacities:
-    """cpu and memory by row, float64[2, N]. `present`: bool[2, N]. `weights`: how many of the two a row has."""
+    """The cpu and memory capacity of every Node."""
 
     amounts: Float64s
+    """float64[2, N]: cpu and memory by row."""
     whole: Int64s
-    """The same, exact."""
+    """`amounts` as exact integers."""
     present: NDArray[np.bool_]
+    """bool[2, N]: whether the row has the resource."""
     complete: bool
-    """Every row has both."""
+    """True if every row has both resources."""
     exact: bool
-    """Every amount is small enough for float64 quotients to be exact."""
+    """True if every amount is small enough for float64 quotients to be exact."""
     weights: Int64s
+    """How many of the two resources each row has."""
     indexes: tuple[int, int]
+    """The indexes of cpu and memory in `Columns.used`, or -1 if no Node has the resource."""
     assumed: tuple[int, int]
-    """Where `Columns.used` has cpu and memory as requested, and as assumed; -1: nobody has it."""
+    """The indexes of ASSUMED_CPU and ASSUMED_MEMORY in `Columns.used`, or -1 if absent."""
 
 
 def capacities(view: View) -> Capacities:
-    """Return what the Nodes have."""
+    """Return the cpu and memory capacities of the Nodes."""
     found: Capacities | None = view.pool.derived.get("cpu and memory")
     if found is None:
         found = view.pool.derived["cpu and memory"] = _capacities(view)
@@ -52,16 +56,17 @@ def capacities(view: View) -> Capacities:
 
 @dataclass(slots=True)
 class _Kept:
-    """`values`: by row in the last axis. `position`: in the pool's log of changed rows."""
+    """A cached array whose last axis is the rows, as of `position` in the pool's change log."""
 
     values: NDArray[Any]
     position: int
 
 
 def by_use(view: View, name: str, compute: Callable[[View, Rows | slice], NDArray[Any]], rows: Rows | slice) -> Any:
-    """Return for `rows` what `compute` makes of capacity and use alone, computed anew only where use has changed.
+    """Return the result of `compute` for `rows`. It is cached under `name` and recomputed only for changed rows.
 
-    `compute` gives an array whose last axis is the rows. The answer is read-only, and live until the next await.
+    `compute` must depend only on capacity and use, and return an array whose last axis is the rows. The result is
+    read-only and valid until the next await.
     """
     if not view.shared:
         return compute(view, rows)
@@ -78,7 +83,7 @@ def by_use(view: View, name: str, compute: Callable[[View, Rows | slice], NDArra
 
 
 def used(view: View, indexes: tuple[int, int], rows: Rows | slice) -> Int64s:
-    """Return int64[2, rows]: what is used of cpu and memory."""
+    """Return the use of cpu and memory as int64[2, rows]."""
     if min(indexes) >= 0:
         first, second = indexes
         if second == first + 1:
@@ -89,14 +94,14 @@ def used(view: View, indexes: tuple[int, int], rows: Rows | slice) -> Int64s:
 
 
 def used_of(view: View, index: int, row: int) -> int:
-    """Return what is used of one of them on one row."""
+    """Return the use of one resource on one row, or 0 if `index` is -1."""
     return view.used.item(index, row) if index >= 0 else 0
 
 
 def mean_score(of: Callable[[Int64s, Int64s], Int64s], asked: Int64s, have: Int64s) -> Int64s:
-    """Return the mean, rounded down, of a score of each resource that a row has; 0 if it has neither.
+    """Return each row's mean score over the resources that it has, rounded down, or 0 if it has neither.
 
-    `of` is asked with what would be used and what there is, which is above 0.
+    `of` computes the scores from the projected use and the capacity, which is always positive.
     """
     present = have > 0
     scores = np.where(present, of(asked, np.where(present, have, 1)), 0)

@@ -1,4 +1,4 @@
-"""Taints keep Pods off that do not tolerate them; the milder effect only makes a Node less wanted."""
+"""Rejects Nodes with untolerated NoSchedule or NoExecute taints, and scores down PreferNoSchedule taints."""
 
 from collections.abc import Hashable
 from dataclasses import dataclass
@@ -20,16 +20,18 @@ from berth_server.state.view import Rows, View
 
 
 @dataclass(frozen=True, slots=True)
-class _Judged:
-    """`disliked` int64[N]: how many taints of the milder effect are not tolerated."""
+class _Prepared:
+    """The Pod's tolerations, evaluated on every row."""
 
     tolerations: tuple[Toleration, ...]
     entered: Mask
+    """True for the rows whose NoSchedule and NoExecute taints are all tolerated."""
     disliked: Int64s
+    """int64[N]: the number of untolerated PreferNoSchedule taints."""
 
 
 class TaintToleration(Flat):
-    """Filter and Score: taints that are tolerated; fewer taints of effect PreferNoSchedule are better."""
+    """Filter: the Pod must tolerate the Node's taints. Score: fewer untolerated PreferNoSchedule taints are better."""
 
     NAME: ClassVar[str] = "TaintToleration"
     ROW_LOCAL: ClassVar[bool] = True
@@ -40,44 +42,44 @@ class TaintToleration(Flat):
     MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) had untolerated taint(s)",)
     HINTS: ClassVar[QueueingHints] = {"UntoleratedTaint": CHANGED}
 
-    def prepare(self, item: Item, view: View) -> _Judged:
-        """Judge every distinct list of taints."""
+    def prepare(self, item: Item, view: View) -> _Prepared:
+        """Evaluate each distinct list of taints once."""
         tolerations = needs_of(item).tolerations
         mild = tuple(each for each in tolerations if each.effect in ("", PREFER_NO_SCHEDULE))
         disliked = view.facet(("disliked", mild), lambda _: by_taints(view, lambda taints: _disliked(taints, mild)))
-        return _Judged(tolerations, tolerated_rows(view, tolerations), disliked)
+        return _Prepared(tolerations, tolerated_rows(view, tolerations), disliked)
 
     def class_key(self, item: Item) -> Hashable:
-        """The tolerations."""
+        """Return the tolerations."""
         return needs_of(item).tolerations
 
-    def filter(self, prepared: _Judged, view: View, rows: Rows | slice) -> Codes:
+    def filter(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Codes:
         """See Filter."""
         del view
         return (~prepared.entered[rows]).astype(np.uint8)
 
-    def detail(self, prepared: _Judged, view: View, row: int, code: int) -> str:
+    def detail(self, prepared: _Prepared, view: View, row: int, code: int) -> str:
         """Name the first taint that is not tolerated."""
         del code
         taint = first_untolerated(view.pool.candidates()[row].status.taints, prepared.tolerations)
         return f"node(s) had untolerated taint {{{taint}}}"
 
-    def score(self, prepared: _Judged, view: View, rows: Rows | slice) -> Int64s:
-        """Return how many taints are disliked."""
+    def score(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Int64s:
+        """Return the number of untolerated PreferNoSchedule taints."""
         del view
         return prepared.disliked[rows]
 
     def normalize(self, keys: Int64s) -> Int64s:
-        """Return 100 for none, 0 for the most, in proportion; 100 for all if nobody has any."""
+        """Scale the counts linearly: no taints score 100 and the most score 0. If no Node has any, all score 100."""
         return self.scale(keys, 0, int(keys.max()))
 
     def scale(self, keys: Int64s, low: int, high: int) -> Int64s:
-        """See Patched."""
+        """See IncrementalScore."""
         del low
         return MAX_NODE_SCORE - keys * MAX_NODE_SCORE // high if high else np.full(len(keys), MAX_NODE_SCORE, np.int64)
 
-    def raw(self, prepared: _Judged, view: View, row: int) -> int:
-        """Return how many taints are disliked."""
+    def raw(self, prepared: _Prepared, view: View, row: int) -> int:
+        """Return the number of untolerated PreferNoSchedule taints."""
         del view
         return int(prepared.disliked[row])
 

@@ -1,4 +1,4 @@
-"""The plugins for Runs, one a module, and the one list of them. Its order is the order in which filters are asked."""
+"""The registry of the plugins for Runs. Filters run in this order."""
 
 from berth_server.framework.profile import Factory
 from berth_server.kinds.run.plugins.existing_run_anti_affinity import ExistingRunAntiAffinity

@@ -1,6 +1,6 @@
-"""Required anti-affinity of Runs that are there already: it holds both ways, as in Kubernetes.
+"""Enforces the required anti-affinity of already placed Runs against a new Run, as Kubernetes does for Pods.
 
-The scheduler that kruntimes comes with does not have this rule; a profile can switch it off.
+The kruntimes scheduler does not have this rule. A profile can disable it.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -16,7 +16,7 @@ from berth_server.state.view import Rows, View
 
 
 class ExistingRunAntiAffinity:
-    """Filter: Pods where no active or reserved Run repels this one's labels."""
+    """Filter: rejects Pods with an active or reserved Run whose anti-affinity selects this Run."""
 
     NAME: ClassVar[str] = "ExistingRunAntiAffinity"
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
@@ -28,7 +28,7 @@ class ExistingRunAntiAffinity:
     }
 
     def prepare(self, item: Item, view: View) -> Rows | None:
-        """Find the rows that repel."""
+        """Find the rows with a Run whose anti-affinity selects this Run."""
         if not view.bears:
             return None
         labels = item.labels
@@ -36,11 +36,11 @@ class ExistingRunAntiAffinity:
         return rows if len(rows) else None
 
     def class_key(self, item: Item) -> Hashable:
-        """The labels."""
+        """Return the labels."""
         return frozenset(item.labels.items())
 
     def signature(self, item: Item, view: View) -> Hashable:
-        """The labels, if they are selected by somebody's terms."""
+        """Return the labels if another Run's anti-affinity selects them, else None."""
         return None if self.prepare(item, view) is None else self.class_key(item)
 
     def filter(self, prepared: Rows, view: View, rows: Rows | slice) -> Codes:
@@ -50,11 +50,11 @@ class ExistingRunAntiAffinity:
         return codes[rows]
 
     def detail(self, prepared: Rows, view: View, row: int, code: int) -> str:
-        """Say whose rule it is."""
+        """Explain that the rule belongs to another Run."""
         del prepared, view, row, code
         return "a Run here has anti-affinity to this one's labels"
 
     def nearest(self, prepared: Rows, view: View, rows: Rows, code: int) -> Nearest | None:
-        """No Pod is nearer than another."""
+        """Return None: no Pod is closer to fitting than another."""
         del prepared, view, rows, code
         return None

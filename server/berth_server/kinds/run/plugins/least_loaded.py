@@ -1,7 +1,7 @@
-"""Spread: the Pod whose fullest resource would be least full comes first, then the one with the smaller sum.
+"""Spreads Runs: prefers the Pod whose most utilized resource would be least utilized, then the smaller sum.
 
-Scores are ranks, not ratios: two Pods at 50.0 % and 50.1 % score 100 and 0, and equal Pods score alike (the rule of
-kruntimes).
+As in kruntimes, scores are ranks and not ratios: two Pods at 50.0 % and 50.1 % score 100 and 0. Pods with equal loads
+get equal scores.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -22,27 +22,27 @@ _MAX_RAW = 2**63 - 1
 
 
 class LeastLoaded:
-    """Score: rank by projected utilisation (used + requested) / capacity of every advertised resource that has any."""
+    """Score: ranks Pods by (used + requested) / capacity, over all resources with a positive capacity."""
 
     NAME: ClassVar[str] = "LeastLoaded"
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
     DEFAULT_WEIGHT: ClassVar[int] = 1
 
     def prepare(self, item: Item, view: View) -> LoadOrder | None:
-        """Choose the arithmetic in which loads of this pool compare exactly."""
+        """Set up the exact comparison of loads for this pool."""
         return LoadOrder(view, item.requests) if len(view.columns) else None
 
     def class_key(self, item: Item) -> Hashable:
-        """The request vector."""
+        """Return the request vector."""
         return item.requests
 
     def score(self, prepared: LoadOrder, view: View, rows: Rows) -> Int64s:
-        """Return dense ranks, 0 for the least loaded; equal loads share one."""
+        """Return dense ranks, with 0 for the least loaded row. Equal loads have equal ranks."""
         del view
         return prepared.ranks(rows)
 
     def normalize(self, keys: Int64s) -> Int64s:
-        """A group of equal ranks that starts at position s of n scores (n-1-s)*100 // (n-1); one Pod alone 100."""
+        """Score a row (n-1-s)*100 // (n-1), where s of the n rows have a smaller load. A single row scores 100."""
         count = len(keys)
         if count == 1:
             return np.array([MAX_NODE_SCORE], np.int64)
@@ -50,7 +50,7 @@ class LeastLoaded:
         return ((count - 1 - starts) * MAX_NODE_SCORE // (count - 1)).astype(np.int64)
 
     def raw(self, prepared: LoadOrder, view: View, row: int) -> int:
-        """Return the largest ratio in millionths, rounded down, at most 2^63-1."""
+        """Return the largest utilization in millionths, rounded down and capped at 2^63-1."""
         del view
         largest, _ = prepared.exact(row)
         return min(int(largest * _MICRO), _MAX_RAW)
@@ -58,7 +58,7 @@ class LeastLoaded:
     def measure(
         self, prepared: LoadOrder, view: View, rows: Rows | slice, feasible: NDArray[np.bool_]
     ) -> Sequence[NDArray[Any]]:
-        """See Leading."""
+        """See ArgmaxScore."""
         del view
         return prepared.masked(rows, feasible)
 
@@ -70,7 +70,7 @@ class LeastLoaded:
     def leader_beside(
         self, prepared: LoadOrder, view: View, measures: Sequence[NDArray[Any]], others: Int64s, weight: int
     ) -> int | None:
-        """See Leading. Of rows to which the others give the same, only the least loaded can be best."""
+        """See ArgmaxScore. Among rows with equal other scores, the least loaded one has the best total."""
         del view
         loads = prepared.integers(measures)
         return None if loads is None else best_beside(loads, others, weight)
@@ -82,6 +82,6 @@ class LeastLoaded:
         return None if loads is None else list(loads)
 
     def leader(self, prepared: LoadOrder, view: View, measures: Sequence[NDArray[Any]]) -> int:
-        """See Leading."""
+        """See ArgmaxScore."""
         del view
         return prepared.first(measures)

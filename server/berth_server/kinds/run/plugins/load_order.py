@@ -1,9 +1,9 @@
-"""Comparing loads exactly, on columns.
+"""Compares the loads of Runtime Pods exactly, with numpy.
 
-A load is (largest ratio, sum of ratios) over the resources of which a Pod has any; loads compare as rational numbers.
-Where the capacities of a pool have a common denominator that fits, ratios become integers and int64 arithmetic is
-exact. Where they have none, float64 ranks, and what is closer than 1e-12 is settled in Fractions, once per distinct
-row.
+A load is the pair (largest utilization, sum of utilizations) over the resources for which the Pod has capacity. Loads
+compare as rational numbers. If the pool's capacities have a small enough common denominator, the ratios become exact
+int64 values. Otherwise float64 orders the rows, and loads within 1e-12 of each other are compared as Fractions,
+computed once per distinct row.
 """
 
 import math
@@ -22,28 +22,30 @@ from berth_server.state.view import Rows, View
 
 _DENOMINATOR_BOUND: Final = 2**50
 _TOO_FULL: Final = 2**62
-"""Stands for a load that int64 can't hold: a Pod overcommitted beyond measure. Such loads are settled in Fractions."""
+"""Marks a load that overflows int64, on an extremely overcommitted Pod. Such loads are compared as Fractions."""
 _NONE: Final = 2**63 - 1
 _NEAR: Final = 1e-12
-"""Relative. Far above the error of a few float64 operations, which is below 1e-15 for each resource."""
+"""The relative tolerance. It is far above the float64 rounding error, which is below 1e-15 per resource."""
 
 Load = tuple[Fraction, Fraction]
 
 
 @dataclass(frozen=True, slots=True)
 class _Scale:
-    """Integers in place of ratios: ratio * common denominator = units * factor. int64[R, N], 0 where there is none."""
+    """Converts utilization ratios to integers: ratio * common denominator = units * factor."""
 
     factor: Int64s
+    """int64[R, N]: the factor for each resource and row, or 0 if the row has no capacity."""
     limit: Int64s
-    """int64[R, N]: the most units whose product with that factor, summed over all resources, is at most 2^62. A load
-    beyond it is larger than any within, whatever the rows."""
+    """int64[R, N]: the largest number of units for which the sum of `units * factor` over all resources stays within
+    2^62. A load above the limit is larger than any load within the limit, on any row.
+    """
     limit_of_all: Int64s
-    """int64[R]: the smallest limit."""
+    """int64[R]: the smallest limit of each resource over all rows."""
 
 
 class LoadOrder:
-    """The loads that one request vector would make, on the rows of one view."""
+    """Orders the rows of one view by the load that they would have with the requests added."""
 
     __slots__ = ("_asked", "_columns", "_scale", "_used")
 
@@ -54,7 +56,7 @@ class LoadOrder:
         for resource, amount in requests:
             index = view.columns.resources.get(resource)
             if index is not None:
-                # More than 2^62 fits nowhere; a row that can't take it holds no meaningful load.
+                # A request above 2^62 fits no row, and the load of an infeasible row does not matter.
                 self._asked[index] = min(amount, MAX_UNITS)
         if "scale" not in view.pool.derived:
             view.pool.derived["scale"] = _scale(view.columns)
@@ -79,7 +81,7 @@ class LoadOrder:
         ]
 
     def _within_limits(self, used: Int64s, scale: _Scale, rows: Rows | slice) -> list[Int64s] | None:
-        """Measure one resource at a time, which fits the CPU's cache; None if a product may not fit int64."""
+        """Measure one resource at a time, to stay in the CPU cache. Return None if a product may overflow int64."""
         factor = of_rows(scale.factor, rows)
         found: list[Int64s] = []
         for index, asked in enumerate(self._asked):
@@ -95,21 +97,21 @@ class LoadOrder:
         return found
 
     def integers(self, measures: Sequence[NDArray[Any]]) -> tuple[Int64s, Int64s] | None:
-        """Return what `measure` gave, as exact integers; None where loads can't be compared as such."""
+        """Return the result of `measure` if it consists of exact integers, else None."""
         if self._scale is None:
             return None
         largest, total = measures
         return None if len(largest) and largest.item(largest.argmax()) == _TOO_FULL else (largest, total)
 
     def masked(self, rows: Rows | slice, feasible: NDArray[np.bool_]) -> list[NDArray[Any]]:
-        """Return what `measure` does, with a largest load beyond all others where a row is not feasible."""
+        """Return the result of `measure`, but give infeasible rows a load above all others."""
         largest, total = self.measure(rows)
         if np.count_nonzero(feasible) < len(feasible):
             largest = np.where(feasible, largest, np.inf if self._scale is None else _NONE)
         return [largest, total]
 
     def masked_row(self, row: int, *, feasible: bool) -> tuple[float, float]:
-        """Return what `masked` gives one row."""
+        """Return the values that `masked` would return for one row."""
         if self._scale is None:
             largest, total = self.measure(slice(row, row + 1))
             return (float(largest[0]) if feasible else math.inf), float(total[0])
@@ -126,7 +128,7 @@ class LoadOrder:
         return (most if feasible else _NONE), whole
 
     def first(self, masked: Sequence[NDArray[Any]]) -> int:
-        """Return the feasible row with the smallest load, of several the first; -1 if no row is feasible."""
+        """Return the first feasible row with the smallest load, or -1 if no row is feasible."""
         largest, total = masked
         if not len(largest):
             return -1
@@ -161,7 +163,7 @@ class LoadOrder:
         return ranks
 
     def exact(self, row: int) -> Load:
-        """Return the load of one row as it is."""
+        """Return the load of one row as Fractions."""
         ratios = [
             Fraction(int(used) + int(asked), int(capacity))
             for used, asked, capacity in zip(
@@ -178,7 +180,7 @@ class LoadOrder:
         return int(near[min(range(len(near)), key=loads.__getitem__)])
 
     def _settle(self, rows: Rows, positions: Rows) -> tuple[Rows, NDArray[np.bool_]]:
-        """Order `positions` (into `rows`) by exact load; tell where each differs from the one before it."""
+        """Sort `positions` (indexes into `rows`) by exact load, and mark where a load differs from the previous one."""
         if self._alike(rows[positions]):
             return positions, np.zeros(len(positions) - 1, np.bool_)
         loads = self._loads(rows[positions])
@@ -187,7 +189,7 @@ class LoadOrder:
         return positions[order], np.array(steps, np.bool_)
 
     def _alike(self, rows: Rows) -> bool:
-        """Rows whose columns equal the first one's have its load, without any arithmetic."""
+        """Whether all rows have the same use and capacity, and therefore the same load."""
         pattern = self._patterns(rows)
         return bool((pattern == pattern[0]).all())
 
@@ -214,10 +216,10 @@ def _dense(values: NDArray[Any]) -> Int64s:
 
 
 def _scale(columns: Columns) -> _Scale | None:
-    """Return the integers that stand for ratios, or None if the capacities' least common multiple is too large."""
+    """Return the integer scale of the pool, or None if the capacities' least common multiple is too large."""
     denominator = 1
     for row in columns.capacity:
-        # Not numpy's unique: its first call imports numpy.ma, which would stop the event loop for 50 ms.
+        # Avoid np.unique: its first call imports numpy.ma, which blocks the event loop for 50 ms.
         for capacity in sorted(set(row[row > 0].tolist())):
             denominator = math.lcm(denominator, capacity)
             if denominator > _DENOMINATOR_BOUND:
@@ -230,6 +232,6 @@ def _scale(columns: Columns) -> _Scale | None:
 
 
 def _runs(joined: NDArray[np.bool_]) -> list[tuple[int, int]]:
-    """Return the stretches [start, end) of more than one position that `joined` (position i with i+1) links."""
+    """Return the ranges [start, end) of linked positions, where `joined[i]` links position i to i + 1."""
     edges = np.flatnonzero(np.diff(np.concatenate(([False], joined, [False])).astype(np.int8)))
     return [(int(start), int(end) + 1) for start, end in edges.reshape(-1, 2)]

@@ -1,4 +1,4 @@
-"""Preferred affinity and anti-affinity: the weights of the terms that hold on a Pod, as a share of the best sum."""
+"""Scores Runtime Pods by a Run's preferred affinity and anti-affinity."""
 
 from collections.abc import Hashable, Mapping, Sequence
 from typing import ClassVar
@@ -13,14 +13,14 @@ from berth_server.state.view import Rows, View
 
 
 class PreferredRunAffinity:
-    """Score: sum of the weights of the terms that hold, normalised by the largest sum among the feasible Pods."""
+    """Score: the sum of the weights of the satisfied terms, relative to the largest sum among the feasible Pods."""
 
     NAME: ClassVar[str] = "PreferredRunAffinity"
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
     DEFAULT_WEIGHT: ClassVar[int] = 1
 
     def prepare(self, item: Item, view: View) -> Int64s | None:
-        """Sum up the weights per row of the pool."""
+        """Sum the weights of the satisfied terms for each row."""
         spec = parsed(item)
         if not spec.preferred_affinity and not spec.preferred_anti:
             return None
@@ -34,18 +34,18 @@ class PreferredRunAffinity:
         return sums
 
     def class_key(self, item: Item) -> Hashable:
-        """The preferred terms."""
+        """Return the preferred terms."""
         spec = parsed(item)
         return spec.preferred_affinity, spec.preferred_anti
 
     def score(self, prepared: Int64s, view: View, rows: Rows) -> Int64s:
         """See Score."""
         del view
-        # Rows stand in order: as many as there are are all of them.
+        # `rows` is ascending, so if the lengths are equal it selects the whole array.
         return prepared if len(rows) == len(prepared) else prepared[rows]
 
     def normalize(self, keys: Int64s) -> Int64s:
-        """Return 100 for the largest sum, the others in proportion, rounded down; all 0 if no term holds anywhere."""
+        """Scale the sums so that the largest is 100, rounding down. All scores are 0 if no term is satisfied."""
         largest = keys.item(keys.argmax())  # half the cost of max()
         if not largest:
             return keys

@@ -1,8 +1,9 @@
-"""The best row where ranks by load are added to other scores, without ranking: two passes instead of a sort.
+"""Finds the best row when the LeastLoaded score is added to other scores, in two passes instead of a sort.
 
-Rows to which the others give the same form a group, and its least loaded row has its best total. How many rows are
-less loaded than that one tells its rank, and so its score. Scores are rounded down, so several ranks share one: the
-first row in name order among all that reach the best total is found by the load up to which ranks still score so much.
+Rows are grouped by the sum of their other scores. Within a group, the least loaded row has the best total. Its rank,
+and thus its score, follows from the number of rows with a smaller load. Scores are rounded down, so several ranks can
+share the best total. To break that tie by name, the second pass finds the largest load that still gets the same score,
+and takes the first row within it.
 """
 
 from typing import Final
@@ -14,14 +15,14 @@ from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows
 
 Loads = tuple[Int64s, Int64s]
-"""(largest, total) per row, compared in that order."""
+"""The largest utilization and the sum of utilizations of each row, compared in that order."""
 _SEEN: Final = -1
 _MAX_GROUPS: Final = 24
-"""With more groups a sort is cheaper."""
+"""With more groups than this, sorting is cheaper."""
 
 
 def best_beside(loads: Loads, others: Int64s, weight: int) -> int | None:
-    """Return the first row with the highest total; None: sort instead. `others` are at least 0."""
+    """Return the first row with the highest total, or None if the caller should sort. `others` must be at least 0."""
     count = len(others)
     if count == 1:
         return 0
@@ -49,7 +50,7 @@ def _score(rank: int, count: int) -> int:
 
 
 def _rank_of_least(loads: Loads, group: Rows) -> int:
-    """Return how many rows are less loaded than the least loaded of the group."""
+    """Count the rows whose load is below the smallest load in the group."""
     largest, total = loads
     row = group.item(0)
     if len(group) > 1:
@@ -61,7 +62,7 @@ def _rank_of_least(loads: Loads, group: Rows) -> int:
 
 
 def _first(loads: Loads, group: Rows, score: int) -> int:
-    """Return the first row of the group with at least that score."""
+    """Return the first row of the group whose LeastLoaded score is at least `score`."""
     if len(group) == 1:
         return int(group[0])
     largest, total = loads

@@ -1,8 +1,8 @@
-"""Required affinity and anti-affinity of the Run itself, between Runs on one Runtime Pod.
+"""Enforces a Run's own required affinity and anti-affinity to other Runs on the same Runtime Pod.
 
-A term is met by a target that is assigned or reserved, on the Runtime Pods of all runtimes of the namespace. A term
-that no target meets anywhere may be seeded by a Run that meets it itself, judged term by term (kruntimes' rule;
-Kubernetes judges all terms of a Pod together).
+A term's targets are the matching Runs that are assigned or reserved on a Runtime Pod of any runtime in the namespace.
+If an affinity term has no target, a Run that matches the term itself may go anywhere ("seed" it). kruntimes applies
+this rule to each term separately, whereas Kubernetes applies it to all terms of a Pod together.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -25,16 +25,18 @@ _AFFINITY, _ANTI_AFFINITY = 1, 2
 
 @dataclass(frozen=True, slots=True)
 class _Terms:
-    """Per row of the pool: all affinity terms are met; no anti-affinity term is."""
+    """The Run's required terms, evaluated on every row."""
 
     attracted: NDArray[np.bool_]
+    """True for rows that satisfy all affinity terms."""
     repelled: NDArray[np.bool_]
+    """True for rows that have a target of an anti-affinity term."""
     targets: tuple[tuple[Selector, Rows], ...]
-    """The affinity terms that this Run may not seed, each with the rows that meet it."""
+    """The affinity terms that this Run cannot seed, each with the rows that have a target."""
 
 
 class RunAffinity:
-    """Filter: where the required terms hold."""
+    """Filter: accepts the Pods that satisfy the Run's required terms."""
 
     NAME: ClassVar[str] = "RunAffinity"
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
@@ -42,7 +44,8 @@ class RunAffinity:
     REASONS: ClassVar[tuple[str, ...]] = ("UnsatisfiedRunAffinity", "UnsatisfiedRunAntiAffinity")
 
     HINTS: ClassVar[QueueingHints] = {
-        # Targets come and go with their Pods, too, in any pool of the namespace: the last one to go allows seeding.
+        # Adding or removing a Pod in any pool of the namespace can add or remove targets. Removing the last target
+        # allows seeding.
         "UnsatisfiedRunAffinity": frozenset(
             QueueingHint(kind, Scope.NAMESPACE)
             for kind in (
@@ -76,7 +79,7 @@ class RunAffinity:
         return _Terms(attracted, repelled, tuple(targets))
 
     def class_key(self, item: Item) -> Hashable:
-        """The terms, and where there are any the labels, which decide whether the Run may seed."""
+        """Return the terms. With affinity terms also return the labels, which decide whether the Run can seed."""
         spec = parsed(item)
         labels = frozenset(item.labels.items()) if spec.required_affinity else None
         return spec.required_affinity, spec.required_anti, labels
@@ -88,7 +91,7 @@ class RunAffinity:
         return np.where(prepared.attracted[rows], repelled, np.uint8(_AFFINITY))
 
     def detail(self, prepared: _Terms, view: View, row: int, code: int) -> str:
-        """Say whether a target is elsewhere or nowhere."""
+        """Explain which rule failed, and whether the pool has a target at all."""
         del view, row
         if code == _ANTI_AFFINITY:
             return "a Run that it must not share with is here"
@@ -96,7 +99,7 @@ class RunAffinity:
         return "no target is in this pool, and the Run can't seed it" if absent else "its target is elsewhere"
 
     def nearest(self, prepared: _Terms, view: View, rows: Rows, code: int) -> Nearest | None:
-        """No Pod is nearer than another: say where the rarest target is."""
+        """Report where the term with the fewest targets has them. No Pod is closer to fitting than another."""
         del rows
         if code == _ANTI_AFFINITY:
             return None

@@ -1,6 +1,6 @@
-"""A Runtime Pod must be up, heard from, and have room for what the Run asks for.
+"""Requires a Runtime Pod to be ready, to have a recent heartbeat, and to have capacity for the Run's requests.
 
-Only requested resources are looked at: a Pod that is overcommitted in another one still takes the Run.
+Only requested resources are checked, so a Pod that is overcommitted in another resource still accepts the Run.
 """
 
 from collections.abc import Hashable, Iterator, Mapping, Sequence
@@ -24,14 +24,15 @@ _CAPACITY = QueueingHint(ChangeKind.CANDIDATE_CAPACITY, Scope.POOL)
 
 
 class _Wanted(Struct, frozen=True):
-    """`indexes`: rows of the capacity matrix; None if some requested resource is advertised by nobody in the pool."""
+    """The Run's requests, resolved against the pool's columns."""
 
     requests: tuple[tuple[str, int], ...]
     indexes: list[int] | None
+    """Each request's index in the capacity matrix. None if no Pod advertises one of the resources."""
 
 
 class RuntimePodAvailability:
-    """Filter: the Pod's own state, then its advertised capacity against use."""
+    """Filter: checks the Pod's availability, then its free capacity."""
 
     NAME: ClassVar[str] = "RuntimePodAvailability"
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
@@ -55,18 +56,18 @@ class RuntimePodAvailability:
         return _Wanted(requests, indexes if len(indexes) == len(requests) else None)
 
     def class_key(self, item: Item) -> Hashable:
-        """The request vector."""
+        """Return the request vector."""
         return item.requests
 
     def filter(self, prepared: _Wanted, view: View, rows: Rows | slice) -> Codes:
-        """See Filter. Never adds use and request: int64 would wrap."""
+        """See Filter. Compares requests with free capacity, because adding them to the use could overflow int64."""
         state = view.columns.availability[rows]
         if prepared.indexes is None:
             return np.where(state, state, np.uint8(_NOT_ADVERTISED))
         capacity, used = of_rows(view.columns.capacity, rows), of_rows(view.used, rows)
         shorts = []
         for index, (_, needs) in zip(prepared.indexes, prepared.requests, strict=True):
-            # A resource that is not advertised has capacity -1, and so is short as well.
+            # A resource that is not advertised has capacity -1, so it is also insufficient.
             free = capacity[index] - used[index]
             if len(free) and free.item(free.argmin()) < needs:
                 shorts.append((free < needs, capacity[index] < 0))
@@ -92,7 +93,7 @@ class RuntimePodAvailability:
         return verdict
 
     def detail(self, prepared: _Wanted, view: View, row: int, code: int) -> str:
-        """Name the first resource that is missing or short."""
+        """Name the first resource that is not advertised or is insufficient."""
         if code == _NOT_ADVERTISED:
             missing = [resource for resource, _ in prepared.requests if _capacity(view, resource, row) < 0]
             return f"{missing[0]}: not advertised"
@@ -102,10 +103,10 @@ class RuntimePodAvailability:
         return ""
 
     def nearest(self, prepared: _Wanted, view: View, rows: Rows, code: int) -> Nearest | None:
-        """Of Pods that are short, the one that is short of the fewest resources, then of the least."""
+        """Return the Pod that lacks the fewest resources. Ties go to the smallest total shortfall."""
         if code != _INSUFFICIENT:
             return None
-        # For people: float64 is near enough to tell which lacks least.
+        # The result is only displayed, so float64 is precise enough.
         columns = view.columns
         asked, indexes = np.array([[needs] for _, needs in prepared.requests], np.float64), prepared.indexes or []
         free = columns.capacity[:, rows].astype(np.float64) - view.used[:, rows]

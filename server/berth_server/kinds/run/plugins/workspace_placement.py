@@ -1,4 +1,4 @@
-"""A Run with a workspace goes where that workspace is bound, and nowhere if the place is lost."""
+"""Restricts a Run with a workspace to the Runtime Pod to which it is bound. A lost workspace rejects every Pod."""
 
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
@@ -21,7 +21,7 @@ _LOST_PHASES = frozenset({"Lost", "Released"})
 
 @dataclass(frozen=True, slots=True)
 class _Verdict:
-    """`code` for every row but `pinned_to`, the one row that may take the Run (-1: none)."""
+    """The filter result: every row is rejected with `code`, except for `pinned_to` (-1 if all rows are rejected)."""
 
     code: int
     pinned_to: int
@@ -29,10 +29,10 @@ class _Verdict:
 
 
 class WorkspacePlacement:
-    """Filter: only the Pod that the workspace is bound to.
+    """Filter: accepts only the Pod to which the Run's workspace is bound.
 
-    Argument `unbound`: what a workspace that is absent or not bound yet means. `ignore` (default): no restriction,
-    since nothing in kruntimes binds workspaces at present; `wait`: the Run waits for it.
+    The argument `unbound` applies to a workspace that is missing or not bound yet. With `ignore` the Run can go to any
+    Pod. That is the default, because kruntimes does not bind workspaces at present. With `wait` the Run waits.
     """
 
     NAME: ClassVar[str] = "WorkspacePlacement"
@@ -48,7 +48,7 @@ class WorkspacePlacement:
 
     HINTS: ClassVar[QueueingHints] = dict.fromkeys(
         REASONS,
-        # A Pod may come or go in another pool of the namespace and still be the one that the workspace is bound to.
+        # The scope is the namespace, because the workspace may be bound to a Pod in another pool.
         frozenset(
             QueueingHint(kind, Scope.NAMESPACE)
             for kind in (ChangeKind.RELATED_CHANGED, ChangeKind.CANDIDATE_ADDED, ChangeKind.CANDIDATE_REMOVED)
@@ -59,7 +59,7 @@ class WorkspacePlacement:
         self._wait = unbound == "wait"
 
     def prepare(self, item: Item, view: View) -> _Verdict | None:
-        """Find the workspace and what follows from it for every row at once."""
+        """Look up the workspace, and compute the result for all rows."""
         spec = parsed(item)
         name = spec.workspace_name
         if name is None:
@@ -76,7 +76,7 @@ class WorkspacePlacement:
         return _bound(workspace, view)
 
     def class_key(self, item: Item) -> Hashable:
-        """The workspace and the runtime."""
+        """Return the workspace name and the runtime."""
         spec = parsed(item)
         return spec.workspace_name, spec.runtime
 
@@ -86,12 +86,12 @@ class WorkspacePlacement:
         return np.where(numbers == prepared.pinned_to, np.uint8(0), np.uint8(prepared.code))
 
     def detail(self, prepared: _Verdict, view: View, row: int, code: int) -> str:
-        """Name the workspace and where it is."""
+        """Describe the workspace's state or the Pod to which it is bound."""
         del view, row, code
         return prepared.detail
 
     def nearest(self, prepared: _Verdict, view: View, rows: Rows, code: int) -> Nearest | None:
-        """No Pod is nearer than another."""
+        """Return None: no Pod is closer to fitting than another."""
         del prepared, view, rows, code
         return None
 
