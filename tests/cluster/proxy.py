@@ -59,7 +59,7 @@ class Request:
     @property
     def is_fence(self) -> bool:
         """Whether it settles an assignment of unknown outcome."""
-        return self.method == "PATCH" and b"it is decided again" in self.body
+        return self.method == "PATCH" and b"was unknown: scheduling again" in self.body
 
 
 @dataclass(eq=False)

@@ -64,7 +64,7 @@ def build(name: str, choices: Iterable[PluginConfig], registry: Sequence[Factory
     chosen: dict[str, PluginConfig] = {}
     for choice in choices:
         if choice.name not in known:
-            raise ProfileError(f"{choice.path}: unknown plugin {choice.name!r}; known are {', '.join(known)}")
+            raise ProfileError(f"{choice.path}: unknown plugin {choice.name!r}; known plugins: {', '.join(known)}")
         chosen[choice.name] = choice
     filters: list[Filter] = []
     scores: list[tuple[Score, int]] = []
@@ -111,7 +111,7 @@ def build_all(
     kind_of = {_name_of(factory): kind for kind, registry in registries.items() for factory in registry}
     for choice in chosen:
         if choice.name not in kind_of:
-            raise ProfileError(f"{choice.path}: unknown plugin {choice.name!r}; known are {', '.join(kind_of)}")
+            raise ProfileError(f"{choice.path}: unknown plugin {choice.name!r}; known plugins: {', '.join(kind_of)}")
     return {
         kind: build(name, [choice for choice in chosen if kind_of[choice.name] == kind], registry)
         for kind, registry in registries.items()
@@ -130,7 +130,7 @@ def _arguments(factory: Factory, choice: PluginConfig) -> dict[str, object]:
         path = f"{choice.path}.arguments.{argument}"
         if argument not in accepted:
             known = ", ".join(accepted) or "none"
-            raise ProfileError(f"{path}: unknown argument of {choice.name}; known are: {known}")
+            raise ProfileError(f"{path}: unknown argument of {choice.name}; known arguments: {known}")
         if value not in accepted[argument]:
             raise ProfileError(f"{path}: must be one of {', '.join(map(str, accepted[argument]))}, not {value!r}")
         given[argument] = value

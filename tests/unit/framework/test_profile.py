@@ -86,18 +86,18 @@ def test_a_choice_switches_off_weighs_and_sets() -> None:
     [
         pytest.param(
             choice("LeastLoded"),
-            f"{PATH}: unknown plugin 'LeastLoded'; known are RuntimePodAvailability, WorkspacePlacement, RunAffinity, "
-            "ExistingRunAntiAffinity, PreferredRunAffinity, LeastLoaded",
+            f"{PATH}: unknown plugin 'LeastLoded'; known plugins: RuntimePodAvailability, WorkspacePlacement, "
+            "RunAffinity, ExistingRunAntiAffinity, PreferredRunAffinity, LeastLoaded",
             id="unknown plugin",
         ),
         pytest.param(
             choice("WorkspacePlacement", arguments={"unbond": "wait"}),
-            f"{PATH}.arguments.unbond: unknown argument of WorkspacePlacement; known are: unbound",
+            f"{PATH}.arguments.unbond: unknown argument of WorkspacePlacement; known arguments: unbound",
             id="unknown argument",
         ),
         pytest.param(
             choice("LeastLoaded", arguments={"mode": 1}),
-            f"{PATH}.arguments.mode: unknown argument of LeastLoaded; known are: none",
+            f"{PATH}.arguments.mode: unknown argument of LeastLoaded; known arguments: none",
             id="an argument for a plugin without any",
         ),
         pytest.param(

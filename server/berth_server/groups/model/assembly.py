@@ -54,7 +54,7 @@ class ReadyTree:
     """The members that count toward readiness but cannot be placed now."""
 
 
-Judge = Callable[[Item], bool]
+Predicate = Callable[[Item], bool]
 """A predicate on one member."""
 
 
@@ -74,7 +74,7 @@ class Roster:
     `groups` holds them by PodGroup name. `aside` is as in ReadyTree.
     """
 
-    def __init__(self, state: ClusterState, *, takes_part: Judge, is_gated: Judge) -> None:
+    def __init__(self, state: ClusterState, *, takes_part: Predicate, is_gated: Predicate) -> None:
         """`takes_part` checks that an unscheduled member can be placed now. `is_gated` checks for scheduling gates."""
         self._state = state
         self._takes_part = takes_part
@@ -106,13 +106,13 @@ def root_of(state: ClusterState, group: Group) -> Group | IncompleteTree | Inval
         parent = state.groups.parent(at)
         if parent is None:
             absent = f"CompositePodGroup {at.namespace}/{at.parent}"
-            return IncompleteTree(IncompleteReason.GROUP_NOT_FOUND, f"{at.title} names {absent}, which is not there")
+            return IncompleteTree(IncompleteReason.GROUP_NOT_FOUND, f"{at.title} names {absent}, which does not exist")
         at = parent
     return InvalidTree(f"its tree has more than {MAX_DEPTH} levels, or a cycle of parents")
 
 
 def assemble(
-    state: ClusterState, root: Group, *, takes_part: Judge, is_gated: Judge
+    state: ClusterState, root: Group, *, takes_part: Predicate, is_gated: Predicate
 ) -> ReadyTree | IncompleteTree | InvalidTree:
     """Build the tree below `root` from the current state, in one step. See Roster for the arguments."""
     roster = Roster(state, takes_part=takes_part, is_gated=is_gated)
@@ -127,7 +127,7 @@ def assemble_from(state: ClusterState, root: Group, roster: Roster) -> ReadyTree
         return InvalidTree(fault)
     if roster.gated:
         first = min(roster.gated, key=attrgetter("name"))
-        return IncompleteTree(IncompleteReason.GATED, f"{first.title} has scheduling gates, and holds its whole group")
+        return IncompleteTree(IncompleteReason.GATED, f"{first.title} has scheduling gates, so its whole group waits")
     lacking = missing(state, root, lambda leaf: roster.groups[leaf.name].count)
     if lacking:
         return IncompleteTree(IncompleteReason.WAITING_FOR_MEMBERS, lacking)
@@ -182,7 +182,7 @@ def missing(state: ClusterState, root: Group, size: Callable[[Group], int]) -> s
         return sum(strength(child) >= child.minimum for child in state.groups.children(group))
 
     found = strength(root)
-    what = "members" if root.kind == POD_GROUP else "groups that have their members"
+    what = "members" if root.kind == POD_GROUP else "child groups with enough members"
     return "" if found >= root.minimum else f"{root.title} has {found} of {root.minimum} {what}"
 
 
@@ -208,13 +208,14 @@ def fault_of(state: ClusterState, root: Group) -> str:
 def _mismatch(group: Group, root: Group, parent: Group | None) -> str:
     """Return how a group conflicts with its root or parent, or "" if it does not (rules of kube-scheduler 1.38)."""
     if group.workload != root.workload:
-        return f"it is of Workload {group.workload or '(none)'}, its root of {root.workload or '(none)'}"
+        return f"its Workload is {group.workload or '(none)'}, but the root group's is {root.workload or '(none)'}"
     if group.priority != root.priority:
-        return f"its priority is {group.priority}, its root's {root.priority}"
+        return f"its priority is {group.priority}, but the root group's is {root.priority}"
     if group.preemption_policy and group.preemption_policy != root.preemption_policy:
-        return f"its preemptionPolicy is {group.preemption_policy}, its root's {root.preemption_policy or '(none)'}"
+        of_root = root.preemption_policy or "(none)"
+        return f"its preemptionPolicy is {group.preemption_policy}, but the root group's is {of_root}"
     if parent is not None and parent.gang and not group.gang:
-        return f"its policy is basic, below the gang {parent.name}"
+        return f"its policy is basic, but must be gang like that of its parent {parent.name}"
     if parent is not None and parent.all_together and not group.all_together:
-        return f"its disruptionMode is single, below {parent.name}, whose is all"
+        return f"its disruptionMode is single, but must be all like that of its parent {parent.name}"
     return ""

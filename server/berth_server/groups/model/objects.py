@@ -127,7 +127,7 @@ def _key(constraints: dict[str, Any]) -> tuple[str, str]:
     """Return the topology key, and a validation error or ""."""
     topology = constraints.get("topology") or []
     if not isinstance(topology, list) or len(topology) > MAX_KEYS:
-        return "", f"spec.schedulingConstraints.topology: must be a list of at most {MAX_KEYS}"
+        return "", f"spec.schedulingConstraints.topology: must be a list of at most {MAX_KEYS} entry"
     key = topology[0].get("key") if topology and isinstance(topology[0], dict) else ""
     if topology and not (isinstance(key, str) and key):
         return "", "spec.schedulingConstraints.topology[0].key: must be a label key"

@@ -29,7 +29,7 @@ BELOW_MIN_COUNT: Final = "BelowMinCount"
 INVALID: Final = {POD_GROUP: "PodGroupError", COMPOSITE_POD_GROUP: "CompositePodGroupError"}
 """The reason for a group in an invalid tree, by group kind."""
 EVENTS: Final = {
-    SCHEDULED: ("Scheduled", "all that it needs is scheduled"),
+    SCHEDULED: ("Scheduled", "the group's minimum is scheduled"),
     BELOW_MIN_COUNT: ("GroupBelowMinCount", ""),
 }
 """The condition reasons that also emit an Event: the Event's reason, and its note if the condition has no message."""
@@ -92,5 +92,5 @@ def _satisfied(group: Group, count: Headcount, *, was_scheduled: bool, has_condi
     if count.enough_soon or not (count.active or (has_condition and count.waiting)):
         return None
     what = "members" if group.kind == POD_GROUP else "groups"
-    message = f"{count.there} of {count.minimum} {what} that it needs are there"
+    message = f"{count.there} of {count.minimum} required {what} are scheduled"
     return OwnCondition(MIN_COUNT_SATISFIED, FALSE, BELOW_MIN_COUNT if was_scheduled else PARTIALLY_BOUND, message)

@@ -161,7 +161,7 @@ def _parse(manifest: _Manifest) -> PodNeeds:
     spec, owner = manifest.spec, Owner(manifest.namespace, manifest.labels)
     containers = (*(spec.init_containers or ()), *(spec.containers or ()))
     if len(containers) > _MAX_CONTAINERS:
-        faults.invalid(INVALID_SPEC, "spec.containers", f"{len(containers)} containers are more than {_MAX_CONTAINERS}")
+        faults.invalid(INVALID_SPEC, "spec.containers", f"{len(containers)} containers; the limit is {_MAX_CONTAINERS}")
         spec = PodSpec()
         containers = ()
     affinity = mapping(spec.affinity, "spec.affinity", faults)
@@ -254,7 +254,7 @@ def _host_port(raw: Mapping[str, Any], path: str, faults: Faults) -> HostPort | 
         return None
     address, protocol = raw.get("hostIP") or _ANY_ADDRESS, raw.get("protocol") or "TCP"
     if not isinstance(address, str) or not isinstance(protocol, str):
-        faults.invalid(INVALID_PORTS, path, "hostIP and protocol are texts")
+        faults.invalid(INVALID_PORTS, path, "hostIP and protocol must be strings")
         return None
     return HostPort(address, protocol, number) if number else None
 

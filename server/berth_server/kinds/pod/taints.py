@@ -77,7 +77,7 @@ def parse_tolerations(raw: Any, faults: Faults) -> tuple[Toleration, ...]:
         faults.unsupported(path, raw)
         return ()
     if len(raw) > _MAX_TOLERATIONS:
-        faults.invalid(INVALID_TOLERATION, path, f"{len(raw)} tolerations are more than the {_MAX_TOLERATIONS} read")
+        faults.invalid(INVALID_TOLERATION, path, f"{len(raw)} tolerations; the limit is {_MAX_TOLERATIONS}")
         return ()
     found = [_toleration(one, f"{path}[{index}]", faults) for index, one in enumerate(raw)]
     return tuple(each for each in found if each is not None)

@@ -35,7 +35,7 @@ def invalidate(sent: int) -> StatusPatch:
 
     The message includes the version, so that the patch changes the Pod even after an earlier message of this type.
     """
-    return _unscheduled(SCHEDULER_ERROR, f"the outcome of a binding at version {sent} was unknown: it is decided again")
+    return _unscheduled(SCHEDULER_ERROR, f"the outcome of a binding at version {sent} was unknown: scheduling again")
 
 
 def _unscheduled(reason: str, message: str) -> StatusPatch:

@@ -166,7 +166,7 @@ def _problem(amount: int | Fraction | None) -> str:
     if amount < 0:
         return "is negative; write 0 or more"
     if amount > MAX_REQUEST:
-        return f"is larger than {MAX_REQUEST}, the largest quantity there is"
+        return f"is larger than the maximum of {MAX_REQUEST}"
     return "is not a whole number; Run resources are counted in whole units"
 
 

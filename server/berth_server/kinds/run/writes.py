@@ -44,7 +44,7 @@ def invalidate(sent: int) -> StatusPatch:
     The message includes the version, so that it differs even from an earlier message of this type. A patch that changes
     nothing would succeed without bumping the version, and would not block the assignment.
     """
-    return StatusPatch({"message": f"the outcome of an assignment at version {sent} was unknown: it is decided again"})
+    return StatusPatch({"message": f"the outcome of an assignment at version {sent} was unknown: scheduling again"})
 
 
 def _cut(message: str) -> str:

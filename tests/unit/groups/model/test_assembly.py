@@ -123,7 +123,7 @@ def test_a_leaf_and_a_composite_of_one_name() -> None:
             [pod_group("g", 1, parent="c"), member("a")],
             "",
             IncompleteReason.GROUP_NOT_FOUND,
-            "PodGroup ns/g names CompositePodGroup ns/c, which is not there",
+            "PodGroup ns/g names CompositePodGroup ns/c, which does not exist",
             id="no parent",
         ),
         pytest.param(
@@ -144,7 +144,7 @@ def test_a_leaf_and_a_composite_of_one_name() -> None:
             [composite("c", 2), pod_group("g", 1, parent="c"), pod_group("h", 1, parent="c"), member("a")],
             "",
             IncompleteReason.WAITING_FOR_MEMBERS,
-            "CompositePodGroup ns/c has 1 of 2 groups that have their members",
+            "CompositePodGroup ns/c has 1 of 2 child groups with enough members",
             id="a child is not ready",
         ),
         pytest.param(
@@ -157,7 +157,7 @@ def test_a_leaf_and_a_composite_of_one_name() -> None:
             ],
             "b",
             IncompleteReason.GATED,
-            "Run ns/b has scheduling gates, and holds its whole group",
+            "Run ns/b has scheduling gates, so its whole group waits",
             id="gated in another leaf",
         ),
     ],
@@ -200,27 +200,27 @@ def chain(levels: int) -> list[Json | Item]:
         ),
         pytest.param(
             [composite("c", 1), pod_group("g", 1, parent="c", workload="other")],
-            "PodGroup ns/g: it is of Workload other, its root of w",
+            "PodGroup ns/g: its Workload is other, but the root group's is w",
             id="another Workload",
         ),
         pytest.param(
             [composite("c", 1), pod_group("g", 1, parent="c", priority=5)],
-            "PodGroup ns/g: its priority is 5, its root's 0",
+            "PodGroup ns/g: its priority is 5, but the root group's is 0",
             id="another priority",
         ),
         pytest.param(
             [composite("c", 1), pod_group("g", 1, parent="c", preemptionPolicy="Never")],
-            "PodGroup ns/g: its preemptionPolicy is Never, its root's (none)",
+            "PodGroup ns/g: its preemptionPolicy is Never, but the root group's is (none)",
             id="another preemption policy",
         ),
         pytest.param(
             [composite("c", 1), pod_group("g", None, parent="c")],
-            "PodGroup ns/g: its policy is basic, below the gang c",
+            "PodGroup ns/g: its policy is basic, but must be gang like that of its parent c",
             id="basic below a gang",
         ),
         pytest.param(
             [composite("c", 1, disruptionMode={"all": {}}), pod_group("g", 1, parent="c")],
-            "PodGroup ns/g: its disruptionMode is single, below c, whose is all",
+            "PodGroup ns/g: its disruptionMode is single, but must be all like that of its parent c",
             id="single below all",
         ),
         pytest.param(

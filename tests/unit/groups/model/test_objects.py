@@ -87,7 +87,7 @@ def test_a_pod_group_of_kubernetes_1_36() -> None:
         ),
         pytest.param(
             pod_group("g", schedulingConstraints={"topology": [{"key": "a"}, {"key": "b"}]}),
-            {"fault": "spec.schedulingConstraints.topology: must be a list of at most 1"},
+            {"fault": "spec.schedulingConstraints.topology: must be a list of at most 1 entry"},
             id="two keys",
         ),
         pytest.param(

@@ -154,8 +154,10 @@ def test_requests(units: dict[str, Any], want: dict[str, int] | None) -> None:
         pytest.param("-1", '"-1" is negative', id="negative"),
         pytest.param(-1, "-1 is negative", id="negative JSON number"),
         pytest.param("-0.5", '"-0.5" is negative', id="negative and fractional"),
-        pytest.param("8Ei", '"8Ei" is larger than 9223372036854775807', id="2^63"),
-        pytest.param(2**64, "18446744073709551616 is larger than 9223372036854775807", id="2^64 as a number"),
+        pytest.param("8Ei", '"8Ei" is larger than the maximum of 9223372036854775807', id="2^63"),
+        pytest.param(
+            2**64, "18446744073709551616 is larger than the maximum of 9223372036854775807", id="2^64 as a number"
+        ),
     ],
 )
 def test_invalid_requests(value: object, want_problem: str) -> None:

@@ -198,7 +198,7 @@ EXITS: Mapping[str, tuple[Exit, After]] = {
     ),
     "unknown, kept out by the fence": (
         lambda a: a.lost(landed=False, settled_by="fence"),
-        After("BIND_IN_PROGRESS", "", FIRST, status="it is decided again"),
+        After("BIND_IN_PROGRESS", "", FIRST, status="scheduling again"),
     ),
     "bug in the second look": (
         lambda a: a.bug(a.harness.service.reader, "new_cycle"),

@@ -82,11 +82,11 @@ async def test_from_waiting_to_scheduled(monkeypatch: pytest.MonkeyPatch) -> Non
     await harness.delete("Run", "b")
     harness.pump()
     await quiet(harness)
-    lost = ("False", "BelowMinCount", "1 of 2 members that it needs are there")
+    lost = ("False", "BelowMinCount", "1 of 2 required members are scheduled")
     assert conditions(harness) == {**scheduled, "berth.dev/MinCountSatisfied": lost}
     assert events == [
         ("g", "FailedScheduling", TOO_FEW),
-        ("g", "Scheduled", "all that it needs is scheduled"),
+        ("g", "Scheduled", "the group's minimum is scheduled"),
         ("g", "GroupBelowMinCount", lost[2]),
     ]
 
@@ -117,7 +117,7 @@ async def test_a_text_changes_once_a_minute() -> None:
         await quiet(harness)
         assert harness.store.written == 1, count
     await quiet(harness, 60.0)
-    want = ("False", "PartiallyBound", "1 of 4 members that it needs are there")
+    want = ("False", "PartiallyBound", "1 of 4 required members are scheduled")
     assert conditions(harness) == {"berth.dev/MinCountSatisfied": want}
     assert harness.store.written == 2
 
@@ -193,7 +193,7 @@ async def test_a_tree_that_is_not_valid(minor: int, leaf: str, tree: str, monkey
     monkeypatch.setattr("berth_server.kube.memory.store.MINOR", minor)
     harness = await stage(POD, composite("c", 1), pod_group("g", 1, parent="c", workload="x"), member_run("a"))
     await quiet(harness)
-    message = "PodGroup ns/g: it is of Workload x, its root of w"
+    message = "PodGroup ns/g: its Workload is x, but the root group's is w"
     assert conditions(harness) == {LEAF: ("False", leaf, message)}
     want = {"CompositePodGroupInitiallyScheduled": ("False", tree, message)}
     assert conditions(harness, "c", "CompositePodGroup") == want

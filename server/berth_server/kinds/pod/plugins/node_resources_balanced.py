@@ -38,8 +38,7 @@ class NodeResourcesBalancedAllocation:
     def score(self, prepared: Int64s, view: View, rows: Rows | slice) -> Int64s:
         """Return the score."""
         have = capacities(view)
-        # If capacities are exact in float64, so is any use below them. Larger use is capped at 1, so rounding is
-        # harmless.
+        # Use within a capacity is exact in float64. Larger use may round, but its utilization is capped at 1.
         now = by_use(view, "used", _used_now, rows) if have.exact else used(view, have.indexes, rows)
         # 50 + (50 + after - before) / 2, computed as (after + (150 - before)) / 2.
         score = _balance(now + prepared.astype(now.dtype), have, rows)

@@ -52,7 +52,7 @@ class ExistingRunAntiAffinity:
     def detail(self, prepared: Rows, view: View, row: int, code: int) -> str:
         """Explain that the rule belongs to another Run."""
         del prepared, view, row, code
-        return "a Run here has anti-affinity to this one's labels"
+        return "a Run on this Pod has anti-affinity to this Run"
 
     def nearest(self, prepared: Rows, view: View, rows: Rows, code: int) -> Nearest | None:
         """Return None: no Pod is closer to fitting than another."""

@@ -94,9 +94,11 @@ class RunAffinity:
         """Explain which rule failed, and whether the pool has a target at all."""
         del view, row
         if code == _ANTI_AFFINITY:
-            return "a Run that it must not share with is here"
+            return "a Run on this Pod matches the anti-affinity"
         absent = any(not len(rows) for _, rows in prepared.targets)
-        return "no target is in this pool, and the Run can't seed it" if absent else "its target is elsewhere"
+        return (
+            "no Run on a Pod of this runtime matches the affinity" if absent else "the matching Runs are on other Pods"
+        )
 
     def nearest(self, prepared: _Terms, view: View, rows: Rows, code: int) -> Nearest | None:
         """Report where the term with the fewest targets has them. No Pod is closer to fitting than another."""

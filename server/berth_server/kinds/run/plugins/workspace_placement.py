@@ -68,7 +68,7 @@ class WorkspacePlacement:
         if workspace is None:
             return _Verdict(_NOT_FOUND, -1, f"workspace {name} does not exist") if self._wait else None
         if workspace.runtime != spec.runtime:
-            return _Verdict(_MISMATCH, -1, f"workspace {name} is of runtime {workspace.runtime or '(none)'}")
+            return _Verdict(_MISMATCH, -1, f"workspace {name} belongs to runtime {workspace.runtime or '(none)'}")
         if workspace.phase in _LOST_PHASES:
             return _Verdict(_LOST, -1, f"workspace {name} is {workspace.phase}")
         if workspace.phase != "Bound" or not workspace.bound_pod:
@@ -101,6 +101,6 @@ def _bound(workspace: Workspace, view: View) -> _Verdict:
     if candidate is None:
         return _Verdict(_LOST, -1, f"workspace {workspace.name} is bound to {workspace.bound_pod}, which is gone")
     if workspace.bound_pod_uid and workspace.bound_pod_uid != candidate.uid:
-        return _Verdict(_LOST, -1, f"workspace {workspace.name} is bound to an earlier {workspace.bound_pod}")
+        return _Verdict(_LOST, -1, f"workspace {workspace.name} is bound to a previous Pod named {workspace.bound_pod}")
     row = view.columns.row_of_uid.get(candidate.uid, -1)
     return _Verdict(_PINNED, row, f"workspace {workspace.name} is bound to {workspace.bound_pod}")

@@ -221,15 +221,17 @@ def test_it_can_be_switched_off() -> None:
 @pytest.mark.parametrize(
     ("others", "affinity", "want"),
     [
-        pytest.param([web("p2")], joins(term(app="web")), "its target is elsewhere", id="elsewhere in the pool"),
+        pytest.param(
+            [web("p2")], joins(term(app="web")), "the matching Runs are on other Pods", id="elsewhere in the pool"
+        ),
         pytest.param(
             [web("q1")],
             joins(term(app="web")),
-            "no target is in this pool, and the Run can't seed it",
+            "no Run on a Pod of this runtime matches the affinity",
             id="nowhere in the pool",
         ),
-        pytest.param([web()], avoids(term(app="web")), "a Run that it must not share with is here", id="anti"),
-        pytest.param([old()], None, "a Run here has anti-affinity to this one's labels", id="existing"),
+        pytest.param([web()], avoids(term(app="web")), "a Run on this Pod matches the anti-affinity", id="anti"),
+        pytest.param([old()], None, "a Run on this Pod has anti-affinity to this Run", id="existing"),
     ],
 )
 def test_details(others: list[Item], affinity: Json | None, want: str) -> None:

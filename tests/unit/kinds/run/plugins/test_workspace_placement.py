@@ -80,12 +80,12 @@ def test_without_a_workspace_it_is_silent() -> None:
     ("found", "want"),
     [
         pytest.param(None, "workspace w does not exist", id="absent"),
-        pytest.param(workspace(runtime="js"), "workspace w is of runtime js", id="of another runtime"),
-        pytest.param(workspace(runtime=""), "workspace w is of runtime (none)", id="of no runtime"),
+        pytest.param(workspace(runtime="js"), "workspace w belongs to runtime js", id="of another runtime"),
+        pytest.param(workspace(runtime=""), "workspace w belongs to runtime (none)", id="of no runtime"),
         pytest.param(workspace("Lost"), "workspace w is Lost", id="lost"),
         pytest.param(workspace("Pending"), "workspace w is not bound yet", id="not bound"),
         pytest.param(workspace(pod="p3"), "workspace w is bound to p3, which is gone", id="gone"),
-        pytest.param(workspace(uid="old"), "workspace w is bound to an earlier p1", id="recreated"),
+        pytest.param(workspace(uid="old"), "workspace w is bound to a previous Pod named p1", id="recreated"),
         pytest.param(workspace(), "workspace w is bound to p1", id="pinned"),
     ],
 )
