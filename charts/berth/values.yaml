@@ -2,7 +2,7 @@
 
 # -- For `condition: berth.enabled` in a parent chart. This chart does not read it.
 enabled: true
-# -- Helm passes it to every subchart. This chart does not read it.
+# -- Global values, which Helm passes to every subchart. This chart does not read them.
 global: {}
 
 # -- Replaces the chart's name in object names.
@@ -15,30 +15,30 @@ namespaceOverride: ""
 commonLabels: {}
 
 image:
-  # -- Where you pushed the result of `make image`.
+  # -- Repository to which you pushed the result of `make image`.
   repository: berth-server
-  # -- The chart's appVersion if empty.
+  # -- Image tag; the chart's appVersion if empty.
   tag: ""
-  # -- `sha256:...`; wins over the tag.
+  # -- Image digest (`sha256:...`); overrides the tag.
   digest: ""
-  # -- `Always`, `IfNotPresent` or `Never`.
+  # -- Image pull policy: `Always`, `IfNotPresent` or `Never`.
   pullPolicy: IfNotPresent
 # -- Credentials for a private registry.
 imagePullSecrets: []
 
-# -- One replica leads; the others answer reads and stand by.
+# -- Number of replicas. One leads; the others answer reads and stand by.
 replicaCount: 2
 # -- `scheduler`, or `reader` for replicas that answer reads and never write.
 role: scheduler
-# -- `in-process` places what is in the queue; `off` leaves that to `berth-server drive`.
+# -- `in-process` schedules the queue in the server; `off` leaves that to `berth-server drive`.
 driver: in-process
 # -- Write Kubernetes Events.
 events: true
-# -- `json` or `text`.
+# -- Log format: `json` or `text`.
 logFormat: json
 
 leaderElection:
-  # -- Name of the Lease. With the Lease of another scheduler, Berth waits until that one stops.
+  # -- Name of the leader election Lease. If another scheduler holds it, Berth waits until that one stops.
   leaseName: berth
   # -- Namespace of the Lease; the release's if empty. If set, `helm uninstall` keeps the Lease.
   leaseNamespace: ""
@@ -66,7 +66,7 @@ groups:
 config: {}
 
 tls:
-  # -- `generated` (by Helm, kept on upgrades), `secret`, `certManager`, or `disabled` (loopback only, no Service).
+  # -- Source of the certificate: `generated` (by Helm, kept on upgrades), `secret`, `certManager`, or `disabled` (loopback only, no Service).
   mode: generated
   # -- For mode `secret`: a Secret with `tls.crt`, `tls.key` and `ca.crt`.
   secretName: ""
@@ -83,7 +83,7 @@ tls:
 auth: kubernetes
 
 service:
-  # -- `ClusterIP`, `NodePort` or `LoadBalancer`.
+  # -- Type of the Service: `ClusterIP`, `NodePort` or `LoadBalancer`.
   type: ClusterIP
   # -- gRPC port of the Service. The headless Service always has 50051.
   port: 50051
@@ -98,7 +98,7 @@ metrics:
   enabled: true
   # -- Port of `/metrics`.
   port: 9464
-  # -- A Secret whose key `token` scrapes must send; no token is required if empty.
+  # -- Secret whose key `token` holds the bearer token that scrapers must send; none is required if empty.
   tokenSecretName: ""
   # -- Serve metrics over TLS, with the server's certificate.
   tls: false
@@ -114,7 +114,7 @@ metrics:
     interval: 30s
     # -- Time limit of a scrape.
     scrapeTimeout: 10s
-    # -- Labels by which your Prometheus selects it.
+    # -- Labels by which your Prometheus selects the ServiceMonitor.
     labels: {}
     # -- Relabeling of targets.
     relabelings: []
@@ -123,20 +123,20 @@ metrics:
   prometheusRule:
     # -- Create a PrometheusRule with the alerts.
     enabled: false
-    # -- Labels by which your Prometheus selects it.
+    # -- Labels by which your Prometheus selects the PrometheusRule.
     labels: {}
 grafanaDashboard:
   # -- Create a ConfigMap with the dashboard.
   enabled: false
-  # -- Labels by which Grafana's sidecar finds it.
+  # -- Labels by which Grafana's sidecar finds the dashboard.
   labels: {grafana_dashboard: "1"}
 
 serviceAccount:
   # -- Create the server's ServiceAccount.
   create: true
-  # -- Its name; required if it is not created.
+  # -- Name of the ServiceAccount; required if the chart does not create it.
   name: ""
-  # -- Its annotations.
+  # -- Annotations of the ServiceAccount.
   annotations: {}
 rbac:
   # -- Create roles with exactly the rights that these values need.
@@ -154,19 +154,19 @@ strategy:
   rollingUpdate: {maxUnavailable: 0, maxSurge: 1}
 # -- How long a deleted Pod keeps serving while it is removed from the Services.
 preStopSleepSeconds: 5
-# -- Must exceed `preStopSleepSeconds` plus the 25 s that calls in progress may take.
+# -- Termination grace period. Must exceed `preStopSleepSeconds` plus the 25 s that calls in progress may take.
 terminationGracePeriodSeconds: 35
 podDisruptionBudget:
   # -- Create a PodDisruptionBudget if there is more than one replica.
   enabled: true
-  # -- A number of replicas, or a percentage.
+  # -- The disruption budget, as a number of replicas or a percentage.
   minAvailable: 1
 networkPolicy:
   # -- Create a NetworkPolicy.
   enabled: false
-  # -- Peers that may call; all if empty.
+  # -- Peers that may call the gRPC port; all if empty.
   callers: []
-  # -- Peers that may scrape; all if empty.
+  # -- Peers that may scrape metrics; all if empty.
   scrapers: []
   # -- Egress rules. The default allows DNS and the usual ports of API servers; add your proxy or trace collector.
   egress:
@@ -189,7 +189,7 @@ securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
-# -- Consider `system-cluster-critical`: nothing is placed while Berth is down.
+# -- Priority class of the Pods. Consider `system-cluster-critical`: nothing is placed while Berth is down.
 priorityClassName: ""
 # -- Node selector of the Pods.
 nodeSelector: {}

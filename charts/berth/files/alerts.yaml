@@ -7,8 +7,8 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: No replica of Berth decides.
-          description: Nothing is placed. Look whether Pods of Berth run, and at their logs; `berth-server doctor` says who holds the Lease.
+          summary: Berth has no leader.
+          description: Nothing is scheduled. Check Berth's Pods and their logs. `berth-server doctor` names the holder of the Lease.
       - alert: BerthStandsStill
         expr: >-
           max(berth_pending{queue="active",job="berth-metrics",namespace="berth"}) > 0
@@ -16,10 +16,10 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: Items wait to be tried, and Berth tries none.
+          summary: Berth has items in its queue but makes no scheduling attempts.
           description: >-
-            `berth version` shows `brake` if the API server refuses every write: lost rights, or a webhook. With `driver: off`
-            no driver is connected.
+            If `berth version` shows `brake`, the API server refuses every bind; check RBAC and webhooks. With `driver: off`
+            check that a driver is connected.
       - alert: BerthFails
         expr: >-
           (sum(rate(kruntimes_scheduler_sync_total{result=~"error|selection_error",job="berth-metrics",namespace="berth"}[5m])) > 0)
@@ -27,28 +27,28 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: Attempts or calls of Berth end with errors.
-          description: Writes that the API server refuses are warnings in the log. A line of level error is a bug; please report it.
+          summary: Berth's scheduling attempts or gRPC calls are failing.
+          description: Berth logs a warning for each write that the API server refuses. A line of level error is a bug; please report it.
       - alert: BerthViewIsOld
         expr: max(berth_snapshot_age_seconds{job="berth-metrics",namespace="berth"}) > 60
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: A replica of Berth has not seen the cluster for a minute.
-          description: Its watches get nothing from the API server. Decisions rest on what it saw last.
+          summary: A Berth replica has received nothing from the API server for a minute.
+          description: The replica's view of the cluster is stale. Check that its Node can reach the API server.
       - alert: BerthReservationIsStuck
         expr: max(berth_assumed_oldest_age_seconds{job="berth-metrics",namespace="berth"}) > 300
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: A reservation of Berth is older than five minutes.
-          description: A write of unknown outcome is not settled, or a caller renews what it never binds; `berth get reservations` tells which.
+          summary: A Berth reservation is older than five minutes.
+          description: A write of unknown outcome is not settled, or a caller keeps renewing a reservation. `berth get reservations -A` names the owner.
       - alert: BerthMissedAWakeUp
         expr: sum(increase(berth_queue_activations_total{cause="sweep",job="berth-metrics",namespace="berth"}[10m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: Berth rescued an item that should have been woken.
-          description: A bug. The item is tried now; please report it with the log of that time.
+          summary: Berth's periodic sweep found an item that an event should have requeued.
+          description: The item was requeued, but this is a bug. Please report it with the log of that time.
       - alert: BerthDecidesSlowly
         expr: >-
           histogram_quantile(0.99, sum by (le)
@@ -56,19 +56,19 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: One of a hundred decisions of Berth takes more than 0.1 s.
-          description: The process has too little CPU, or the cluster has outgrown what the container was given.
+          summary: The 99th percentile of Berth's scheduling decisions exceeds 0.1 s.
+          description: Berth has too little CPU for this cluster. Raise the container's CPU request and remove any CPU limit.
       - alert: BerthCandidatesAreOvercommitted
         expr: max(berth_overcommitted_candidates{job="berth-metrics",namespace="berth"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: More is used of a Runtime Pod or Node than it has.
-          description: Capacity shrank, or somebody else writes assignments as well; `berth get candidates` says of which.
+          summary: The use of a Runtime Pod or Node exceeds its capacity.
+          description: Its capacity was lowered, or a second scheduler assigns to it. `berth get candidates -A` shows which one.
       - alert: BerthCannotReadObjects
         expr: max(berth_undecodable_objects{job="berth-metrics",namespace="berth"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: There are objects that Berth cannot decode.
-          description: They take no part in decisions as they are now. The log names them.
+          summary: Berth cannot decode some objects.
+          description: Berth ignores the current version of these objects. Its log names them; fix the objects or their CRD.
