@@ -60,7 +60,7 @@ def doctor(**flags: Any) -> None:
 
 @main.command(params=_flags(drive_settings.DriveSettings))
 def drive(**flags: Any) -> None:
-    """Schedule items from a server's queue until Ctrl-C. Several drivers can share it; none needs cluster access."""
+    """Schedule from a server's queue until Ctrl-C. Drivers can share a server and need no cluster access."""
     _end_at_once_on_signals()
     try:
         settings = drive_settings.resolve(flags, os.environ)

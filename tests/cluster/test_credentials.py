@@ -60,7 +60,7 @@ async def test_contexts(shared_cluster: Cluster, tmp_path: Path, monkeypatch: py
     [
         pytest.param("", None, "there is no kubeconfig file", id="no file"),
         pytest.param("missing", "ok", "missing", id="no such context"),
-        pytest.param("", "a: [", "can't be had from", id="no yaml"),
+        pytest.param("", "a: [", "cannot load cluster credentials from", id="no yaml"),
     ],
 )
 async def test_no_way_to_the_cluster(
@@ -152,7 +152,7 @@ async def test_a_plugin_that_hangs_later(
     async with Connection(source, "berth-tests") as connection:
         (tmp_path / "status").unlink()
         os.mkfifo(tmp_path / "status")
-        with pytest.raises(RefusedError, match=r"can't be had from .* in time"):
+        with pytest.raises(RefusedError, match=r"cannot load cluster credentials from .*: timed out"):
             await connection.request("GET", NAMESPACES)
         await until(lambda: not plugin.runs, "the plugin is gone")
 
@@ -234,7 +234,7 @@ async def test_the_authority_of_a_pod_is_read_again(shared_cluster: Cluster, pod
     pod.token.write_text(shared_cluster.tokens["admin"])
     pod.authority.write_bytes(trustme.CA().cert_pem.bytes())
     async with Connection(Source(), "berth-tests") as connection:
-        with pytest.raises(RefusedError, match="is not one that the Pod that this runs in trusts: self-signed certif"):
+        with pytest.raises(RefusedError, match="is not trusted by the Pod that this runs in: self-signed certif"):
             await user_of(connection)
         pod.authority.write_bytes(shared_cluster.certificate.read_bytes())
         assert await user_of(connection) == "admin"
@@ -280,7 +280,7 @@ async def test_a_server_that_is_not_trusted(secured: Secured, tmp_path: Path, ch
     """One sentence says which server, which file and what is wrong; nothing was sent."""
     cluster = {name: value for name, value in {**secured.entry, **change}.items() if value}
     path = kubeconfig(tmp_path, cluster, user={"token": secured.cluster.tokens["admin"]})
-    said = f"^no connection to {secured.cluster.url}: its certificate is not one that context user in {path} trusts: "
+    said = f"^no connection to {secured.cluster.url}: its certificate is not trusted by context user in {path}: "
     with pytest.raises(RefusedError, match=said + want) as raised:
         await whoami(path)
     assert raised.value.code == 0
@@ -346,7 +346,7 @@ async def test_an_authority_that_changes(secured: Secured, tmp_path: Path) -> No
     cluster = {"server": secured.cluster.url, "tls-server-name": NAME, "certificate-authority": "ca.crt"}
     path = kubeconfig(tmp_path, cluster, user={"token": secured.cluster.tokens["admin"]})
     async with Connection(Source(path), "berth-tests") as connection:
-        with pytest.raises(RefusedError, match="not one that"):
+        with pytest.raises(RefusedError, match="not trusted by"):
             await user_of(connection)
         authority.write_bytes(secured.servers.cert_pem.bytes())
         assert await user_of(connection) == "admin"

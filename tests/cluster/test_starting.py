@@ -83,7 +83,7 @@ async def test_a_server_that_is_not_trusted(
     content["clusters"][0]["cluster"] = {"server": shared_cluster.url, "certificate-authority": str(authority)}
     path.write_text(yaml.safe_dump(content))
     line = (
-        f"no connection to {shared_cluster.url}: its certificate is not one that context test in {path} trusts: "
+        f"no connection to {shared_cluster.url}: its certificate is not trusted by context test in {path}: "
         "self-signed certificate in certificate chain"
     )
     async with admin(shared_cluster) as api, starting(path) as (berth, started):

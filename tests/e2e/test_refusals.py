@@ -57,7 +57,7 @@ def flags(**given: str) -> list[str]:
         pytest.param({"listen": "50051"}, "--listen: must be host:port, such as 127.0.0.1:50051", id="address"),
         pytest.param({"listen": "0.0.0.0:0"}, "cannot listen on 0.0.0.0:0: without authentication only", id="public"),
         pytest.param({"play": "soon"}, "--play: must be a duration above 0 such as 20s, not 'soon'", id="duration"),
-        pytest.param({"as_of": "noon"}, "--as-of: must be now or an instant such as", id="instant"),
+        pytest.param({"as_of": "noon"}, "--as-of: must be now or a time such as", id="instant"),
         pytest.param({"config": "/no/such/file"}, "/no/such/file: no such file or directory", id="no-config"),
         pytest.param({"cluster": "/no/such.yaml"}, "/no/such.yaml: No such file or directory", id="no-manifest"),
     ],

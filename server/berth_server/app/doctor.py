@@ -41,7 +41,7 @@ ENDS_SOON_DAYS: Final = 14
 def doctor(settings: Settings, config: Config) -> None:
     """Print every finding; exit with 1 if any failed. Raises StartError where there is no cluster to look at."""
     if settings.cluster != KUBERNETES:
-        raise StartError("doctor looks at a real cluster: leave out --cluster")
+        raise StartError("doctor checks a real cluster: leave out --cluster")
     failed = asyncio.run(print_findings(examine(settings, config)))
     sys.exit(1 if failed else 0)
 
@@ -56,7 +56,7 @@ async def examine(settings: Settings, config: Config, *, now: int | None = None)
             async for finding in _cluster(settings, config, source, connection, now):
                 yield finding
     except CredentialsError as error:
-        yield Finding("connection", State.FAILED, str(error), "Name a kubeconfig file with --kubeconfig.")
+        yield Finding("connection", State.FAILED, str(error), "Pass a kubeconfig file with --kubeconfig.")
 
 
 async def _cluster(
@@ -66,7 +66,7 @@ async def _cluster(
     try:
         version, there = await checkup.version()
     except KubeError as error:
-        remedy = "Look whether the address, the credentials and the proxy are right, and whether the API server runs."
+        remedy = "Check the address, the credentials and the proxy, and that the API server is running."
         yield Finding("connection", State.FAILED, str(error), remedy)
         return
     yield Finding("connection", State.OK, f"{connection.server} is {version}")
@@ -125,13 +125,13 @@ def _right(right: NeededRight, limitation: str, *, granted: bool, served: bool) 
 
 def _clock(here: int, there: int | None) -> Finding:
     if there is None:
-        return Finding("clock", State.WARNING, "the API server does not tell its time", "Compare the clocks by hand.")
+        return Finding("clock", State.WARNING, "the API server sends no Date header", "Compare the clocks by hand.")
     off = (here - there) / SECOND
     # The header has whole seconds, cut off.
     says = f"{max(abs(off - 0.5) - 0.5, 0.0):.0f} s {'ahead of' if off > 0 else 'behind'} the API server's"
     if abs(off) <= MOST_SKEW:
         return Finding("clock", State.OK, says)
-    return Finding("clock", State.FAILED, says, "Set the clocks by NTP: heartbeats would be taken for skewed.")
+    return Finding("clock", State.FAILED, says, "Synchronize the clocks with NTP: Berth may reject heartbeats.")
 
 
 async def _leases(settings: Settings, checkup: Checkup, namespace: str, now: int) -> AsyncIterator[Finding]:
@@ -142,11 +142,11 @@ async def _leases(settings: Settings, checkup: Checkup, namespace: str, now: int
     elif found is None:
         return  # the missing right has its own finding
     elif (own := found.get(namespace)) is None or not own.holder:
-        yield Finding("lease", State.OK, f"{title} is held by nobody: who starts first leads")
+        yield Finding("lease", State.OK, f"{title} has no holder: the first replica to start will lead")
     elif _age(own, now) < ALIVE_SECONDS:
         yield Finding("lease", State.OK, f"{title} is held by {_holder(own, now)}")
     else:
-        yield Finding("lease", State.OK, f"{title} was held by {_holder(own, now)}: who starts first leads")
+        yield Finding("lease", State.OK, f"{title} was held by {_holder(own, now)}: it has expired")
     if settings.lease_name == KRUNTIMES_LEASE:
         return
     others = await checkup.leases(KRUNTIMES_LEASE, namespace)
@@ -185,11 +185,15 @@ def _certificate(path: Path) -> Finding:
     try:
         chain = x509.load_pem_x509_certificates(path.read_bytes())
     except (OSError, ValueError) as error:
-        return Finding("certificate", State.FAILED, f"{path}: {error}", "Name a file with a certificate in PEM.")
+        return Finding("certificate", State.FAILED, f"{path}: {error}", "Pass a PEM certificate file.")
     ends = min(each.not_valid_after_utc for each in chain)
     days = (ends - datetime.now(UTC)).days
     if days < 0:
-        return Finding("certificate", State.FAILED, f"{path} ended on {ends:%Y-%m-%d}", "Renew it: callers refuse it.")
+        return Finding(
+            "certificate", State.FAILED, f"{path} expired on {ends:%Y-%m-%d}", "Renew it: clients reject it."
+        )
     if days < ENDS_SOON_DAYS:
-        return Finding("certificate", State.WARNING, f"{path} ends in {days} days", "Renew it; no restart is needed.")
-    return Finding("certificate", State.OK, f"{path} is good until {ends:%Y-%m-%d}")
+        return Finding(
+            "certificate", State.WARNING, f"{path} expires in {days} days", "Renew it; no restart is needed."
+        )
+    return Finding("certificate", State.OK, f"{path} is valid until {ends:%Y-%m-%d}")

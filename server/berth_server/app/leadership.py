@@ -56,7 +56,7 @@ class Candidacy:
             if promoting.done():
                 promoting.result()
             await electing
-            self._log.error("leadership is lost: this process ends", holder=self._holder())
+            self._log.error("lost leadership: exiting", holder=self._holder())
         finally:
             self._replica.leader = False
             promoting.cancel()
@@ -69,14 +69,14 @@ class Candidacy:
             return
         open_writes = sum(each.state in {State.BINDING, State.UNCONFIRMED} for each in service.reservations)
         if open_writes:
-            self._log.warning("the lease is not released: writes may still land", writes=open_writes)
+            self._log.warning("not releasing the lease: writes are still in flight", writes=open_writes)
             return
         await self._elector.release()
 
     async def _promote(self, service: PlacementService, lead: Lead) -> None:
         await self._leads.wait()
         began = self._clock.monotonic()
-        self._log.info("got the lease: looking how far the view is")
+        self._log.info("acquired the lease: waiting for the watches to catch up")
         kinds = [kind for kind, followed in service.kinds.followed.items() if followed.role is not Role.RELATED]
         await asyncio.gather(*(self._catch_up(service, kind) for kind in kinds))
         self._replica.leader = True
@@ -91,7 +91,7 @@ class Candidacy:
             try:
                 return await self._newest(kind)
             except KubeError as error:
-                self._log.warning("the API server does not say how far it is", kind=kind, reason=str(error))
+                self._log.warning("cannot read the latest resource version", kind=kind, reason=str(error))
             await asyncio.sleep(AGAIN_SECONDS)
 
     def _changed(self) -> None:

@@ -187,7 +187,7 @@ def _supervised(name: str, work: Coroutine[Any, Any, None], stopping: Stopping, 
 
     def over(task: asyncio.Task[None]) -> None:
         if not task.cancelled() and task.exception() is not None:
-            log.error("a part of the server failed", part=name, exc_info=task.exception())
+            log.error("a background task failed: shutting down", part=name, exc_info=task.exception())
             stopping.failed = True
             stopping.set()
 

@@ -293,5 +293,5 @@ def _load(settings: Settings, scheme: Scheme) -> LoadedCluster:
 
 def _origin(settings: Settings, loaded: LoadedCluster) -> str:
     source = "standard input" if settings.cluster == "-" else settings.cluster
-    clock = "time goes on" if loaded.live else "its clock stands still"
+    clock = "its clock is running" if loaded.live else "its clock is stopped"
     return f"{source} as of {format_time(loaded.as_of)} ({loaded.as_of_origin}): {clock}"

@@ -37,7 +37,7 @@ class RateLimiter:
         if wait > 0:
             raise PlacementError(
                 Reason.OVER_LIMIT,
-                f"{identity} has made its {self._rate:g} calls a second: wait a little.",
+                f"{identity} exceeded the limit of {self._rate:g} calls a second. Retry later.",
                 metadata={"limit": f"{self._rate:g}", "subject": identity},
                 retry_after=wait,
             )

@@ -74,7 +74,7 @@ class ReviewCache(Generic[Key, Value]):
             if self._failure is not None and self._clock.monotonic() < self._failure[0]:
                 raise self._failure[1]
             if len(self._asking) >= IN_LINE:
-                raise KubeError(f"{IN_LINE} reviews wait for their answers")
+                raise KubeError(f"{IN_LINE} access reviews are already pending")
             asking = self._asking[key] = asyncio.create_task(self._remember(key, ask))
             asking.add_done_callback(lambda task: self._over(key, task))
         # A cancelled caller must not cancel the request that others share.

@@ -128,9 +128,7 @@ class _Reader:
             if known is not None and version not in known:
                 self._fault(f"groups.{name}", f"must be {', '.join(known)}")
         if fields.get("compositePodGroup", OFF) != OFF and fields.get("podGroup", "") == OFF:
-            self._fault(
-                "groups.compositePodGroup", "must be off as well where podGroup is: its members are in PodGroups"
-            )
+            self._fault("groups.compositePodGroup", "must be off when podGroup is off: its members are in PodGroups")
         return GroupsConfig(fields.get("podGroup"), fields.get("compositePodGroup"), timeout)
 
     def _timeout(self, raw: Any, path: str) -> float:
@@ -138,7 +136,7 @@ class _Reader:
             return PARTIAL_TIMEOUT
         seconds = parse_duration(str(raw))
         if seconds is None or seconds < 0:
-            self._fault(path, "must be a duration such as 5m; 0: never")
+            self._fault(path, "must be a duration such as 5m, or 0 for no timeout")
             return PARTIAL_TIMEOUT
         return seconds
 
@@ -174,7 +172,7 @@ class _Reader:
         names = [profile.name for profile in profiles]
         for index, name in enumerate(names):
             if name in names[:index]:
-                self._fault(f"profiles[{index}].name", f"{name!r} is the name of profiles[{names.index(name)}] already")
+                self._fault(f"profiles[{index}].name", f"{name!r} is already the name of profiles[{names.index(name)}]")
         return profiles
 
     def _profile(self, data: Any, path: str) -> ProfileConfig:

@@ -42,18 +42,18 @@ def _contradictions(values: Mapping[str, Any]) -> Iterator[str]:
     if values.get("cluster", KUBERNETES) == KUBERNETES:
         for name in ("as_of", "play"):
             if values.get(name) is not None:
-                yield f"{flag_of(name)}: is for a cluster from a file: name one with --cluster"
+                yield f"{flag_of(name)}: applies only to a cluster from a file: pass one with --cluster"
     else:
         for name in ("kubeconfig", "context", "lease_name", "lease_namespace"):
             if values.get(name) is not None:
-                yield f"{flag_of(name)}: is for a real cluster: leave out --cluster, or set it to {KUBERNETES}"
+                yield f"{flag_of(name)}: applies only to a real cluster: leave out --cluster, or set it to {KUBERNETES}"
     if ("tls_cert_file" in values) != ("tls_key_file" in values):
-        yield "--tls-cert-file and --tls-key-file: are a pair: set both or none"
+        yield "--tls-cert-file and --tls-key-file: set both or neither"
     elif "tls_client_ca_file" in values and "tls_cert_file" not in values:
         yield "--tls-client-ca-file: needs --tls-cert-file and --tls-key-file"
     if values.get("metrics_tls") and "tls_cert_file" not in values:
         yield "--metrics-tls: needs --tls-cert-file and --tls-key-file"
     if values.get("auth") == KUBERNETES and values.get("cluster", KUBERNETES) != KUBERNETES:
-        yield f"--auth: {KUBERNETES} needs a real cluster, which knows users: leave it out, or set it to none"
+        yield f"--auth: {KUBERNETES} needs a real cluster: leave it out, or set it to none"
     if values.get("role") == "reader" and values.get("driver") == "in-process":
-        yield "--driver: a reader does not drive: leave it out, or set it to off"
+        yield "--driver: a reader does not schedule: leave it out, or set it to off"

@@ -43,14 +43,14 @@ def _listen(raw: Any) -> tuple[ListenAddress, ...]:
 def _object_name(raw: Any) -> str:
     text = parse_text(raw)
     if len(text) > _MAX_NAME or not _NAME.fullmatch(text):
-        raise ValueError(f"must be the name of a Kubernetes object: small letters, digits, - and ., not {raw!r}")
+        raise ValueError(f"must be the name of a Kubernetes object: lowercase letters, digits, - and ., not {raw!r}")
     return text
 
 
 def _advertise(raw: Any) -> TcpAddress:
     address = _tcp(raw)
     if address.is_wildcard:
-        raise ValueError(f"must be a host that others can call, not {raw!r}")
+        raise ValueError(f"must be a host that clients can reach, not {raw!r}")
     return address
 
 
@@ -67,7 +67,7 @@ def _as_of(raw: Any) -> datetime | Literal["now"]:
         return "now"
     instant = parse_time(parse_text(raw))
     if instant is None:
-        raise ValueError(f"must be now or an instant such as 2026-03-01T12:00:00Z, not {raw!r}")
+        raise ValueError(f"must be now or a time such as 2026-03-01T12:00:00Z, not {raw!r}")
     return instant
 
 
@@ -103,7 +103,7 @@ class Settings:
     """How the server runs. The fields are in the order of `--help`."""
 
     cluster: str = option(
-        KUBERNETES, parse_text, "kubernetes|FILE|DIR|-", "Serve a live cluster (default), or manifests; - reads stdin."
+        KUBERNETES, parse_text, "kubernetes|FILE|DIR|-", "The cluster: a live one (default), or manifests; - is stdin."
     )
     listen: tuple[ListenAddress, ...] = option(
         (TcpAddress("127.0.0.1", 50051),),
@@ -116,16 +116,19 @@ class Settings:
         TcpAddress("127.0.0.1", 9464),
         _metrics_listen,  # type: ignore[arg-type]  # mypy infers the type from the default alone
         "ADDRESS|off",
-        "Serve metrics on host:port (default 127.0.0.1:9464).",
+        "Serve Prometheus metrics on host:port (default 127.0.0.1:9464).",
     )
     driver: Literal["in-process", "off"] = choice(
-        "in-process", "in-process|off", "Schedule pending items in this process (default), or leave that to clients."
+        "in-process", "in-process|off", "Schedule Runs and Pods in this process (default), or leave it to clients."
     )
     role: Literal["scheduler", "reader"] = choice(
         "scheduler", "scheduler|reader", "A reader answers queries but never writes to the cluster (default scheduler)."
     )
     as_of: datetime | Literal["now"] | None = option(
-        None, _as_of, "INSTANT", "Evaluate manifests at this RFC 3339 time, or now (default: their newest heartbeat)."
+        None,
+        _as_of,
+        "INSTANT",
+        "Evaluate manifests at this RFC 3339 time, or at `now` (default: their newest heartbeat).",
     )
     play: float | None = option(
         None,
@@ -145,7 +148,9 @@ class Settings:
     events: bool = _on_off("Write Kubernetes Events", default=True)
     log_decisions: bool = _on_off("Log every scheduling decision with its ID", default=False)
     rescue_scheduled: bool = _on_off("Requeue Runs whose Runtime Pod is gone before they start", default=True)
-    traces: Literal["otlp", "off"] = choice("off", "otlp|off", "Export traces; needs the otel extra (default off).")
+    traces: Literal["otlp", "off"] = choice(
+        "off", "otlp|off", "Export OTLP traces; needs the otel extra (default off)."
+    )
     leader_elect: bool = _on_off("Elect a leader among the replicas on a live cluster", default=True)
     lease_name: str = option("berth", _object_name, "NAME", "Name of the leader election Lease (default berth).")
     lease_namespace: str = option(
@@ -165,9 +170,7 @@ class Settings:
     auth: Literal["kubernetes", "none"] | None = choice(
         None, "kubernetes|none", "Check callers with Kubernetes RBAC (default: kubernetes with TLS, otherwise none)."
     )
-    show: bool = option(
-        False, _truth, "", "Print placements and pending items at startup.", in_file=False, is_flag=True
-    )
+    show: bool = option(False, _truth, "", "Print placements and pending work at startup.", in_file=False, is_flag=True)
 
     @property
     def reviews_callers(self) -> bool:

@@ -95,4 +95,4 @@ def _decoded(answer: Response) -> dict[str, Any]:
     try:
         return msgspec.json.decode(answer.body, type=dict[str, Any])
     except (msgspec.DecodeError, RecursionError) as error:
-        raise UnavailableError(f"not the answer of an API server: {error}") from None
+        raise UnavailableError(f"the response is not from an API server: {error}") from None

@@ -20,7 +20,7 @@ from prometheus_client import CollectorRegistry, make_wsgi_app
 
 App = Callable[[dict[str, Any], Callable[..., Any]], Iterable[bytes]]
 MAX_CONNECTIONS: Final = 64
-_REFUSED: Final = b"the metrics need the token of this server: Authorization: Bearer TOKEN\n"
+_REFUSED: Final = b"the metrics require a token: send Authorization: Bearer TOKEN\n"
 _HANDSHAKE_SECONDS: Final = 10.0
 
 

@@ -65,7 +65,7 @@ class Metrics:
     def set_build(self, version: str, revision: str = "") -> None:
         """Say which build runs, and on what."""
         labels = ["version", "revision", "python", "grpcio"]
-        info = Gauge("berth_build_info", "Always 1; the labels tell the build.", labels, registry=self._registry)
+        info = Gauge("berth_build_info", "Always 1. The labels identify the build.", labels, registry=self._registry)
         info.labels(version, revision, platform.python_version(), version_of("grpcio")).set(1)
 
     def call_observer(self, service: str, method: str) -> ObserveCall:
@@ -88,11 +88,14 @@ class Metrics:
     def _add_calls(self) -> None:
         labels = ["grpc_service", "grpc_method"]
         self._grpc_handled = Counter(
-            "grpc_server_handled_total", "Calls that ended, by code.", [*labels, "grpc_code"], registry=self._registry
+            "grpc_server_handled_total",
+            "Completed gRPC calls, by method and status code.",
+            [*labels, "grpc_code"],
+            registry=self._registry,
         )
         self._grpc_handling = Histogram(
             "grpc_server_handling_seconds",
-            "From the request in hand to the answer.",
+            "Time from receiving a gRPC request to sending its response, in seconds.",
             labels,
             buckets=CALL_BUCKETS,
             registry=self._registry,
@@ -100,31 +103,50 @@ class Metrics:
 
     def _add_scheduling(self, rejections: Iterable[tuple[str, str]]) -> None:
         prefix = "kruntimes_scheduler_"
-        self.sync = self._counters(f"{prefix}sync_total", "Attempts that ended.", "result", SYNC_RESULTS)
-        self.sync_duration = self._histogram(f"{prefix}sync_duration_seconds", "One attempt.", CALL_BUCKETS)
-        self.run_queue_duration = self._histogram(
-            f"{prefix}run_queue_duration_seconds", "From an item's creation to its assignment.", WAIT_BUCKETS
+        self.sync = self._counters(
+            f"{prefix}sync_total", "Completed scheduling attempts, by result.", "result", SYNC_RESULTS
         )
-        self.no_pods = self._counter(f"{prefix}no_pods_total", "Attempts that found no feasible candidate.")
+        self.sync_duration = self._histogram(
+            f"{prefix}sync_duration_seconds", "Duration of a scheduling attempt, in seconds.", CALL_BUCKETS
+        )
+        self.run_queue_duration = self._histogram(
+            f"{prefix}run_queue_duration_seconds",
+            "Time from the creation of a Run or Pod to its assignment, in seconds.",
+            WAIT_BUCKETS,
+        )
+        self.no_pods = self._counter(
+            f"{prefix}no_pods_total", "Scheduling attempts that found no feasible Runtime Pod or Node."
+        )
         family = Counter(
             f"{prefix}filter_rejections_total",
-            "Candidates rejected in a cycle of the queue.",
+            "Runtime Pods and Nodes that a filter rejected in a scheduling cycle, by plugin and reason.",
             ["plugin", "reason"],
             registry=self._registry,
         )
         self.filter_rejections: Mapping[tuple[str, str], Counter] = {pair: family.labels(*pair) for pair in rejections}
         self.reservation_conflicts = self._counters(
-            f"{prefix}reservation_conflicts_total", "Decisions lost to a newer state.", "stage", CONFLICT_STAGES
+            f"{prefix}reservation_conflicts_total",
+            "Reservations and binds that failed because the cluster changed after the decision, by stage.",
+            "stage",
+            CONFLICT_STAGES,
         )
         self.pending_run_wakeups = self._counters(
-            f"{prefix}pending_run_wakeups_total", "Waiting items activated by new room.", "source", WAKEUP_SOURCES
+            f"{prefix}pending_run_wakeups_total",
+            "Pending Runs and Pods that were requeued because capacity became available, by source.",
+            "source",
+            WAKEUP_SOURCES,
         )
         self.queue_activations = self._counters(
-            "berth_queue_activations_total", "Waiting items activated by anything else.", "cause", ACTIVATION_CAUSES
+            "berth_queue_activations_total",
+            "Pending Runs, Pods and groups that were queued for a reason other than new capacity, by cause. "
+            "Only `sweep` means a lost wake-up. `group_sweep` counts groups that a periodic retry found to fit, "
+            "which is normal.",
+            "cause",
+            ACTIVATION_CAUSES,
         )
         phases = Histogram(
             "berth_scheduling_cycle_duration_seconds",
-            "One phase of a cycle.",
+            "Duration of each phase of a scheduling cycle, in seconds.",
             ["phase"],
             buckets=CALL_BUCKETS,
             registry=self._registry,
@@ -132,27 +154,44 @@ class Metrics:
         self.cycle_duration: Mapping[str, Histogram] = {phase: phases.labels(phase) for phase in CYCLE_PHASES}
 
     def _add_state(self) -> None:
-        self.pending = self._gauges("berth_pending", "Keys of the queue.", "queue", QUEUES)
-        self.assumed = self._gauge("berth_assumed", "Reservations that are not yet seen as assigned.")
-        self.assumed_oldest_age = self._gauge("berth_assumed_oldest_age_seconds", "Age of the oldest reservation.")
-        self.snapshot_age = self._gauge("berth_snapshot_age_seconds", "Since the view was last known to be complete.")
-        self.inflight_events = self._gauge("berth_inflight_events", "Events kept for attempts in flight.")
-        self.history = self._gauges(
-            "berth_history_entries", "Entries kept for watches and replays.", "buffer", ("decisions", "journal")
+        self.pending = self._gauges(
+            "berth_pending",
+            "Pending Runs, Pods and groups, by queue. `gated` counts Pods that wait for their scheduling gates.",
+            "queue",
+            QUEUES,
         )
-        self.leader = self._gauge("berth_leader", "1 on the replica that decides.")
+        self.assumed = self._gauge("berth_assumed", "Reservations whose assignment the watch has not shown yet.")
+        self.assumed_oldest_age = self._gauge(
+            "berth_assumed_oldest_age_seconds", "Age of the oldest reservation, in seconds."
+        )
+        self.snapshot_age = self._gauge(
+            "berth_snapshot_age_seconds", "Seconds since the view of the cluster was last known to be up to date."
+        )
+        self.inflight_events = self._gauge(
+            "berth_inflight_events", "Cluster events that the queue keeps for scheduling attempts in progress."
+        )
+        self.history = self._gauges(
+            "berth_history_entries",
+            "Entries kept for decision watches and replays, by buffer.",
+            "buffer",
+            ("decisions", "journal"),
+        )
+        self.leader = self._gauge("berth_leader", "1 if this replica is the leader, otherwise 0.")
         self.overcommitted_candidates = self._gauge(
-            "berth_overcommitted_candidates", "Candidates whose use exceeds their capacity."
+            "berth_overcommitted_candidates", "Runtime Pods and Nodes whose use exceeds their capacity."
         )
         self.overcommits = self._counter(
-            "berth_overcommits_total", "How often the use of a candidate came to exceed its capacity."
+            "berth_overcommits_total", "Times that a Runtime Pod or Node became overcommitted."
         )
-        self.events = self._counters("berth_events_total", "Kubernetes Events by fate.", "result", EVENT_RESULTS)
+        self.events = self._counters(
+            "berth_events_total", "Kubernetes Events that were sent, were dropped or failed.", "result", EVENT_RESULTS
+        )
         self.partly_bound_groups = self._gauge(
-            "berth_partly_bound_groups", "Groups that have a part of what they need, with which nobody has begun."
+            "berth_partly_bound_groups", "Groups bound below their minimum, with no member started."
         )
         self.partly_bound_oldest_age = self._gauge(
-            "berth_partly_bound_oldest_age_seconds", "Longest time that a group has been partly bound."
+            "berth_partly_bound_oldest_age_seconds",
+            "Longest time that a group has been bound below its minimum, in seconds.",
         )
         self.scheduled_on_missing_pod = self._gauge(
             "berth_scheduled_on_missing_pod", "Runs in phase Scheduled whose Runtime Pod is gone."
@@ -160,14 +199,17 @@ class Metrics:
 
     def _add_watches(self) -> None:
         ages = Gauge(
-            "berth_watch_last_event_age_seconds", "Since the last event.", ["resource"], registry=self._registry
+            "berth_watch_last_event_age_seconds",
+            "Seconds since the last watch event, by resource.",
+            ["resource"],
+            registry=self._registry,
         )
         self.watch_last_event_age: Mapping[str, Gauge] = {
             kind: ages.labels(resource) for kind, resource in self._resources.items()
         }
         undecodable = Gauge(
             "berth_undecodable_objects",
-            "Objects that can't be decoded as they are now.",
+            "Objects whose current version cannot be decoded, by resource.",
             ["resource"],
             registry=self._registry,
         )
@@ -175,7 +217,10 @@ class Metrics:
             kind: undecodable.labels(resource) for kind, resource in self._resources.items()
         }
         restarts = Counter(
-            "berth_watch_restarts_total", "Watches opened anew.", ["resource", "cause"], registry=self._registry
+            "berth_watch_restarts_total",
+            "Restarts of watches on the API server, by resource and cause.",
+            ["resource", "cause"],
+            registry=self._registry,
         )
         self.watch_restarts: Mapping[tuple[str, str], Counter] = {
             (kind, cause): restarts.labels(self._resources[kind], cause)

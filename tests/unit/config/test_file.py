@@ -147,7 +147,7 @@ def _plugin(text: str) -> str:
         ),
         pytest.param(
             "profiles: [{name: a}, {name: b}, {name: a}]",
-            "profiles[2].name: 'a' is the name of profiles[0] already",
+            "profiles[2].name: 'a' is already the name of profiles[0]",
             id="profile-twice",
         ),
         pytest.param(
@@ -202,7 +202,7 @@ def _plugin(text: str) -> str:
         ),
         pytest.param(
             "groups: {podGroup: off, compositePodGroup: v1beta1}",
-            "groups.compositePodGroup: must be off as well where podGroup is: its members are in PodGroups",
+            "groups.compositePodGroup: must be off when podGroup is off: its members are in PodGroups",
             id="composites-alone",
         ),
         pytest.param(
@@ -212,7 +212,7 @@ def _plugin(text: str) -> str:
         ),
         pytest.param(
             "groups: {partialTimeout: soon}",
-            "groups.partialTimeout: must be a duration such as 5m; 0: never",
+            "groups.partialTimeout: must be a duration such as 5m, or 0 for no timeout",
             id="partial-timeout",
         ),
         pytest.param("profile: []", f"profile: is not known; known are {KNOWN_KEYS}", id="unknown-key"),
@@ -227,7 +227,7 @@ def _plugin(text: str) -> str:
             id="python-object",
         ),
         *(
-            pytest.param(f"a:\n- !!{tag} {value}", f"line 2: is no {tag}", id=f"no-{tag}-{name}")
+            pytest.param(f"a:\n- !!{tag} {value}", f"line 2: is not a valid {tag}", id=f"no-{tag}-{name}")
             for tag, name, value in [
                 ("int", "word", "a"),
                 ("int", "empty", "''"),
@@ -238,7 +238,7 @@ def _plugin(text: str) -> str:
                 ("timestamp", "word", "x"),
             ]
         ),
-        pytest.param(f"a: {'9' * 5000}", "line 1: is no int", id="more-digits-than-there-are"),
+        pytest.param(f"a: {'9' * 5000}", "line 1: is not a valid int", id="more-digits-than-there-are"),
         pytest.param('a: 1\nb: "x\x01"', "line 2: has the character 0x1, which YAML does not allow", id="control"),
         pytest.param("listen: " + "[" * 2000, "is nested too deeply", id="deep-and-open"),
         pytest.param("listen: " + "[" * 2000 + "]" * 2000, "is nested too deeply", id="deep"),

@@ -160,37 +160,37 @@ def test_reads_values_of_the_file(tmp_path: Path) -> None:
         pytest.param(
             {"cluster": FILE, "context": "prod"},
             {},
-            "--context: is for a real cluster: leave out --cluster, or set it to kubernetes",
+            "--context: applies only to a real cluster: leave out --cluster, or set it to kubernetes",
             id="context-of-a-file",
         ),
         pytest.param(
             {"cluster": FILE, "lease_name": "x"},
             {},
-            "--lease-name: is for a real cluster: leave out --cluster, or set it to kubernetes",
+            "--lease-name: applies only to a real cluster: leave out --cluster, or set it to kubernetes",
             id="lease-of-a-file",
         ),
         pytest.param(
             {"lease_name": "a/b"},
             {},
-            "--lease-name: must be the name of a Kubernetes object: small letters, digits, - and ., not 'a/b'",
+            "--lease-name: must be the name of a Kubernetes object: lowercase letters, digits, - and ., not 'a/b'",
             id="lease-name",
         ),
         pytest.param(
             {"advertise": "0.0.0.0:1"},
             {},
-            "--advertise: must be a host that others can call, not '0.0.0.0:1'",
+            "--advertise: must be a host that clients can reach, not '0.0.0.0:1'",
             id="advertise-everywhere",
         ),
         pytest.param(
             {"tls_cert_file": "c"},
             {},
-            "--tls-cert-file and --tls-key-file: are a pair: set both or none",
+            "--tls-cert-file and --tls-key-file: set both or neither",
             id="half-a-pair",
         ),
         pytest.param(
             {"cluster": FILE, "auth": "kubernetes"},
             {},
-            "--auth: kubernetes needs a real cluster, which knows users: leave it out, or set it to none",
+            "--auth: kubernetes needs a real cluster: leave it out, or set it to none",
             id="users-of-a-file",
         ),
         pytest.param(
@@ -210,7 +210,7 @@ def test_reads_values_of_the_file(tmp_path: Path) -> None:
         pytest.param(
             {"cluster": FILE, "as_of": "yesterday"},
             {},
-            "--as-of: must be now or an instant such as 2026-03-01T12:00:00Z, not 'yesterday'",
+            "--as-of: must be now or a time such as 2026-03-01T12:00:00Z, not 'yesterday'",
             id="as-of",
         ),
         pytest.param(
@@ -220,15 +220,21 @@ def test_reads_values_of_the_file(tmp_path: Path) -> None:
             {"cluster": FILE, "play": "20"}, {}, "--play: must be a duration above 0 such as 20s, not '20'", id="unit"
         ),
         pytest.param(
-            {"as_of": "now"}, {}, "--as-of: is for a cluster from a file: name one with --cluster", id="as-of-live"
+            {"as_of": "now"},
+            {},
+            "--as-of: applies only to a cluster from a file: pass one with --cluster",
+            id="as-of-live",
         ),
         pytest.param(
-            {"play": "20s"}, {}, "--play: is for a cluster from a file: name one with --cluster", id="play-live"
+            {"play": "20s"},
+            {},
+            "--play: applies only to a cluster from a file: pass one with --cluster",
+            id="play-live",
         ),
         pytest.param(
             {"role": "reader", "driver": "in-process"},
             {},
-            "--driver: a reader does not drive: leave it out, or set it to off",
+            "--driver: a reader does not schedule: leave it out, or set it to off",
             id="a-reader-that-drives",
         ),
         pytest.param({"config": "/no/such/file"}, {}, "/no/such/file: no such file or directory", id="no-file"),

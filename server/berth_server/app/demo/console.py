@@ -176,7 +176,7 @@ class Console:
             case results.Fits(candidate=candidate, group=group):
                 caveats = answer.diagnosis.caveats
                 where = f"waits with its group {group}" if group else f"would go to {candidate.name}"
-                return self._held_back(item) + where + (f" (not judged: {', '.join(caveats)})" if caveats else "")
+                return self._held_back(item) + where + (f" (not evaluated: {', '.join(caveats)})" if caveats else "")
             case results.Unschedulable():
                 return answer.diagnosis.message
             case Ineligible(why=why, detail=detail, until=until):
@@ -202,7 +202,7 @@ class Console:
         why = f"Ask why {_key(item)} waits" if waits else f"Ask what is best for {_key(item)}"
         hint = "  (grpcurl is not installed; in a checkout, `make grpcurl` puts it into .venv/bin)\n" if missing else ""
         return (
-            f"{why}. Ctrl-C ends the server.\n{hint}\n"
+            f"{why}. Ctrl-C stops the server.\n{hint}\n"
             f"  {command} -plaintext -d '{ask}' \\\n"
             f"    {self._target()} berth.v1.PlacementService/Score\n"
         )

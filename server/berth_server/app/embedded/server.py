@@ -101,7 +101,7 @@ async def listening(parts: Parts, *, grace: float = 0.0) -> AsyncIterator[RpcSer
 
 def _build(cluster: str, *, driver: bool) -> Parts:
     if cluster == KUBERNETES:
-        raise StartError("an embedded server has a cluster of its own: name a file, a folder, or -")
+        raise StartError("an embedded server cannot use a live cluster: pass a file, a folder, or -")
     if is_dump(cluster):
         if driver:
             raise StartError(f"{cluster}: a dump is read-only; serve it without a driver")

@@ -283,7 +283,7 @@ class Connection:
             except CredentialsError as error:
                 self._not_renewed = str(error)
             except TimeoutError:
-                self._not_renewed = f"credentials of the cluster can't be had from {self._source} in time"
+                self._not_renewed = f"cannot load cluster credentials from {self._source}: timed out"
 
     async def _load(self) -> None:
         """Use what the source has now: a token goes into the session at hand, other TLS needs a new one."""
@@ -293,14 +293,14 @@ class Connection:
             # Whoever chooses another context or server in the file does not mean this process, whose view is of one.
             self._source = replace(self._source, context=fresh.context)
         elif old.credentials.server != fresh.server:
-            raise CredentialsError(f"{self._source} names another server now, {fresh.server}: start anew to use it")
+            raise CredentialsError(f"{self._source} now names another server, {fresh.server}: restart to use it")
         if old is not None and old.credentials.tls == fresh.tls:
             old.credentials = fresh
             return
         try:
             self._session = _session(fresh)
         except TlsError as error:
-            raise CredentialsError(f"credentials of the cluster can't be had from {self._source}: {error}") from None
+            raise CredentialsError(f"cannot load cluster credentials from {self._source}: {error}") from None
         if old is not None:
             # What runs on it ends by itself: whoever reads from a session that is closed would wait for ever.
             self._retired.append(old)

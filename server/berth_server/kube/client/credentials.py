@@ -102,7 +102,7 @@ class Source:
             )
         except Exception as error:  # the library raises many types
             where = "the Pod's service account" if self.in_cluster else self.files
-            raise CredentialsError(f"credentials of the cluster can't be had from {where}: {error}") from error
+            raise CredentialsError(f"cannot load cluster credentials from {where}: {error}") from error
 
     def _existing_files(self) -> list[Path]:
         paths = (Path(file).expanduser() for file in self.files.split(os.pathsep) if file)

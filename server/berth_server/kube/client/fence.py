@@ -15,7 +15,7 @@ from berth_server.api.ports import FencedError
 def check_fence(may_write: Callable[[], bool]) -> None:
     """Raise FencedError unless this process may write now."""
     if not may_write():
-        raise FencedError("this process does not lead, or can't be sure that it still does: nothing was written")
+        raise FencedError("this process is not the leader, or its lease is about to expire: nothing was written")
 
 
 class FencedBody(BytesPayload):

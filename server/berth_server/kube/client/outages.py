@@ -23,7 +23,7 @@ def outage(error: Exception, server: str, trusted_by: str, proxy: str | None) ->
             return _unreachable(server, f"{_name(proxy)} answers {error.status} {error.message}")
         case aiohttp.ClientConnectorCertificateError(certificate_error=ssl.SSLCertVerificationError() as why):
             reason = why.verify_message.removesuffix(".")
-            return _unreachable(server, f"its certificate is not one that {trusted_by} trusts: {reason}")
+            return _unreachable(server, f"its certificate is not trusted by {trusted_by}: {reason}")
         case aiohttp.ClientProxyConnectionError():
             return _unreachable(server, f"{_name(proxy)} can't be reached: {error.strerror or error.os_error}")
         case aiohttp.ClientConnectorError():
@@ -33,7 +33,7 @@ def outage(error: Exception, server: str, trusted_by: str, proxy: str | None) ->
         case TimeoutError():
             return UnavailableError(f"no answer from {server} in time")
         case aiohttp.ClientResponseError():
-            return UnavailableError(f"the answer of {server} is no HTTP: {error.message!r}")
+            return UnavailableError(f"the answer of {server} is not HTTP: {error.message!r}")
         case _:
             return UnavailableError(f"the connection to {server} was lost: {error!r}")
 

@@ -29,7 +29,7 @@ def proxy_of(server: str, configured: str | None) -> str | None:
     if parts.scheme not in _SCHEMES:
         raise ValueError(f"a proxy must be http or https, and {parts.scheme}://{parts.hostname} is not")
     if not parts.hostname or _port(parts) is None:
-        raise ValueError(f"the URL of the proxy {parts.hostname or ''} has no host, or a port that is none")
+        raise ValueError(f"the URL of the proxy {parts.hostname or ''} has no host, or an invalid port")
     return url
 
 

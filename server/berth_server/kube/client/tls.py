@@ -47,7 +47,7 @@ def _trust(context: ssl.SSLContext, authority: bytes) -> None:
         # As text it is taken for PEM; what is not ASCII is a comment.
         context.load_verify_locations(cadata=authority.decode("ascii", errors="ignore"))
     except (ssl.SSLError, ValueError) as error:
-        raise TlsError(f"the certificate authority is no certificate in PEM ({_reason(error)})") from None
+        raise TlsError(f"the certificate authority is not a PEM certificate ({_reason(error)})") from None
 
 
 def _show(context: ssl.SSLContext, certificate: bytes, key: bytes | None) -> None:

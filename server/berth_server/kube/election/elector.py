@@ -89,7 +89,7 @@ class Elector:
                 # Our own last renewal, whose answer nobody waited for.
                 continue
             except KubeError as error:
-                self._log.warning("the lease can't be released: it runs out", lease=str(self._lease), reason=str(error))
+                self._log.warning("cannot release the lease: it will expire", lease=str(self._lease), reason=str(error))
                 break
         election.state = LeaderState.LOST
 
@@ -149,7 +149,7 @@ class Elector:
     def _say(self, why: str) -> None:
         if why != self._said:
             self._said = why
-            self._log.warning("the lease can't be read or written", lease=str(self._lease), reason=why)
+            self._log.warning("cannot read or write the lease", lease=str(self._lease), reason=why)
 
     def _tell(self) -> None:
         leader = self.election.leader(self._clock.monotonic())

@@ -202,7 +202,7 @@ class Informer:
                 return
             empty = 0 if page.items else empty + 1
             if rest in given or empty > MAX_EMPTY_PAGES:
-                raise UnavailableError("the list does not end: the server goes on giving pages")
+                raise UnavailableError("the list does not end: the API server never sends the last page")
             given.add(rest)
             token = rest
 

@@ -71,7 +71,7 @@ def event_of(kind: str, line: bytes, decoder: Decoder) -> WatchEvent:
     try:
         read = _line_of(line)
     except msgspec.DecodeError as error:
-        raise UnavailableError(f"not a line of a watch: {error}") from None
+        raise UnavailableError(f"not a watch event: {error}") from None
     if read.type == "ERROR":
         status = status_of(read.object)
         if status.code == _GONE:

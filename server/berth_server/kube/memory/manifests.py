@@ -58,7 +58,7 @@ def load_cluster(
     if not found:
         raise ManifestError(f"{'stdin' if source == '-' else source}: there is no Kubernetes object in it")
     told = given or _newest(_heartbeats(found, scheme)) or _newest(_creations(found))
-    moment = told or _AsOf(now, "now, the input has no stamp")
+    moment = told or _AsOf(now, "now, the input has no timestamp")
     objects = [_completed(one, moment.instant) for one in found]
     _check_unique(found, objects)
     return LoadedCluster(objects, moment.instant, moment.origin, moment.live)

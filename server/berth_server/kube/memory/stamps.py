@@ -15,7 +15,7 @@ from berth_server.objects.timestamps import format_time, parse_time
 def brought_to(cluster: LoadedCluster, now: datetime) -> LoadedCluster:
     """Return the cluster as if its moment were now: every stamp moved by the difference, and time goes on from here."""
     by = now - cluster.as_of
-    origin = f"now, all stamps moved from {format_time(cluster.as_of)} ({cluster.as_of_origin})"
+    origin = f"now, all timestamps shifted from {format_time(cluster.as_of)} ({cluster.as_of_origin})"
     return replace(
         cluster, objects=[_moved(raw, by) for raw in cluster.objects], as_of=now, as_of_origin=origin, live=True
     )

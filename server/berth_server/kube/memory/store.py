@@ -125,7 +125,7 @@ class EmbeddedStore:
         old = _json(stored)
         spec, metadata = old.get("spec") or {}, old["metadata"]
         if spec.get("nodeName") or spec.get("schedulingGates") or metadata.get("deletionTimestamp"):
-            raise ConflictError(f"{_named(ref)} is assigned already, gated or terminating")
+            raise ConflictError(f"{_named(ref)} is already assigned, gated or terminating")
         status = old.get("status") or {}
         bound = {"type": "PodScheduled", "status": "True", "lastTransitionTime": format_time(self._now())}
         others = [each for each in status.get("conditions") or () if each.get("type") != bound["type"]]
@@ -202,7 +202,7 @@ class EmbeddedStore:
     def _find(self, ref: ObjectRef) -> _Stored:
         stored = self._objects.get(ref.kind, {}).get((ref.namespace, ref.name))
         if stored is None:
-            raise NotFoundError(f"{_named(ref)} is not there")
+            raise NotFoundError(f"{_named(ref)} does not exist")
         if ref.uid and ref.uid != stored.uid:
             raise NotFoundError(f"{_named(ref)} has the uid {stored.uid}, not {ref.uid}")
         return stored

@@ -62,7 +62,7 @@ def unpack(document: Document, scheme: Scheme) -> Iterator[Found]:
 
 def _unpack(where: str, value: Any, scheme: Scheme) -> Iterator[Found]:
     if not isinstance(value, dict):
-        raise ManifestError(f"{where}: {_type(value)} is no Kubernetes object")
+        raise ManifestError(f"{where}: {_type(value)} is not a Kubernetes object")
     kind = _text(value, "kind", where)
     if not kind:
         raise ManifestError(f"{where}: kind is missing")
@@ -112,7 +112,7 @@ def _namespace(where: str, api: Api, name: str, metadata: JSON) -> str:
         return namespace or _DEFAULT_NAMESPACE
     if namespace:
         raise ManifestError(
-            f"{where}: {_title(kind, '', name)}: metadata.namespace must be empty, a {kind} belongs to the cluster"
+            f"{where}: {_title(kind, '', name)}: metadata.namespace must be empty, a {kind} is cluster-scoped"
         )
     return ""
 

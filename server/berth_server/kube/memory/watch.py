@@ -59,7 +59,7 @@ class Watch(AsyncIterator[WatchEvent]):
 
     def _start(self) -> int:
         if self._since > self._newest:
-            raise GoneError(f"version {self._since} is newer than all that this store has given")
+            raise GoneError(f"version {self._since} is newer than the latest version of this store")
         return self._history.place_after(self._since)
 
     def _event(self, change: StoredChange) -> WatchEvent:

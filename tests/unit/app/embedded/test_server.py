@@ -62,7 +62,7 @@ async def test_says_nothing(
     [
         pytest.param("none.yaml", "none.yaml: No such file or directory", id="no-file"),
         pytest.param(
-            "kubernetes", "an embedded server has a cluster of its own: name a file, a folder, or -", id="real"
+            "kubernetes", "an embedded server cannot use a live cluster: pass a file, a folder, or -", id="real"
         ),
     ],
 )

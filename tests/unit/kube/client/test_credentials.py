@@ -75,7 +75,9 @@ NEITHER = "exec: sh gave neither a token nor a client certificate with its key"
     [
         pytest.param({"certificate-authority": "a"}, {}, "certificate-authority: cannot read", id="no authority"),
         pytest.param({"certificate-authority-data": "abc"}, {}, "padding", id="no base64"),
-        pytest.param({"certificate-authority-data": "Z2FyYmFnZQ=="}, {}, "authority is no certificate", id="no PEM"),
+        pytest.param(
+            {"certificate-authority-data": "Z2FyYmFnZQ=="}, {}, "authority is not a PEM certificate", id="no PEM"
+        ),
         pytest.param({}, {"client-certificate": "a"}, "client-certificate: cannot read", id="no certificate"),
         pytest.param({}, {"client-certificate-data": "Z2FyYmFnZQ=="}, "certificate and its key", id="no PEM of a user"),
         pytest.param({}, {"tokenFile": "a"}, "No such file", id="no token"),

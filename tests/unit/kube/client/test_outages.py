@@ -39,7 +39,7 @@ async def saying(answer: bytes) -> AsyncIterator[int]:
             GARBAGE,
             lambda port: {"server": f"http://127.0.0.1:{port}"},
             UnavailableError,
-            "the answer of http://127.0.0.1:{port} is no HTTP: ",
+            "the answer of http://127.0.0.1:{port} is not HTTP: ",
             id="no HTTP",
         ),
         pytest.param(
@@ -74,7 +74,7 @@ async def saying(answer: bytes) -> AsyncIterator[int]:
             GARBAGE,
             lambda port: {"server": "https://api.example", "proxy-url": f"http://u:{PASSWORD}@127.0.0.1:{port}"},
             UnavailableError,
-            "the answer of https://api.example is no HTTP: ",
+            "the answer of https://api.example is not HTTP: ",
             id="the proxy speaks no HTTP",
         ),
         pytest.param(

@@ -44,8 +44,8 @@ def test_context(tls: Tls, *, want_authorities: int, want_verified: bool) -> Non
 @pytest.mark.parametrize(
     ("tls", "want"),
     [
-        pytest.param(Tls(b"garbage"), r"authority is no certificate in PEM \(no start line", id="no authority"),
-        pytest.param(Tls(b""), "authority is no certificate in PEM", id="empty authority"),
+        pytest.param(Tls(b"garbage"), r"authority is not a PEM certificate \(no start line", id="no authority"),
+        pytest.param(Tls(b""), "authority is not a PEM certificate", id="empty authority"),
         pytest.param(Tls(None, b"garbage", KEY), "certificate and its key can't be used", id="no certificate"),
         pytest.param(Tls(None, CHAIN), "certificate and its key can't be used", id="no key"),
         pytest.param(Tls(None, CHAIN, ENCRYPTED), "certificate and its key can't be used", id="an encrypted key"),

@@ -114,7 +114,7 @@ async def test_refusals_pass() -> None:
     first.way.refusing = False
     await clock.run_for(60)
     assert first.leads
-    assert [line for line, _ in first.log.lines] == ["the lease can't be read or written"]
+    assert [line for line, _ in first.log.lines] == ["cannot read or write the lease"]
     await first.kill()
 
 
@@ -127,7 +127,7 @@ async def test_a_lease_that_can_never_be_written_is_not_asked_for_in_a_loop(erro
     await clock.run_for(10)
     assert not first.leads
     assert 15 <= lease.writes <= 25
-    assert first.log.lines == [("the lease can't be read or written", {"lease": str(first.way), "reason": str(error)})]
+    assert first.log.lines == [("cannot read or write the lease", {"lease": str(first.way), "reason": str(error)})]
     lease.refuses = None
     await clock.run_for(1)
     assert first.leads

@@ -196,7 +196,7 @@ def test_a_json_file_with_a_byte_order_mark(load: Load) -> None:
             [{"kind": "Run", "metadata": {"name": "a", "deletionTimestamp": "2031-01-01T00:00:00Z"}}],
             "",
             NOW,
-            "now, the input has no stamp",
+            "now, the input has no timestamp",
             id="a-deletion-never-counts",
         ),
         pytest.param(
@@ -233,8 +233,8 @@ def test_a_missing_creation_is_the_moment_it_shows(load: Load) -> None:
         pytest.param("kind: List\nitems: []\n", "c.yaml: there is no Kubernetes object in it", id="empty-list"),
         pytest.param("a: [1\n", "c.yaml: line 2: broken YAML: did not find expected ',' or ']'", id="broken"),
         pytest.param(f"{RUN}spec: {{}}\n", "c.yaml: line 4: duplicate key 'spec', first in line 3", id="duplicate-key"),
-        pytest.param("- a\n", "c.yaml: document 1: a list is no Kubernetes object", id="list"),
-        pytest.param(f"{RUN}---\nhello\n", "c.yaml: document 2: a string is no Kubernetes object", id="string"),
+        pytest.param("- a\n", "c.yaml: document 1: a list is not a Kubernetes object", id="list"),
+        pytest.param(f"{RUN}---\nhello\n", "c.yaml: document 2: a string is not a Kubernetes object", id="string"),
         pytest.param("metadata: {name: a}\n", "c.yaml: document 1: kind is missing", id="no-kind"),
         pytest.param("kind: ''\n", "c.yaml: document 1: kind is missing", id="empty-kind"),
         pytest.param("kind: 7\n", "c.yaml: document 1: kind must be a string, not a number", id="kind-number"),
@@ -262,7 +262,7 @@ def test_a_missing_creation_is_the_moment_it_shows(load: Load) -> None:
         ),
         pytest.param(
             "kind: Node\nmetadata: {name: a, namespace: b}\n",
-            "c.yaml: document 1: Node a: metadata.namespace must be empty, a Node belongs to the cluster",
+            "c.yaml: document 1: Node a: metadata.namespace must be empty, a Node is cluster-scoped",
             id="node-in-a-namespace",
         ),
         pytest.param(

@@ -69,4 +69,7 @@ def test_the_moment_is_now_and_says_what_it_was() -> None:
     """One line tells both, and time goes on."""
     cluster = brought_to(LoadedCluster([], THEN, "newest lastProbeTime, of Pod n/p", live=False), NOW)
     assert (cluster.as_of, cluster.live) == (NOW, True)
-    assert cluster.as_of_origin == "now, all stamps moved from 2026-01-01T00:00:00Z (newest lastProbeTime, of Pod n/p)"
+    assert (
+        cluster.as_of_origin
+        == "now, all timestamps shifted from 2026-01-01T00:00:00Z (newest lastProbeTime, of Pod n/p)"
+    )
