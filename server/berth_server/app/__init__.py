@@ -1,1 +1,1 @@
-"""The composition root: the only place that wires objects, and the only importer of the Kubernetes edge."""
+"""The composition root: it wires the server together, and is the only package that imports `kube` and `kinds`."""

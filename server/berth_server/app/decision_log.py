@@ -1,4 +1,4 @@
-"""`--log-decisions on`: one log line for each decision. It reads the ring like any watcher, outside the cycle."""
+"""`--log-decisions on`: logs each decision. It reads the decision buffer, outside the scheduling cycle."""
 
 from berth_server.api.decisions import DecisionsRequest
 from berth_server.inspection.watch import HEARTBEAT_SECONDS

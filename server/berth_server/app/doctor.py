@@ -1,7 +1,6 @@
-"""`berth-server doctor`: whether a server with these flags would work on its cluster, and what to do if not.
+"""`berth-server doctor`: checks whether a server with the given flags would work on its cluster.
 
-It asks everything that the server would need, changes nothing, and tells one line for each question, with a sentence of
-remedy below what is wrong.
+It changes nothing. It prints one line for each check, and a remedy below each problem.
 """
 
 import asyncio
@@ -32,14 +31,14 @@ from berth_server.objects.timestamps import micros
 
 KRUNTIMES_LEASE: Final = "kruntimes-scheduler.kruntimes.com"
 MOST_SKEW: Final = 10.0
-"""Seconds. Heartbeats are compared with this machine's clock, and 30 s are all that they may be off."""
+"""The tolerated clock skew in seconds. Heartbeats may be at most 30 s off from this machine's clock."""
 ALIVE_SECONDS: Final = 60.0
-"""A Lease that was not renewed for so long is nobody's any more."""
+"""A Lease that has not been renewed for this long counts as expired."""
 ENDS_SOON_DAYS: Final = 14
 
 
 def doctor(settings: Settings, config: Config) -> None:
-    """Print every finding; exit with 1 if any failed. Raises StartError where there is no cluster to look at."""
+    """Print every finding, and exit with 1 if a check failed. Raises StartError for a cluster from files."""
     if settings.cluster != KUBERNETES:
         raise StartError("doctor checks a real cluster: leave out --cluster")
     failed = asyncio.run(print_findings(examine(settings, config)))
@@ -47,7 +46,7 @@ def doctor(settings: Settings, config: Config) -> None:
 
 
 async def examine(settings: Settings, config: Config, *, now: int | None = None) -> AsyncIterator[Finding]:
-    """Yield what is found, from the ground up. `now`: this machine's wall clock in microseconds."""
+    """Run the checks and yield their findings. `now` is this machine's wall clock in microseconds."""
     for finding in _certificates(settings):
         yield finding
     source = Source(settings.kubeconfig, settings.context)
@@ -127,7 +126,7 @@ def _clock(here: int, there: int | None) -> Finding:
     if there is None:
         return Finding("clock", State.WARNING, "the API server sends no Date header", "Compare the clocks by hand.")
     off = (here - there) / SECOND
-    # The header has whole seconds, cut off.
+    # The Date header is truncated to whole seconds.
     says = f"{max(abs(off - 0.5) - 0.5, 0.0):.0f} s {'ahead of' if off > 0 else 'behind'} the API server's"
     if abs(off) <= MOST_SKEW:
         return Finding("clock", State.OK, says)

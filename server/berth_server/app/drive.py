@@ -1,4 +1,4 @@
-"""Runs a driver by itself: the loop of `driver` over a channel, with no access to the cluster."""
+"""`berth-server drive`: runs the driver against a remote server, without access to the cluster."""
 
 import asyncio
 import secrets
@@ -20,11 +20,11 @@ from berth_server.observability.logging import Log, configure_logging
 from berth_server.rpc.remote import RemotePlacing
 
 SETTLE_SECONDS: Final = 25.0
-"""Within the 30 s that Kubernetes gives a Pod by default."""
+"""Shorter than a Pod's default termination grace period of 30 s."""
 
 
 def drive(settings: DriveSettings) -> None:
-    """Drive until SIGINT or SIGTERM, then end what is being bound. Exits with 1 for what an operator must mend."""
+    """Run until SIGINT or SIGTERM, then finish the pending binds. Exits with 1 if the server refuses the driver."""
     configure_logging(settings.log_format)
     if not uvloop.run(_drive(settings, structlog.get_logger())):
         sys.exit(1)
@@ -34,7 +34,7 @@ async def _drive(settings: DriveSettings, log: Log) -> bool:
     stopping = listen_for_signals()
     async with berth.StreamClient(settings.target, credentials=_credentials(settings)) as client:
         placing = RemotePlacing(client, SystemClock(), log, lease=settings.lease)
-        # Nobody else's reservations are taken for our own, not even those of another driver with our identity.
+        # A random owner keeps our reservations apart from those of other drivers with the same identity.
         driver = Driver(placing, log, owner=f"driver-{secrets.token_hex(4)}", pipelined=True)
         log.info("driving", target=settings.target)
         driving = asyncio.create_task(driver.run(), name="driver")

@@ -1,8 +1,7 @@
-"""From a candidate to the leader, and out: the barrier before the first decision, and what ends with the lease.
+"""Promotes a replica to leader once it has the Lease, and releases the Lease at shutdown.
 
-A view was complete when the replica started; whether it still is, nothing tells. So whoever gets the lease asks the API
-server how far it is, and decides nothing before the view is as far.
-`kube.election` decides who holds the lease.
+A standby's watches may lag behind the API server. So a new leader reads the latest resource versions, and makes no
+decision until its watches have reached them. `kube.election` decides which replica holds the Lease.
 """
 
 import asyncio
@@ -22,19 +21,19 @@ from berth_server.placement.service import PlacementService
 from berth_server.state.reservations import State
 
 PATIENCE_SECONDS: Final = 1.0
-"""So long a watch may take to show what was there when the lease was got, before everything is listed."""
+"""How long a new leader waits for a watch to catch up before it lists the resource again."""
 AGAIN_SECONDS: Final = 0.5
 FRESH_SECONDS: Final = 60.0
-"""A view that is older is none to decide on for whoever can choose: twice as old as one that is quiet gets."""
+"""A leader whose view is older than this reports itself unhealthy. An idle watch is renewed in half this time."""
 _HEALTH_SECONDS: Final = 1.0
 
 Newest = Callable[[str], Awaitable[int]]
-"""Asks the API server for a version that no older object of a resource than now has. Raises a KubeError."""
+"""Returns the API server's current resource version for a kind. Raises a KubeError."""
 Lead = Callable[[], Awaitable[None]]
 
 
 class Candidacy:
-    """One replica's way to lead. `address` is where others call it, empty if they can't."""
+    """Runs the election for one replica, and promotes the replica when it wins."""
 
     def __init__(self, elector: Elector, replica: Replica, newest: Newest, clock: Clock, log: Log) -> None:
         self._elector = elector
@@ -46,13 +45,16 @@ class Candidacy:
         elector.changed = self._changed
 
     async def run(self, service: PlacementService, address: str, lead: Lead) -> None:
-        """Wait for the lease, then for the view, then call `lead`; return when the lease is lost."""
+        """Acquire the Lease, wait for the watches to catch up, and call `lead`. Return when the Lease is lost.
+
+        `address` is where clients reach this replica, or empty if they cannot.
+        """
         self._elector.address = address
         promoting = asyncio.create_task(self._promote(service, lead), name="promotion")
         electing = asyncio.create_task(self._elector.run(), name="elector")
         try:
             await asyncio.wait((promoting, electing), return_when=asyncio.FIRST_COMPLETED)
-            # A bug in either of them comes out here; the elector returns when the lease is lost.
+            # Propagate an exception from either task. The elector returns normally when the Lease is lost.
             if promoting.done():
                 promoting.result()
             await electing
@@ -64,7 +66,7 @@ class Candidacy:
             await asyncio.gather(promoting, electing, return_exceptions=True)
 
     async def release(self, service: PlacementService) -> None:
-        """Let the next one lead at once, unless a write of this one may still land: then the lease runs out."""
+        """Release the Lease for a fast handover. If a write may still be applied, let the Lease expire instead."""
         if self._elector.election.state is not LeaderState.LEADING:
             return
         open_writes = sum(each.state in {State.BINDING, State.UNCONFIRMED} for each in service.reservations)
@@ -108,7 +110,7 @@ class Candidacy:
 
 
 async def drive(driver: Driver) -> None:
-    """Drive until cancelled, or until this process leads no more. Raises whatever else ends the driver."""
+    """Run the driver until it is cancelled or this process loses leadership. Other errors propagate."""
     try:
         await driver.run()
     except PlacementError as error:
@@ -117,7 +119,7 @@ async def drive(driver: Driver) -> None:
 
 
 async def keep_health(service: PlacementService, tell: Callable[[bool], Awaitable[None]]) -> None:
-    """Tell for ever whether this process decides on a view that is fresh."""
+    """Report every second, until cancelled, whether this process is the leader and its view is fresh."""
     while True:
         await tell(service.reader.replica.leader and service.reader.view_age() <= FRESH_SECONDS)
         await asyncio.sleep(_HEALTH_SECONDS)

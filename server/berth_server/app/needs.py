@@ -1,6 +1,6 @@
-"""What a server with these settings needs of a cluster: resources that are served, and rights on them.
+"""The RBAC rights that a server needs with the given settings.
 
-docs/reference/permissions.md has the same as a table, and a test holds the two together. Nothing is asked here.
+docs/reference/operations.md lists the same rights, and a test compares the two.
 """
 
 from collections.abc import Iterator

@@ -1,8 +1,7 @@
-"""Runs the server: start in order, serve, stop in order.
+"""`berth-server serve`: starts the server, runs it, and shuts it down gracefully.
 
-Shutdown: health says NOT_SERVING, no key is taken any more, binds in flight end, the listeners close, the lease is
-released. A second
-signal ends the process at once, and so does the first one before there is a server.
+At shutdown the health service reports NOT_SERVING, the driver stops popping keys, binds in flight finish, the listeners
+close, and the Lease is released. A second signal, or a signal before the server has started, exits immediately.
 """
 
 import asyncio
@@ -35,12 +34,12 @@ from berth_server.rpc.server import RpcServer, build_server
 from berth_server.rpc.tls import Certificates, TlsError
 
 GRACE_SECONDS: Final = 25.0
-"""Within the 30 s that Kubernetes gives a Pod by default."""
+"""Shorter than a Pod's default termination grace period of 30 s."""
 OPEN_FILES: Final = 65_536
 
 
 def serve(settings: Settings, config: Config) -> None:
-    """Serve until SIGINT or SIGTERM. Raises StartError with what the operator can mend."""
+    """Serve until SIGINT or SIGTERM. Raises StartError for problems that the operator can fix."""
     if settings.cluster not in (KUBERNETES, "-") and is_dump(settings.cluster):
         raise StartError(f"{settings.cluster}: a dump cannot be served; read it with `berth VERB --cluster FILE`")
     configure_logging(settings.log_format)
@@ -55,7 +54,7 @@ def serve(settings: Settings, config: Config) -> None:
 
 
 def _raise_file_limit() -> None:
-    """At the usual soft limit of 1,024, idle callers would use up the descriptors that binds and the Lease need."""
+    """Raise the limit on open files. At the usual 1,024, idle clients could starve binds and Lease renewals."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = OPEN_FILES if hard == resource.RLIM_INFINITY else min(OPEN_FILES, hard)
     if 0 <= soft < wanted:
@@ -94,7 +93,7 @@ async def _serve(settings: Settings, config: Config, log: Log) -> Stopping:
             return stopping
         reading.close()
         await server.set_synced(synced=True)
-        # The console tells the origin itself, in lines that are not as wide.
+        # With --show, the console prints the origin, wrapped to its width.
         origin = {} if settings.show else {"cluster": parts.origin}
         log.info("serving", listen=[str(address) for address in server.addresses], **origin)
         await _run_until(stopping, settings, parts, server, log)
@@ -151,14 +150,14 @@ async def _run_until(stopping: Stopping, settings: Settings, parts: Parts, serve
 
 
 async def _elect(candidacy: Candidacy, service: PlacementService, address: str, lead: Lead, stopping: Stopping) -> None:
-    """Take part in the election. Once lost, the process ends: a new one begins with nothing that is of an old term."""
+    """Run the election, and stop the process if it loses the Lease, so that no state outlives its term as leader."""
     await candidacy.run(service, address, lead)
     stopping.failed = True
     stopping.set()
 
 
 def _address(settings: Settings, server: RpcServer) -> str:
-    """Return where other replicas' callers reach this one; empty: nowhere."""
+    """Return the address at which clients reach this replica, or an empty string if there is none."""
     if settings.advertise is not None:
         return str(settings.advertise)
     reachable = (each for each in server.addresses if isinstance(each, TcpAddress) and not each.is_wildcard)
@@ -171,7 +170,7 @@ async def _close(server: RpcServer) -> None:
 
 
 async def _done_before(stopping: asyncio.Event, work: Coroutine[Any, Any, None]) -> bool:
-    """Do the work, unless the server is told to end first; then return False. Raises what the work raises."""
+    """Run `work` and return True, or cancel it and return False if `stopping` is set first. Errors propagate."""
     working, waiting = asyncio.create_task(work), asyncio.create_task(stopping.wait())
     await asyncio.wait((working, waiting), return_when=asyncio.FIRST_COMPLETED)
     waiting.cancel()
@@ -183,7 +182,7 @@ async def _done_before(stopping: asyncio.Event, work: Coroutine[Any, Any, None])
 
 
 def _supervised(name: str, work: Coroutine[Any, Any, None], stopping: Stopping, log: Log) -> asyncio.Task[None]:
-    """Run for ever; if that ends by a bug, say so and end the process in order rather than live on half."""
+    """Start a background task. If it raises, log the error and shut down the whole server."""
 
     def over(task: asyncio.Task[None]) -> None:
         if not task.cancelled() and task.exception() is not None:

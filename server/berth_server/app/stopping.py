@@ -1,4 +1,4 @@
-"""How a process is told to end: the first signal ends it in order, the second one at once."""
+"""Signal handling: the first signal starts a graceful shutdown, and the second exits immediately."""
 
 import asyncio
 import os
@@ -9,13 +9,13 @@ SECOND_SIGNAL_EXIT: Final = 130
 
 
 class Stopping(asyncio.Event):
-    """Set when the process is to end. `failed`: because a part of it did, not because it was told to."""
+    """Set when the process must shut down. `failed` is true if the cause is a failure and not a signal."""
 
     failed = False
 
 
 def listen_for_signals() -> Stopping:
-    """Return what SIGINT and SIGTERM set. Needs a running event loop."""
+    """Return an event that SIGINT and SIGTERM set. Needs a running event loop."""
     stopping = Stopping()
 
     def stop() -> None:

@@ -1,7 +1,7 @@
 """An engine that opens a span for each phase of a decision.
 
-It takes the full way, in which the phases are apart; the short way through what is kept of a class patches filter and
-score together. Both come to the same row, so tracing costs time and changes no decision.
+It bypasses the class cache, which updates filter results and scores in one step. Both paths choose the same candidate,
+so tracing is slower but changes no decision.
 """
 
 import numpy as np

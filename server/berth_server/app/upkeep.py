@@ -1,4 +1,4 @@
-"""What is done every few seconds: gauges, lost assignments, stuck groups, and the sweep under the wake-ups."""
+"""Periodic work: refreshes gauges, and checks for lost assignments, partly bound groups and lost wake-ups."""
 
 import asyncio
 
@@ -9,7 +9,7 @@ from berth_server.placement.service import PlacementService
 
 
 async def upkeep(service: PlacementService, *, rescues: bool = True, sleep: Sleep = asyncio.sleep) -> None:
-    """Do it for ever. `rescues`: assignments to what was gone before anybody began are taken back."""
+    """Run until cancelled. With `rescues`, also requeue Runs whose Runtime Pod was deleted before they started."""
     rounds = round(sweep.PERIOD_SECONDS / gauges.PERIOD_SECONDS)
     count = 0
     while True:

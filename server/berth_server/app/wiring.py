@@ -1,4 +1,4 @@
-"""From settings to objects: which store, which plugins, which clock. Builds, and starts nothing."""
+"""Builds the server's objects from its settings: the store, the plugins, the clock. It starts nothing."""
 
 import random
 import socket
@@ -57,39 +57,40 @@ from berth_server.placement.service import Dependencies, PlacementService
 
 
 class StartError(Exception):
-    """The server can't start. The message is what the operator reads, one sentence a line."""
+    """The server cannot start. The message is for the operator, with one sentence on each line."""
 
 
 Background = Callable[[], Coroutine[Any, Any, None]]
-"""Begins what runs until it is cancelled."""
+"""Returns a coroutine that runs until it is cancelled."""
 DEFAULT_NAMESPACE: Final = "default"
 USER_AGENT: Final = f"berth-server/{version_of('berth-scheduler')}"
 
 
 @dataclass(frozen=True, slots=True)
 class Parts:
-    """What was built. `connection` is to be entered before anything is started, `background` runs while it serves.
-
-    `origin`: one line that says what cluster this is, and where its clock stands. `candidacy`: how this replica comes
-    to lead; None: it does from the start, or never. `access`: None if authentication is off.
-    """
+    """The objects that make up a server."""
 
     service: PlacementService
     inspector: Inspector
     metrics: Metrics
     registry: CollectorRegistry
     origin: str
+    """One line that describes the cluster and its clock."""
     background: Mapping[str, Background]
+    """Tasks to run while the server serves, by name."""
     play: Play | None = None
     connection: Connection | None = None
+    """Must be opened before the service starts."""
     tracer: OtelTracer | None = None
     candidacy: Candidacy | None = None
+    """None if there is no leader election."""
     access: AccessControl | None = None
+    """None if authentication is off."""
 
 
 @dataclass(frozen=True, slots=True)
 class Cluster:
-    """Where the objects are, and what comes with that."""
+    """The store of a cluster, and the parts that depend on whether the cluster is real or loaded from files."""
 
     store: Store
     origin: str
@@ -115,7 +116,7 @@ def kinds_of(settings: Settings, config: Config) -> tuple[Kind, ...]:
 
 
 def groups_of(settings: Settings, config: Config) -> tuple[Followed, ...]:
-    """Return what is followed of groups, as the configuration has it."""
+    """Return the group resources that the configuration turns on."""
     default = OFF if settings.cluster == KUBERNETES else NEWEST
     pod_group = config.groups.pod_group or default
     composite = config.groups.composite_pod_group or (OFF if pod_group == OFF else default)
@@ -137,7 +138,7 @@ def engines_of(config: Config, kinds: Kinds, tracer: Tracer | None = None) -> En
 
 
 def metrics_of(registry: CollectorRegistry, kinds: Kinds, engines: Engines) -> Metrics:
-    """Build the metrics with a series for everything that these kinds and engines can say."""
+    """Build the metrics, with a series for each watched resource and each possible rejection."""
     rejections = {pair for each in engines.values() for engine in each.values() for pair in engine.profile.reasons}
     resources = {name: followed.api.plural for name, followed in kinds.followed.items()}
     return Metrics(registry, rejections=sorted(rejections), resources=resources)
@@ -146,9 +147,9 @@ def metrics_of(registry: CollectorRegistry, kinds: Kinds, engines: Engines) -> M
 def build_parts(
     settings: Settings, config: Config, log: Log, clock: Clock | None = None, *, cluster: Cluster | None = None
 ) -> Parts:
-    """Build everything but the gRPC server. Raises StartError, and ManifestError for a cluster that can't be read.
+    """Build everything but the gRPC server. Raises StartError, or ManifestError for unreadable manifests.
 
-    `cluster`: used instead of the one that the settings name.
+    If `cluster` is given, it replaces the cluster in the settings.
     """
     tracer = _tracer(settings)
     kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
@@ -224,7 +225,7 @@ def _kubernetes(
 ) -> Cluster:
     source = Source(settings.kubeconfig, settings.context)
     reads_only = settings.role == "reader"
-    # The host's name is that of the Pod: people find the leader by it.
+    # The host name is the Pod's name, so operators can find the leader from the Lease.
     election = Election(f"{socket.gethostname()}_{replica.instance}", candidate=not reads_only)
 
     boot = SinceBoot()
@@ -287,7 +288,7 @@ def _load(settings: Settings, scheme: Scheme) -> LoadedCluster:
     as_of = settings.as_of
     text = "" if as_of is None else as_of if isinstance(as_of, str) else format_time(as_of)
     loaded = load_cluster(settings.cluster, scheme, as_of=text)
-    # What was stale when the dump was taken must stay stale: all stamps move on together.
+    # Shift all timestamps by the same amount, so that stale heartbeats stay stale.
     return brought_to(loaded, datetime.now(UTC)) if settings.play is not None else loaded
 
 

@@ -1,7 +1,7 @@
-"""One log line for each write that an outside caller asks for: who, what, on what, and what came of it.
+"""The audit log: one line for each write that an external caller requests, with caller, verb, object and outcome.
 
-Refusals are told, too. It stands in front of everything that may refuse, and changes no answer. Reads leave no line,
-and no line has a token, a label or a request.
+This wrapper is the outermost one, so it also logs denied calls. It does not change results or log reads, and its lines
+contain no tokens, labels or request bodies.
 """
 
 from collections.abc import Awaitable, Sequence
@@ -17,7 +17,7 @@ Answer = TypeVar("Answer")
 
 
 class AuditedService:
-    """Implements `ports.Service` over another one."""
+    """Wraps a `ports.Service` and logs its writes."""
 
     def __init__(self, service: Service, log: Log) -> None:
         self._service = service
@@ -32,66 +32,72 @@ class AuditedService:
         return await self._service.score(request)
 
     async def plan(self, request: requests.PlanRequest) -> results.PlanResult:
-        """See ports.Service. A dry run is a read."""
+        """See ports.Service. A dry run is not logged."""
         work = self._service.plan(request)
         if request.dry_run:
             return await work
-        answer = await self._told("plan", request.owner, work, _item(request.item))
+        answer = await self._logging_failure("plan", request.owner, work, _item(request.item))
         self._planned(request, answer)
         return answer
 
     async def plan_batch(
         self, batch: Sequence[requests.PlanRequest | results.Failure], *, independent: bool = False
     ) -> Sequence[results.PlanResult | results.Failure]:
-        """See ports.Service. A line for each plan that was decided, or one for a batch that was refused."""
+        """See ports.Service. Logs one line for each plan, or one line if the whole batch fails."""
         owner = next((each.owner for each in batch if isinstance(each, requests.PlanRequest)), "")
-        outcomes = await self._told("plan_batch", owner, self._service.plan_batch(batch, independent=independent), {})
+        outcomes = await self._logging_failure(
+            "plan_batch", owner, self._service.plan_batch(batch, independent=independent), {}
+        )
         for request, result in zip(batch, outcomes, strict=True):
             if isinstance(request, requests.PlanRequest) and not request.dry_run:
                 self._planned(request, result)
         return outcomes
 
     async def plan_group(self, request: requests.PlanGroupRequest) -> group_results.PlanGroupResult:
-        """See ports.Service. A read."""
+        """See ports.Service. It is a read, and is not logged."""
         return await self._service.plan_group(request)
 
     async def reserve_group(self, request: requests.ReserveGroupRequest) -> group_results.ReserveGroupResult:
-        """See ports.Service. One line for all members."""
+        """See ports.Service. Logs one line for the whole group."""
         about = _named(request.what)
-        answer = await self._told("reserve_group", request.owner, self._service.reserve_group(request), about)
+        answer = await self._logging_failure(
+            "reserve_group", request.owner, self._service.reserve_group(request), about
+        )
         outcome = answer.plan.outcome.value
-        self._say("reserve_group", request.owner, outcome, {**about, "members": str(answer.held)})
+        self._audit("reserve_group", request.owner, outcome, {**about, "members": str(answer.held)})
         return answer
 
     async def bind_group(self, request: requests.BindGroupRequest) -> group_results.BindGroupResult:
-        """See ports.Service. One line for all members."""
+        """See ports.Service. Logs one line for the whole group."""
         about = _named(request.what)
-        answer = await self._told("bind_group", request.owner, self._service.bind_group(request), about)
+        answer = await self._logging_failure("bind_group", request.owner, self._service.bind_group(request), about)
         bound = sum(isinstance(each.result, results.BindResult) for each in answer.members)
         outcome = "Bound" if bound == len(answer.members) else "PartlyBound"
-        self._say("bind_group", request.owner, outcome, {**about, "members": str(bound)})
+        self._audit("bind_group", request.owner, outcome, {**about, "members": str(bound)})
         return answer
 
     async def release_group(self, request: requests.ReleaseGroupRequest) -> int:
-        """See ports.Service. One line for all members."""
+        """See ports.Service. Logs one line for the whole group."""
         about = _named(request.what)
-        released = await self._told("release_group", request.owner, self._service.release_group(request), about)
+        released = await self._logging_failure(
+            "release_group", request.owner, self._service.release_group(request), about
+        )
         outcome = "Released" if released else "Nothing"
-        self._say("release_group", request.owner, outcome, {**about, "members": str(released)})
+        self._audit("release_group", request.owner, outcome, {**about, "members": str(released)})
         return released
 
     async def reserve(self, request: requests.ReserveRequest) -> results.ReserveResult:
         """See ports.Service."""
         about = {**_item(request.item), "candidate": request.candidate.name}
-        answer = await self._told("reserve", request.owner, self._service.reserve(request), about)
-        self._say("reserve", request.owner, "Reserved", {**about, **_ids(answer.reservation)})
+        answer = await self._logging_failure("reserve", request.owner, self._service.reserve(request), about)
+        self._audit("reserve", request.owner, "Reserved", {**about, **_ids(answer.reservation)})
         return answer
 
     async def release(self, request: requests.ReleaseRequest) -> bool:
         """See ports.Service."""
         about = self._reserved(request.reservation_id)
-        released = await self._told("release", request.owner, self._service.release(request), about)
-        self._say("release", request.owner, "Released" if released else "Nothing", about)
+        released = await self._logging_failure("release", request.owner, self._service.release(request), about)
+        self._audit("release", request.owner, "Released" if released else "Nothing", about)
         return released
 
     async def bind(self, request: requests.BindRequest) -> results.BindResult:
@@ -101,8 +107,8 @@ class AuditedService:
         else:
             item, candidate = request.what
             about = {**_item(item), "candidate": candidate.name}
-        answer = await self._told("bind", request.owner, self._service.bind(request), about)
-        self._say("bind", request.owner, answer.outcome.value, {**about, "candidate": answer.candidate.name})
+        answer = await self._logging_failure("bind", request.owner, self._service.bind(request), about)
+        self._audit("bind", request.owner, answer.outcome.value, {**about, "candidate": answer.candidate.name})
         return answer
 
     def reservation(self, reservation_id: str) -> results.ReservationInfo | None:
@@ -111,44 +117,46 @@ class AuditedService:
 
     async def pop(self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS) -> Sequence[results.PoppedItem]:
         """See ports.Service."""
-        popped = await self._told(
+        popped = await self._logging_failure(
             "pop", audited_caller(), self._service.pop(max_items=max_items, wait=wait, lease=lease), {}
         )
         for each in popped:
-            self._say("pop", audited_caller(), "Popped", {**_item(each.item), "attempt_id": each.attempt_id})
+            self._audit("pop", audited_caller(), "Popped", {**_item(each.item), "attempt_id": each.attempt_id})
         return popped
 
     async def done(self, attempt_id: str) -> None:
         """See ports.Service."""
-        await self._told("done", audited_caller(), self._service.done(attempt_id), {"attempt_id": attempt_id})
-        self._say("done", audited_caller(), "Done", {"attempt_id": attempt_id})
+        await self._logging_failure(
+            "done", audited_caller(), self._service.done(attempt_id), {"attempt_id": attempt_id}
+        )
+        self._audit("done", audited_caller(), "Done", {"attempt_id": attempt_id})
 
     def abandon(self, attempt_ids: Sequence[str]) -> None:
         """See ports.Service."""
         self._service.abandon(attempt_ids)
         for attempt_id in attempt_ids:
-            self._say("pop", audited_caller(), "Abandoned", {"attempt_id": attempt_id})
+            self._audit("pop", audited_caller(), "Abandoned", {"attempt_id": attempt_id})
 
-    async def _told(self, verb: str, owner: str, work: Awaitable[Answer], about: dict[str, str]) -> Answer:
-        """Do it; tell how it failed, whatever it was: a write that is cut off may have landed."""
+    async def _logging_failure(self, verb: str, owner: str, work: Awaitable[Answer], about: dict[str, str]) -> Answer:
+        """Await `work` and log any failure, including cancellation: a cancelled write may still have been applied."""
         try:
             return await work
         except PlacementError as error:
-            self._say(verb, owner, error.reason.value, about)
+            self._audit(verb, owner, error.reason.value, about)
             raise
         except BaseException as error:
-            self._say(verb, owner, type(error).__name__, about)
+            self._audit(verb, owner, type(error).__name__, about)
             raise
 
     def _planned(self, request: requests.PlanRequest, result: results.PlanResult | results.Failure) -> None:
         about = _item(request.item)
         if isinstance(result, results.Failure):
-            self._say("plan", request.owner, result.reason.value, about)
+            self._audit("plan", request.owner, result.reason.value, about)
             return
         decided = result.result
         if isinstance(decided, (results.Reserved, results.AlreadyReserved)):
             about |= {"candidate": decided.reservation.candidate.name, **_ids(decided.reservation)}
-        self._say("plan", request.owner, type(decided).__name__, about)
+        self._audit("plan", request.owner, type(decided).__name__, about)
 
     def _reserved(self, reservation_id: str) -> dict[str, str]:
         found = self._service.reservation(reservation_id)
@@ -162,7 +170,7 @@ class AuditedService:
             **_ids(found),
         }
 
-    def _say(self, verb: str, owner: str, outcome: str, about: dict[str, str]) -> None:
+    def _audit(self, verb: str, owner: str, outcome: str, about: dict[str, str]) -> None:
         self._log.info("call", verb=verb, caller=owner, outcome=outcome, **about)
 
 
@@ -181,6 +189,6 @@ def _item(item: requests.ItemRef) -> dict[str, str]:
 
 
 def audited_caller() -> str:
-    """Return who makes the current call, as audit lines name them."""
+    """Return the identity of the current caller for the audit log."""
     caller = calling.get()
     return "local" if caller is None else caller.identity

@@ -19,59 +19,59 @@ from berth_server.objects.selectors import EVERYTHING, Selector
 
 
 class AuthorizingService:
-    """Implements `ports.Service` over another one. Raises PERMISSION_DENIED before anything is done."""
+    """Wraps a `ports.Service`. Raises PERMISSION_DENIED before the call has any effect."""
 
     def __init__(self, service: Service, authorizer: Authorizer) -> None:
         self._service = service
         self._authorizer = authorizer
 
     async def filter(self, request: requests.FilterRequest) -> results.FilterResult:
-        """See ports.Service. Without the right to list candidates no rows: counts alone."""
+        """See ports.Service. A caller who may not list candidates gets only counts."""
         await self._check(rights.READ, request.item.namespace)
         answer = await self._service.filter(request)
-        if await self._shows(answer.pool):
+        if await self._may_list(answer.pool):
             return answer
         return replace(answer, diagnosis=counts(answer.diagnosis), rows=(), next_page_token="")
 
     async def score(self, request: requests.ScoreRequest) -> results.ScoreResult:
-        """See ports.Service. Without the right to list candidates no rows: counts alone."""
+        """See ports.Service. A caller who may not list candidates gets only counts."""
         await self._check(rights.READ, request.item.namespace)
         answer = await self._service.score(request)
-        if await self._shows(answer.pool):
+        if await self._may_list(answer.pool):
             return answer
-        # Which of the names that were asked for are there is what a list would tell.
+        # `unknown_candidates` would reveal which names exist.
         return replace(answer, diagnosis=counts(answer.diagnosis), chosen=None, rows=(), unknown_candidates=())
 
     async def plan(self, request: requests.PlanRequest) -> results.PlanResult:
         """See ports.Service."""
         await self._check(_planning(request), request.item.namespace)
-        return await self._known(await self._service.plan(request))
+        return await self._redacted(await self._service.plan(request))
 
     async def plan_batch(
         self, batch: Sequence[requests.PlanRequest | results.Failure], *, independent: bool = False
     ) -> Sequence[results.PlanResult | results.Failure]:
-        """See ports.Service. The whole batch is refused if one of it would be."""
+        """See ports.Service. If any request is denied, the whole batch is denied."""
         plans = [each for each in batch if isinstance(each, requests.PlanRequest)]
         for right in dict.fromkeys(_planning(each).within(each.item.namespace) for each in plans):
             await self._authorizer.check(right)
         outcomes = await self._service.plan_batch(batch, independent=independent)
-        return [each if isinstance(each, results.Failure) else await self._known(each) for each in outcomes]
+        return [each if isinstance(each, results.Failure) else await self._redacted(each) for each in outcomes]
 
     async def plan_group(self, request: requests.PlanGroupRequest) -> group_results.PlanGroupResult:
-        """See ports.Service. Groups and their members are of one namespace."""
+        """See ports.Service. A group and its members share a namespace, so one check covers them."""
         await self._check(rights.READ, request.what.namespace)
         answer = await self._service.plan_group(request)
         for pool in answer.pools:
-            if not await self._shows(pool):
+            if not await self._may_list(pool):
                 return decided(answer)
         return answer
 
     async def reserve_group(self, request: requests.ReserveGroupRequest) -> group_results.ReserveGroupResult:
-        """See ports.Service. As `plan_group`."""
+        """See ports.Service. The result is redacted as in `plan_group`."""
         await self._check(rights.RESERVE, request.what.namespace)
         answer = await self._service.reserve_group(request)
         for pool in answer.plan.pools:
-            if not await self._shows(pool):
+            if not await self._may_list(pool):
                 return replace(answer, plan=decided(answer.plan))
         return answer
 
@@ -81,7 +81,7 @@ class AuthorizingService:
         return await self._service.bind_group(request)
 
     async def release_group(self, request: requests.ReleaseGroupRequest) -> int:
-        """See ports.Service. Unlike the id of a reservation a name can be guessed, so one's own takes a right too."""
+        """See ports.Service. Even the owner needs a right, because a name, unlike a reservation ID, is guessable."""
         await self._check(rights.RESERVE, request.what.namespace)
         of_others = await self._authorizer.allows(rights.DELETE.within(request.what.namespace))
         return await self._service.release_group(replace(request, of_others=of_others))
@@ -92,7 +92,7 @@ class AuthorizingService:
         return await self._service.reserve(request)
 
     async def release(self, request: requests.ReleaseRequest) -> bool:
-        """See ports.Service. Of another owner's it takes a right."""
+        """See ports.Service. Only releasing another owner's reservation needs a right."""
         held = self._service.reservation(request.reservation_id)
         if held is None or held.owner == request.owner:
             return await self._service.release(request)
@@ -102,7 +102,7 @@ class AuthorizingService:
     async def bind(self, request: requests.BindRequest) -> results.BindResult:
         """See ports.Service."""
         if isinstance(request.what, str):
-            # Of one that nobody knows, placement says so.
+            # The service reports an unknown reservation ID itself.
             held = self._service.reservation(request.what)
             namespace = None if held is None else held.namespace
         else:
@@ -112,11 +112,11 @@ class AuthorizingService:
         return await self._service.bind(request)
 
     def reservation(self, reservation_id: str) -> results.ReservationInfo | None:
-        """See ports.Service. For the server itself: no caller is told."""
+        """See ports.Service. It needs no check, because only the server calls it."""
         return self._service.reservation(reservation_id)
 
     async def pop(self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS) -> Sequence[results.PoppedItem]:
-        """See ports.Service. The queue is the whole cluster's."""
+        """See ports.Service. There is one queue, so the right is cluster-wide."""
         await self._authorizer.check(rights.QUEUE)
         return await self._service.pop(max_items=max_items, wait=wait, lease=lease)
 
@@ -126,31 +126,31 @@ class AuthorizingService:
         await self._service.done(attempt_id)
 
     def abandon(self, attempt_ids: Sequence[str]) -> None:
-        """See ports.Service. For the server itself, which knows what it gave to whom."""
+        """See ports.Service. It needs no check, because only the server calls it."""
         self._service.abandon(attempt_ids)
 
     async def _check(self, right: Right, namespace: str) -> None:
         await self._authorizer.check(right.within(namespace))
 
-    async def _known(self, answer: results.PlanResult) -> results.PlanResult:
-        """What was decided is the caller's to know; what else there is, whoever may list candidates."""
-        if await self._shows(answer.pool):
+    async def _redacted(self, answer: results.PlanResult) -> results.PlanResult:
+        """Remove the candidates that were not chosen, unless the caller may list candidates."""
+        if await self._may_list(answer.pool):
             return answer
         return replace(answer, diagnosis=counts(answer.diagnosis), best=())
 
-    async def _shows(self, pool: PoolKey) -> bool:
+    async def _may_list(self, pool: PoolKey) -> bool:
         return await self._authorizer.allows(rights.CANDIDATES.within(pool.namespace))
 
 
 class AuthorizingInspection:
-    """Implements `ports.Inspection` over another one. A list of all namespaces takes the right in the whole cluster."""
+    """Wraps a `ports.Inspection`. Listing all namespaces needs a cluster-wide right."""
 
     def __init__(self, inspection: Inspection, authorizer: Authorizer) -> None:
         self._inspection = inspection
         self._authorizer = authorizer
 
     async def explain(self, request: explanation.ExplainRequest) -> explanation.ExplainResult:
-        """See ports.Inspection. Without the right to list candidates the reason alone, with counts."""
+        """See ports.Inspection. A caller who may not list candidates gets only the reason and counts."""
         await self._authorizer.check(rights.READ.within(request.item.namespace))
         answer = await self._inspection.explain(request)
         if await self._authorizer.allows(rights.CANDIDATES.within(answer.plan.pool.namespace)):
@@ -159,7 +159,7 @@ class AuthorizingInspection:
         return replace(answer, plan=plan, would_fit_if=(), matrix=None)
 
     async def simulate(self, request: simulation.SimulateRequest) -> simulation.SimulateResult:
-        """See ports.Inspection. Without the right to list candidates: counts alone, and no changes to candidates."""
+        """See ports.Inspection. A caller who may not list candidates gets only counts, and may not change any."""
         named = [*(step.what for step in request.steps), *(change.what for change in request.changes)]
         for right in dict.fromkeys(
             (rights.CANDIDATES if isinstance(what, simulation.CandidateKey) else rights.READ).within(what.namespace)
@@ -253,12 +253,12 @@ class AuthorizingInspection:
         )
 
     async def queue_stats(self) -> results.QueueStats:
-        """See ports.Inspection. It is of the whole cluster."""
+        """See ports.Inspection. The statistics cover all namespaces, so the right is cluster-wide."""
         await self._authorizer.check(rights.PENDING)
         return await self._inspection.queue_stats()
 
     async def decisions(self, request: DecisionsRequest) -> DecisionsResult:
-        """See ports.Inspection. A decision has counts, and names no candidate but those that were chosen."""
+        """See ports.Inspection. Decisions name only the chosen candidates, so they need no redaction."""
         await self._authorizer.check(rights.DECISIONS.within(request.namespace))
         return await self._inspection.decisions(request)
 
@@ -268,7 +268,7 @@ class AuthorizingInspection:
         return await self._inspection.dump(redact=redact)
 
     async def server_info(self) -> results.ServerInfo:
-        """See ports.Inspection. Every caller who is known may know it."""
+        """See ports.Inspection. Every authenticated caller may read it."""
         return await self._inspection.server_info()
 
 

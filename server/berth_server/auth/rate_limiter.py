@@ -1,4 +1,4 @@
-"""How many calls one caller may make, so that none takes the whole event loop. Counts, and knows no message."""
+"""Limits the call rate of each caller, so that one caller cannot monopolize the event loop."""
 
 from collections import OrderedDict
 from dataclasses import dataclass
@@ -9,11 +9,11 @@ from berth_server.objects.clock import Clock
 
 CALLS_PER_SECOND: Final = 1000.0
 BURST: Final = 2000.0
-"""Calls at once after a pause."""
+"""The number of calls that an idle caller may make at once."""
 BYTES_PER_CALL: Final = 1024
 _MOST: Final = 4096
 _SHORTEST: Final = 0.001
-"""Seconds."""
+"""The shortest wait, in seconds."""
 
 
 @dataclass(slots=True)
@@ -23,7 +23,7 @@ class _Bucket:
 
 
 class RateLimiter:
-    """A bucket of tokens for each identity, refilled at `rate` a second up to `burst`."""
+    """A token bucket for each identity, refilled at `rate` tokens a second up to `burst`."""
 
     def __init__(self, clock: Clock, rate: float = CALLS_PER_SECOND, burst: float = BURST) -> None:
         self._clock = clock
@@ -32,7 +32,7 @@ class RateLimiter:
         self._buckets: OrderedDict[str, _Bucket] = OrderedDict()
 
     def take(self, identity: str) -> None:
-        """Count one call. Raises PlacementError OVER_LIMIT for one too many, which costs the caller nothing more."""
+        """Take one token, or raise PlacementError OVER_LIMIT. A rejected call takes no token."""
         wait = self.wait(identity, 1.0)
         if wait > 0:
             raise PlacementError(
@@ -43,12 +43,12 @@ class RateLimiter:
             )
 
     def charge(self, identity: str, size: int, paid: float = 1.0) -> None:
-        """Count a request by its bytes if that is more than it `paid` to get in. Later calls pay off the debt."""
+        """Charge a request for its size in bytes, less the `paid` tokens. The bucket may go negative."""
         if (bucket := self._buckets.get(identity)) is not None:
             bucket.left -= max(size / BYTES_PER_CALL - paid, 0.0)
 
     def wait(self, identity: str, count: float) -> float:
-        """Count calls, or return how many seconds it takes until they may be made; then they are not counted.
+        """Take `count` tokens and return 0, or take none and return the seconds until they are available.
 
         `count` must be less than `burst`.
         """
@@ -56,14 +56,14 @@ class RateLimiter:
         bucket = self._buckets.get(identity)
         if bucket is None:
             bucket = self._buckets[identity] = _Bucket(self._burst, now)
-            # Whoever was not seen for longest has a full bucket by now, or was too many to be told apart.
+            # Evict the least recently used bucket, which has usually refilled by now.
             while len(self._buckets) > _MOST:
                 self._buckets.popitem(last=False)
         self._buckets.move_to_end(identity)
         bucket.left = min(self._burst, bucket.left + (now - bucket.at) * self._rate)
         bucket.at = now
         if bucket.left < count:
-            # Never so short that a rounding makes it another wait of nothing.
+            # The minimum prevents a loop of zero-length waits caused by rounding.
             return max((count - bucket.left) / self._rate, _SHORTEST)
         bucket.left -= count
         return 0.0

@@ -1,4 +1,4 @@
-"""What an answer tells a caller who may not list candidates: what was decided for it, and counts of all else."""
+"""Redacts results for a caller who may not list candidates. The caller sees its own placement and counts."""
 
 from dataclasses import replace
 
@@ -8,18 +8,18 @@ from berth_server.api.simulation import StepResult
 
 
 def counts(diagnosis: results.Diagnosis) -> results.Diagnosis:
-    """Return the diagnosis without names and numbers of candidates."""
+    """Return the diagnosis with only the count of each reason, without candidate names or amounts."""
     reasons = [results.ReasonCount(each.plugin, each.reason, each.count) for each in diagnosis.reasons]
     return replace(diagnosis, reasons=reasons)
 
 
 def decided(answer: PlanGroupResult) -> PlanGroupResult:
-    """Return the decision on a tree of groups without the domains that there are besides."""
+    """Return the result for a tree of groups without the details of other domains and candidates."""
     return answer if answer.root is None else replace(answer, root=_group(answer.root))
 
 
 def simulated(result: StepResult) -> StepResult:
-    """Return how many copies fit, but not where: filling a pool would list its candidates and their free room."""
+    """Return how many copies fit, but not where: the placements would reveal the candidates and their capacity."""
     diagnosis = None if result.diagnosis is None else counts(result.diagnosis)
     group = None if result.group is None else decided(result.group)
     return replace(result, placements={}, diagnosis=diagnosis, group=group)

@@ -1,1 +1,1 @@
-"""What the operator decided: configuration file, environment, flags. Plain data, loaded and checked once."""
+"""The server's configuration file, environment variables and flags, loaded and validated once."""

@@ -1,4 +1,4 @@
-"""Where to listen, as text and as values. Opening a socket is not done here."""
+"""Parses listen addresses. It opens no sockets."""
 
 import ipaddress
 import re
@@ -20,7 +20,7 @@ class TcpAddress:
 
     @property
     def is_loopback(self) -> bool:
-        """Only processes of this machine can reach it. A name other than localhost is not looked up: False."""
+        """Whether only this machine can reach the address. Names are not resolved: only `localhost` counts."""
         if self.host == "localhost":
             return True
         try:
@@ -30,8 +30,8 @@ class TcpAddress:
 
     @property
     def is_wildcard(self) -> bool:
-        """It is every address of this machine, and so none that another could call."""
-        return self.host in {"0.0.0.0", "::"}  # noqa: S104 -- told apart
+        """Whether the host means all interfaces, which is not an address that a client can dial."""
+        return self.host in {"0.0.0.0", "::"}  # noqa: S104 -- compared, not bound
 
     def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
@@ -51,7 +51,7 @@ ListenAddress = TcpAddress | UnixAddress
 
 
 def parse_tcp_address(text: str) -> TcpAddress:
-    """Read `host:port`. Raises ValueError with what it must look like."""
+    """Parse `host:port`. Raises ValueError that shows the expected form."""
     match = _TCP.fullmatch(text)
     if match is None or int(match["port"]) > _MAX_PORT:
         raise ValueError(f"must be host:port, such as 127.0.0.1:50051, not {text!r}")
@@ -62,7 +62,7 @@ def parse_tcp_address(text: str) -> TcpAddress:
 
 
 def parse_listen_address(text: str) -> ListenAddress:
-    """Read `host:port` or `unix:///path`. Raises ValueError with what it must look like."""
+    """Parse `host:port` or `unix:///path`. Raises ValueError that shows the expected form."""
     if not text.startswith("unix:"):
         return parse_tcp_address(text)
     path = Path(text.removeprefix(_UNIX))

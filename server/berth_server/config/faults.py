@@ -1,10 +1,10 @@
-"""What is wrong with the operator's input, all of it at once."""
+"""The error for an invalid configuration."""
 
 from collections.abc import Sequence
 
 
 class ConfigError(ValueError):
-    """The configuration can't be used. `faults`: one sentence each, which starts with where it is. One line each."""
+    """The configuration is invalid. `faults` has one line for each error, which starts with its location."""
 
     def __init__(self, faults: Sequence[str]) -> None:
         super().__init__("\n".join(faults))

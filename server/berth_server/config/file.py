@@ -1,6 +1,6 @@
-"""The configuration file: which plugins judge, and defaults for the flags. Frozen after it was read once.
+"""Parses the configuration file: profiles of plugins, kinds, groups, and defaults for the flags.
 
-Whether a plugin of that name exists, and takes these arguments, is checked against the registry where things are wired.
+Plugin names and arguments are validated later, when `app.wiring` builds the profiles.
 """
 
 from collections.abc import Mapping, Sequence
@@ -25,18 +25,20 @@ _OF_PODS: Final = ("mode", "schedulerNames", "runtimePods", "extendedSchedulers"
 
 @dataclass(frozen=True, slots=True)
 class PluginConfig:
-    """What the operator changes about one plugin. `weight` None: the plugin's own. `path`: where the file says so."""
+    """Overrides for one plugin of a profile."""
 
     name: str
     enabled: bool = True
     weight: int | None = None
+    """The score weight, or None for the plugin's default."""
     arguments: Mapping[str, object] = field(default_factory=dict)
     path: str = ""
+    """The location of this entry in the file, for error messages."""
 
 
 @dataclass(frozen=True, slots=True)
 class ProfileConfig:
-    """A named choice of plugins; those that it does not mention are as they come."""
+    """A named set of plugin overrides. Plugins that it does not mention keep their defaults."""
 
     name: str
     plugins: tuple[PluginConfig, ...] = ()
@@ -44,7 +46,7 @@ class ProfileConfig:
 
 @dataclass(frozen=True, slots=True)
 class CertificateUser:
-    """The user of Kubernetes that a name in certificates stands for."""
+    """The Kubernetes user that a name in a client certificate maps to."""
 
     user: str
     groups: tuple[str, ...] = ()
@@ -52,22 +54,23 @@ class CertificateUser:
 
 @dataclass(frozen=True, slots=True)
 class Config:
-    """The whole file. There is always a profile `default`; `settings` are its defaults for flags, not yet checked.
-
-    `certificates`: whom a name in certificates stands for. `warnings`: one sentence for each deprecated key.
-    """
+    """The parsed configuration file."""
 
     profiles: tuple[ProfileConfig, ...] = (ProfileConfig(DEFAULT_PROFILE),)
+    """Always includes a profile named `default`."""
     settings: Mapping[str, Any] = field(default_factory=dict)
+    """The file's defaults for flags, not yet validated."""
     pods: PodsConfig = field(default_factory=PodsConfig)
     certificates: Mapping[str, CertificateUser] = field(default_factory=dict)
+    """The user for each name in a client certificate."""
     groups: GroupsConfig = field(default_factory=GroupsConfig)
     warnings: tuple[str, ...] = ()
+    """One line for each deprecated key."""
     run_mode: RunMode = "auto"
 
 
 def parse_config(text: str) -> Config:
-    """Read a file's text. Raises ConfigError with every fault, each with its path in the file."""
+    """Parse the text of a configuration file. Raises ConfigError with all errors and their paths in the file."""
     try:
         data = load_yaml(text)
     except ValueError as error:
@@ -80,7 +83,7 @@ def parse_config(text: str) -> Config:
 
 
 class _Reader:
-    """Walks plain data, collecting faults; what it returns is of use only when there are none."""
+    """Converts parsed YAML to a Config and collects errors. The result is valid only if `faults` is empty."""
 
     def __init__(self) -> None:
         self.faults: list[str] = []
@@ -180,7 +183,7 @@ class _Reader:
         name = fields.get("name")
         if not isinstance(name, str) or not 0 < len(name) <= _MAX_NAME:
             self._fault(f"{path}.name", f"must be a string of 1 to {_MAX_NAME} characters")
-            name = path  # a name that no other profile has
+            name = path  # a unique placeholder
         plugins = self._object(fields.get("plugins"), f"{path}.plugins")
         return ProfileConfig(
             name, tuple(self._plugin(name, each, f"{path}.plugins.{name}") for name, each in plugins.items())
@@ -192,7 +195,7 @@ class _Reader:
         if not isinstance(enabled, bool):
             self._fault(f"{path}.enabled", "must be true or false")
         weight = fields.get("weight")
-        # A boolean is an int to Python.
+        # In Python, bool is a subclass of int.
         if weight is not None and (not isinstance(weight, int) or isinstance(weight, bool)):
             self._fault(f"{path}.weight", f"must be an integer, 1 to {MAX_WEIGHT}")
         elif weight is not None and not 1 <= weight <= MAX_WEIGHT:

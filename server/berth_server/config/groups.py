@@ -1,4 +1,4 @@
-"""`groups` in the configuration file: which groups of scheduling.k8s.io are followed, in which version of their API."""
+"""`groups` in the configuration file: the API versions of PodGroups and CompositePodGroups that Berth watches."""
 
 from dataclasses import dataclass
 from typing import Final
@@ -6,7 +6,7 @@ from typing import Final
 OFF: Final = "off"
 NEWEST: Final = "v1beta1"
 VERSIONS: Final = {"podGroup": (OFF, NEWEST, "v1alpha3", "v1alpha2"), "compositePodGroup": (OFF, NEWEST, "v1alpha3")}
-"""By field. v1alpha2 is that of Kubernetes 1.36, which has no composites."""
+"""The allowed values of each key. v1alpha2 is the version of Kubernetes 1.36, which has no CompositePodGroup."""
 
 
 PARTIAL_TIMEOUT: Final = 300.0
@@ -14,11 +14,12 @@ PARTIAL_TIMEOUT: Final = 300.0
 
 @dataclass(frozen=True, slots=True)
 class GroupsConfig:
-    """A version, or off. None: v1beta1 where the cluster comes from files, off on a real one.
+    """The API version of each kind of group, or `off`.
 
-    `partial_timeout`: seconds for which a group may hold a part of what it needs; 0: for ever.
+    A version of None selects the default: v1beta1 for a cluster from files, and off for a real cluster.
     """
 
     pod_group: str | None = None
     composite_pod_group: str | None = None
     partial_timeout: float = PARTIAL_TIMEOUT
+    """How long a group may stay bound below its minimum, in seconds; 0 means no limit."""

@@ -10,31 +10,31 @@ RunMode = Literal["auto", "schedule", "off"]
 RUN_MODES: Final = ("auto", "schedule", "off")
 DEFAULT_SCHEDULER_NAME: Final = "berth"
 MAX_NAME: Final = 63
-"""Of a schedulerName, as an API server takes it."""
+"""The maximum length of a schedulerName."""
 MAX_NAMES: Final = 16
 
 
 @dataclass(frozen=True, slots=True)
 class PodsConfig:
-    """`kinds.pod`. `mode` None: schedule where the cluster comes from files, off on a real one.
-
-    `scheduler_names`: whose Pods are scheduled, with mode schedule. `runtime_pods`: those with label `runtime` too.
-    `extended_schedulers`: those with extenders or plugins of their own, which the API does not reveal.
-    """
+    """`kinds.pod` in the configuration file."""
 
     mode: Mode | None = None
+    """None selects the default: schedule for a cluster from files, and off for a real cluster."""
     scheduler_names: tuple[str, ...] = (DEFAULT_SCHEDULER_NAME,)
+    """In mode schedule, Berth schedules the Pods that have one of these schedulerNames."""
     runtime_pods: bool = False
+    """Whether Berth also schedules Pods that have the label `runtime`."""
     extended_schedulers: tuple[str, ...] = ()
+    """Schedulers that have extenders or custom plugins, which Berth cannot detect through the API."""
 
 
 def mode_of(raw: object) -> Mode | None:
-    """Return the mode that a value of the file means; None: it is none."""
+    """Return `raw` as a mode, or None if it is not a valid mode."""
     return cast("Mode", raw) if isinstance(raw, str) and raw in MODES else None
 
 
 def names_of(raw: object) -> tuple[str, ...] | None:
-    """Return a list of names, each once; None: it is none."""
+    """Return `raw` as scheduler names without duplicates, or None if it is not a valid list of names."""
     if not isinstance(raw, list) or not 0 < len(raw) <= MAX_NAMES:
         return None
     good = all(isinstance(each, str) and 0 < len(each) <= MAX_NAME for each in raw)

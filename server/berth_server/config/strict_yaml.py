@@ -1,6 +1,6 @@
-"""YAML as people mean it: duplicate keys are refused, `off` and `no` are words, a date is text.
+"""A strict YAML loader: duplicate keys are errors, and `off`, `no` and dates stay strings.
 
-Plain data out (maps, lists, strings, numbers, booleans, null). No object of Python is ever made from a file.
+It returns only plain data (maps, lists, strings, numbers, booleans, null), never arbitrary Python objects.
 """
 
 from collections.abc import Iterator
@@ -20,8 +20,8 @@ class _Loader(yaml.SafeLoader):
         for first, resolvers in yaml.SafeLoader.yaml_implicit_resolvers.items()
     }
 
-    def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:  # noqa: FBT001, FBT002 - as it is there
-        """Build one value. What PyYAML itself fails at, such as `!!int a`, is a fault of the file."""
+    def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:  # noqa: FBT001, FBT002 - as in PyYAML
+        """Construct one value, and report PyYAML's own exceptions (as for `!!int a`) as errors in the file."""
         try:
             return super().construct_object(node, deep)
         except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError):
@@ -55,7 +55,7 @@ def load_yaml(text: str) -> Any:
 
 
 def _duplicates(node: yaml.Node, path: str, seen: set[int]) -> Iterator[tuple[str, int]]:
-    if id(node) in seen:  # an alias: looked at where its anchor is
+    if id(node) in seen:  # an alias, already checked at its anchor
         return
     seen.add(id(node))
     if isinstance(node, yaml.SequenceNode):

@@ -1,1 +1,1 @@
-"""The edge to Kubernetes: real or embedded stores, manifests, play. Only the composition root imports it."""
+"""Access to Kubernetes: a real API server or an in-memory one. Only `app` imports this package."""

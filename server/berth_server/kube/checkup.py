@@ -1,6 +1,6 @@
-"""Questions about the API server itself and about our rights on it, for a person who looks why something does not work.
+"""Queries for `berth-server doctor`: the API server's version and clock, this process's rights, and Leases.
 
-It changes nothing: a review of rights is a question with the verb `create`. What an answer means is not known here.
+It changes nothing: a SelfSubjectAccessReview uses the verb `create`, but is not stored.
 """
 
 from dataclasses import dataclass
@@ -36,18 +36,18 @@ class NeededRight:
 
     @property
     def resource(self) -> str:
-        """Its name as in RBAC rules: `runs/status`."""
+        """The resource name as RBAC rules spell it, such as `runs/status`."""
         return f"{self.api.plural}/{self.subresource}" if self.subresource else self.api.plural
 
 
 class Checkup:
-    """Asks. Every method raises a KubeError for an answer that is none."""
+    """Queries the API server. Every method raises a KubeError if the request fails or the response is invalid."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
 
     async def version(self) -> tuple[str, int | None]:
-        """Return the version of the API server, and its wall clock in microseconds, if it tells that."""
+        """Return the API server's version, and its wall clock in microseconds or None if it sends no Date header."""
         answer = await self._get("/version")
         stamp = None if answer.date is None else parsedate_to_datetime(answer.date)
         return str(_decoded(answer).get("gitVersion")), None if stamp is None else micros(stamp.isoformat())
@@ -67,9 +67,10 @@ class Checkup:
         return _decoded(_success(answer))["status"].get("allowed") is True
 
     async def leases(self, name: str, namespace: str) -> dict[str, LeaseRecord] | None:
-        """Return the Leases of that name by namespace: of all, or only of `namespace`; None if neither may be read.
+        """Return the Leases with that name, by namespace, or None if this process may not read them.
 
-        It asks for the right first, because refused requests raise alarms in audit logs.
+        It searches all namespaces if it may list Leases, and otherwise only `namespace`. It checks the right first,
+        because denied requests raise alarms in audit logs.
         """
         if await self.may(NeededRight("list", LEASES, name=name)):
             found = _decoded(await self._get(LEASES.path(), fieldSelector=f"metadata.name={name}"))

@@ -1,7 +1,7 @@
-"""A real cluster as a store: what placement reads and writes, on an API server.
+"""The `Store` of a real cluster: reads from and writes to an API server.
 
-A write is sent once. It is never repeated here, because only the caller knows what else is out; a connection that the
-server closed while a PATCH was on it leaves open what happened. This module must not decide what follows from that.
+Writes are not retried here, because only the caller knows which other writes are in flight. If the connection closes
+during a write, the outcome is unknown and the caller must resolve it.
 """
 
 import asyncio
@@ -22,10 +22,10 @@ from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 
 SERVER_TIMEOUT_SECONDS: Final = 5
-"""The API server kills a write that arrives whole only later than this, so that a late one can't land for ever."""
+"""The API server aborts a write after this time, which bounds how late a write can be applied."""
 CLIENT_TIMEOUT_SECONDS: Final = 6.0
 BUSY_WRITES: Final = 16
-"""So many status writes on their way at once are a burst: what is less than they are waits."""
+"""With this many writes in flight the store is busy, and Events wait."""
 _WRITE_QUERY: Final = f"timeout={SERVER_TIMEOUT_SECONDS}s&fieldManager=berth"
 _OK: Final = 200
 _MINOR: Final = re.compile(r"[0-9]+")
@@ -56,11 +56,11 @@ class KubernetesStore:
         }
 
     def list(self, kind: str) -> AsyncIterator[Listing]:
-        """See Store. Waits while the server can't answer, and for a kind whose API it does not serve yet."""
+        """See Store. Waits while the API server is unavailable or does not yet serve a required resource."""
         return self._informers[kind].list()
 
     def watch(self, kind: str, since: int) -> AsyncIterator[WatchEvent]:
-        """See Store. Lost connections are none of the caller's business."""
+        """See Store. Reconnects when a connection is lost."""
         return self._informers[kind].watch(since)
 
     def age(self, kind: str) -> float:
@@ -68,11 +68,11 @@ class KubernetesStore:
         return self._informers[kind].age()
 
     def busy(self) -> bool:
-        """Whether a burst of status writes is on its way."""
+        """Whether at least BUSY_WRITES writes are in flight."""
         return self._writing >= BUSY_WRITES
 
     async def newest(self, kind: str) -> int:
-        """Return a version that no older object of `kind` than now has. Raises a KubeError."""
+        """Return the API server's current resource version for `kind`. Raises a KubeError."""
         return await self._informers[kind].newest()
 
     async def read(self, ref: ObjectRef) -> Resource:
@@ -86,7 +86,7 @@ class KubernetesStore:
             raise UnavailableError(str(error)) from None
 
     async def minor(self) -> int:
-        """See Store. A server may be updated while it is asked."""
+        """See Store. The result is not cached, because the API server may be upgraded at any time."""
         answer = await self._connection.request("GET", "/version")
         if answer.code != _OK:
             raise read_failure(answer.code, answer.body, answer.retry_after)
@@ -96,14 +96,14 @@ class KubernetesStore:
         return int(found[0])
 
     async def patch_status(self, ref: ObjectRef, status: Mapping[str, Any], *, version: int) -> Resource:
-        """See Store. After a 429 no write goes out before the server's time is over."""
+        """See Store. After a 429 response, all writes wait until its Retry-After has passed."""
         content = STRATEGIC_PATCH if self._scheme.api(ref.kind).merges_conditions else MERGE_PATCH
         body = {"metadata": {"resourceVersion": str(version)}, "status": status}
         answer = await self._write("PATCH", ref, "status", body, content)
         try:
             return self._scheme.decoder.decode(ref.kind, answer.body)
         except DecodeError as error:
-            # It was written, and what it made can't be read.
+            # The write succeeded, but the returned object cannot be decoded.
             raise OutcomeUnknownError(str(error)) from None
 
     async def bind(self, ref: ObjectRef, target: str, *, version: int) -> None:
@@ -118,7 +118,7 @@ class KubernetesStore:
         await self._write("POST", ref, "binding", body, JSON_TYPE)
 
     async def _write(self, method: str, ref: ObjectRef, subresource: str, body: Any, content_type: str) -> Response:
-        """Send one write, and return its answer if that is a success. Raises a KubeError."""
+        """Send one write and return the successful response. Raises a KubeError."""
         if (wait := self._not_before - self._monotonic()) > 0:
             await asyncio.sleep(wait)
         self._writing += 1

@@ -1,8 +1,8 @@
-"""Kubernetes Events (`events.k8s.io/v1`), for people who describe one object. The least of all writes.
+"""Writes Kubernetes Events (`events.k8s.io/v1`), at a lower priority than all other writes.
 
-What repeats is one Event with a series, told at most once a minute. An Event waits while many assignments are on their
-way; beyond a small rate, and a bounded queue, Events are dropped and counted. Nothing waits for one. An Event that was
-not created is tried again when what it tells of happens again.
+Repeats become a series on one Event, which is updated at most once a minute. Events wait while many binds are in
+flight, and are sent at a limited rate. If the queue is full they are dropped and counted, so recording never blocks. If
+an Event could not be created, its next occurrence tries again.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ CONTROLLER: Final = "berth.dev/scheduler"
 DECISION_ANNOTATION: Final = "berth.dev/decision-id"
 REPEAT_SECONDS: Final = 60.0
 SERIES_SECONDS: Final = 360.0
-"""What happens again later than that is a new Event; the API server forgets an Event after an hour."""
+"""A repeat after a longer pause starts a new Event. The API server deletes Events after an hour."""
 PER_SECOND: Final = 10.0
 MAX_QUEUED: Final = 256
 MAX_SERIES: Final = 4096
@@ -38,12 +38,12 @@ _ACTIONS: Final = {
     "FailedScheduling": ("Scheduling", "Warning"),
     "GroupBelowMinCount": ("Scheduling", "Warning"),
 }
-"""Reason -> action and type."""
+"""The action and the type of an Event, by reason."""
 
 
 @dataclass(slots=True)
 class _Series:
-    """One Event on the API server, and how often it happened. Times are monotonic seconds."""
+    """One Event on the API server and its number of occurrences. Times are monotonic seconds."""
 
     namespace: str
     name: str
@@ -52,7 +52,7 @@ class _Series:
     told: float
     created: bool = False
     queued: bool = False
-    """Its creation is on its way."""
+    """Whether a request to create the Event is in the queue."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +77,7 @@ class EventRecorder:
         monotonic: Callable[[], float],
         busy: Callable[[], bool],
     ) -> None:
-        """`busy`: whether the API server has more important things to write."""
+        """`busy` returns whether more important writes are in flight."""
         self._connection = connection
         self._scheme = scheme
         self._metrics = metrics
@@ -96,7 +96,7 @@ class EventRecorder:
         known = self._series.get(key)
         if known is None or now - known.last > SERIES_SECONDS:
             if self._queue.full():
-                # In a burst that is the normal case, so it comes before the Event is made.
+                # This is common in a burst, so check it before building the Event.
                 self._metrics.events["dropped"].inc()
                 return
             name = f"{regarding.name[:_NAME_CHARACTERS]}.{secrets.token_hex(8)}"
@@ -106,7 +106,7 @@ class EventRecorder:
             known.count += 1
             known.last = now
             if not known.created and not known.queued:
-                # The first attempt failed: whoever describes the object must find an Event all the same.
+                # Creating the Event failed earlier. Retry, so that `kubectl describe` shows it.
                 self._create(known, self._body(known, regarding, reason, note, related, decision_id))
             elif known.created and now - known.told >= REPEAT_SECONDS and self._enqueue(known):
                 known.told = now
@@ -118,7 +118,7 @@ class EventRecorder:
         """Send until cancelled."""
         while True:
             pending = await self._queue.get()
-            while self._busy():  # noqa: ASYNC110 -- a write that ends must not have to wake anybody for this
+            while self._busy():  # noqa: ASYNC110 -- polling keeps notifications out of the bind path
                 await asyncio.sleep(1 / PER_SECOND)
             try:
                 sent = await self._send(pending)
@@ -151,10 +151,10 @@ class EventRecorder:
         answer = await self._connection.request(
             method, path, body=msgspec.json.encode(body), content_type=content, seconds=_TIMEOUT_SECONDS
         )
-        # 409: an attempt whose answer was lost did create it.
+        # 409 means that an earlier request created the Event, but its response was lost.
         series.created = answer.code in {200, 201, 409}
         if answer.code == _NOT_FOUND:
-            # The API server has forgotten the Event: what happens next is a new one.
+            # The Event has expired on the API server, so the next occurrence starts a new one.
             series.last = -SERIES_SECONDS
         return series.created
 
@@ -185,5 +185,5 @@ class EventRecorder:
 
 
 def _micro_time(now: datetime) -> str:
-    """MicroTime has six decimals or is refused, also on a whole second."""
+    """Format a MicroTime. The API server requires six decimals, even on a whole second."""
     return format_time(now.replace(microsecond=now.microsecond or 1))

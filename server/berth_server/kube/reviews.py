@@ -1,7 +1,6 @@
-"""Asks the API server whose a token is, and whether a user may do something. It remembers and decides nothing.
+"""Sends TokenReviews and SubjectAccessReviews to the API server. `auth` caches the results.
 
-TokenReview and SubjectAccessReview are questions with the verb `create`: nothing is stored, so every replica asks them,
-also one that must not write.
+Reviews use the verb `create` but store nothing, so every replica may send them, including one that must not write.
 """
 
 from typing import Any, Final, TypeVar
@@ -50,23 +49,23 @@ class _AccessReview(msgspec.Struct):
 
 
 class Reviews:
-    """Both questions. They raise a KubeError for an answer that is no verdict."""
+    """Implements `auth.access.Reviewer`. Both methods raise a KubeError if the review fails."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
 
     async def authenticate(self, token: str) -> User | None:
-        """Return the user of a token that is meant for Berth; None: it is no such token, or not valid any more."""
+        """Return the user of a token, or None if the token is invalid, has expired or is not meant for Berth."""
         answer = await self._ask(TOKEN_REVIEWS, {"token": token, "audiences": [AUDIENCE]}, _TokenReview)
         status = answer.status
-        # Whoever knows nothing of audiences leaves them empty: that token is for the API server, not for us.
+        # An authenticator that ignores audiences returns none. Such a token is meant for the API server.
         if not status.authenticated or status.user is None or AUDIENCE not in status.audiences:
             return None
         user = status.user
         return User(user.username, user.uid, user.groups, user.extra)
 
     async def allows(self, user: User, right: Right) -> bool:
-        """Whether the user may do that."""
+        """Whether the user has the right."""
         attributes = {"group": API_GROUP, "verb": right.verb, "resource": right.resource}
         if right.namespace:
             attributes["namespace"] = right.namespace

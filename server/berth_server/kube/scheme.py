@@ -1,7 +1,7 @@
-"""What the edge knows about resources: where their API is, whether they have a namespace, what of them is followed.
+"""Maps kinds to their APIs: group, version, scope, and how Berth watches them.
 
-A bare kind names exactly one API. Other groups have kinds of the same name (Tekton's Run, Volcano's PodGroup); those
-are kept apart by the name that kubectl uses for them, `Run.tekton.dev`. This module must not know what an object means.
+A bare kind names exactly one API. Kinds of the same name in other groups (Tekton's Run, Volcano's PodGroup) get
+kubectl's qualified name, such as `Run.tekton.dev`.
 """
 
 from collections.abc import Iterable, Mapping
@@ -23,9 +23,9 @@ _KNOWN: Final = (
 
 
 class Scheme:
-    """Names, places and structs of resources: those that the wired kinds follow, and a few that others have.
+    """The APIs and the decoder of the watched resources, and the APIs of a few other well-known kinds.
 
-    `followed`: by the name under which a store keeps them.
+    `followed` has the watched resources by store name.
     """
 
     __slots__ = ("_apis", "decoder", "followed")
@@ -37,13 +37,13 @@ class Scheme:
         self._apis = {api.name: api for api in every}
 
     def api(self, name: str) -> Api:
-        """Return the API of that (store) name; one that is not known is namespaced and its status is no subresource."""
+        """Return the API for a store name. An unknown kind is assumed to be namespaced, with no status subresource."""
         return self._apis.get(name) or Api(name, has_status=False)
 
     def store_name(self, raw: dict[str, Any]) -> str:
-        """Return the name under which an object's kind is kept: bare for known and core kinds, else `Kind.group`.
+        """Return the store name of an object's kind: the bare kind for known and core kinds, else `Kind.group`.
 
-        An object without apiVersion is taken for the kind that Berth knows by that name.
+        An object without apiVersion counts as the known kind of that name.
         """
         kind = str(raw["kind"])
         group, slash, _ = str(raw.get("apiVersion") or "").partition("/")

@@ -23,14 +23,14 @@ _READ_ONLY: Final = "a snapshot of a cluster is read-only"
 
 @dataclass(frozen=True, slots=True)
 class Listed:
-    """The list of one resource. `namespace`: the only one that the user may list; empty if the list is complete."""
+    """The list of one resource. `namespace` is set if the user may list the resource only in that namespace."""
 
     parts: list[Listing]
     namespace: str = ""
 
     @property
     def absent(self) -> Absence | None:
-        """Why there is no list; None if there is one."""
+        """The reason why the resource could not be listed, or None if it was listed."""
         return self.parts[0].absent
 
     @property
@@ -59,19 +59,19 @@ class SnapshotStore:
         return 0.0
 
     async def read(self, ref: ObjectRef) -> Resource:  # noqa: ARG002 - see Store
-        """Refuse: only a write needs this."""
+        """Raise FencedError: only writers call this."""
         raise FencedError(_READ_ONLY)
 
     async def minor(self) -> int:
-        """Refuse: only a write needs this."""
+        """Raise FencedError: only writers call this."""
         raise FencedError(_READ_ONLY)
 
     async def patch_status(self, ref: ObjectRef, status: Mapping[str, Any], *, version: int) -> Resource:  # noqa: ARG002 - see Store
-        """Refuse."""
+        """Raise FencedError."""
         raise FencedError(_READ_ONLY)
 
     async def bind(self, ref: ObjectRef, target: str, *, version: int) -> None:  # noqa: ARG002 - see Store
-        """Refuse."""
+        """Raise FencedError."""
         raise FencedError(_READ_ONLY)
 
 
@@ -117,7 +117,7 @@ class Lister:
         return Listed([Listing(followed.kind, 0, (), absent=absence)])
 
     async def _list(self, followed: Followed, namespace: str) -> list[Listing] | None:
-        """Return all pages, decoded; None if the user may not list them."""
+        """Return all pages, decoded, or None if the user may not list the resource."""
         parts: list[Listing] = []
         token, given, empty = "", set[str](), 0
         while True:

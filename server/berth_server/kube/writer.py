@@ -1,7 +1,7 @@
-"""The only code that sends a write to Kubernetes: conditional patches and bindings, one at a time for each item.
+"""Sends all conditional status patches and bindings, one at a time for each item.
 
-An item's writes queue behind each other, so that the next one carries the version that the last one returned, which the
-watch may not have shown yet. A message that waits gives way to any other write. Nothing is decided here.
+The writes of an item are serialized, so each one carries the version that the previous one returned, even if the watch
+has not shown that version yet. A waiting status message is dropped when any other write for the item arrives.
 """
 
 import asyncio
@@ -21,20 +21,21 @@ from berth_server.objects.writes import NOW, Binding, StatusPatch, Write
 
 @dataclass(slots=True)
 class _Slot:
-    """One item's place in line. `version` and `conditions`: of the last write, for as long as the view lags behind it.
-
-    `seen`: how far the view is. `users`: writes that are under way or wait.
-    """
+    """Serializes the writes of one item, and remembers the last write until the watch shows it."""
 
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     version: int = 0
+    """The version that the last write returned."""
     conditions: bytes = b""
+    """The conditions that the last write returned."""
     seen: int = 0
+    """The newest version that the watch has shown."""
     users: int = 0
+    """The number of writes that are in flight or waiting."""
     superseded: int = 0
-    """Rises with every write that is no message: a message that waited since before gives way."""
+    """Counts the writes other than status messages. A waiting message is dropped if this count changes."""
     decided: int = 0
-    """The version that the last assignment or end made. A message about an older one would undo that write."""
+    """The version after the last write other than a message. A message about an older version would undo it."""
 
 
 class StatusWriter:
@@ -54,7 +55,7 @@ class StatusWriter:
             return slot.decided
 
     async def invalidate(self, item: Outgoing, sent: int, what: StatusPatch) -> int:
-        """See Writer. A patch that changes nothing succeeds and keeps no other write out: the outcome stays open."""
+        """See Writer. A no-op patch keeps the version, so the earlier write may still apply: its outcome is unknown."""
         slot = self._supersede(item)
         async with self._turn(item, slot):
             changed = self._changed(item, slot, what)
@@ -80,7 +81,7 @@ class StatusWriter:
             self._let_go(uid, slot)
 
     def rewound(self) -> None:
-        """See Writer. A write that is on its way tells its version when it is answered."""
+        """See Writer. A write in flight records its version when its response arrives."""
         self._slots = {uid: slot for uid, slot in self._slots.items() if slot.users}
         for slot in self._slots.values():
             slot.version = slot.seen = slot.decided = 0
@@ -95,7 +96,7 @@ class StatusWriter:
 
     @asynccontextmanager
     async def _turn(self, item: Outgoing, slot: _Slot) -> AsyncIterator[None]:
-        """Wait for the writes before, and keep the slot for as long as anybody writes through it."""
+        """Wait for the item's earlier writes, and keep the slot alive while this write uses it."""
         slot.users += 1
         try:
             async with slot.lock:
@@ -105,19 +106,19 @@ class StatusWriter:
             self._let_go(item.ref.uid, slot)
 
     def _let_go(self, uid: str, slot: _Slot) -> None:
-        # The view may have shown the last write before its answer came, and a deleted item is never seen again.
+        # The watch may show a write before its response arrives, and never shows a deleted item again.
         if not slot.users and slot.seen >= slot.version:
             self._slots.pop(uid, None)
 
     async def _patch(self, item: Outgoing, slot: _Slot, what: StatusPatch) -> int:
         changed, version = self._changed(item, slot, what), max(slot.version, item.version)
-        with _telling(version):
+        with _attaching_version(version):
             written = await self._store.patch_status(item.ref, changed, version=version)
         return self._written(slot, written)
 
     async def _bind(self, item: Outgoing, slot: _Slot, what: Binding) -> int:
         version = max(slot.version, item.version)
-        with _telling(version):
+        with _attaching_version(version):
             await self._store.bind(item.ref, what.candidate.name, version=version)
         return version + 1
 
@@ -136,8 +137,8 @@ class StatusWriter:
 
 
 @contextmanager
-def _telling(version: int) -> Iterator[None]:
-    """Let every conflict, and every outcome that is unknown, tell the version that the write carried."""
+def _attaching_version(version: int) -> Iterator[None]:
+    """Attach the version that the write carried to every ConflictError and OutcomeUnknownError."""
     try:
         yield
     except (OutcomeUnknownError, ConflictError) as error:
@@ -145,5 +146,5 @@ def _telling(version: int) -> Iterator[None]:
         raise
     except KubeError:
         raise
-    except Exception as error:  # a bug on the way: nobody knows what was sent
+    except Exception as error:  # a bug; the write may have been sent
         raise OutcomeUnknownError(repr(error), version=version) from error

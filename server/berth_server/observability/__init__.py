@@ -1,1 +1,1 @@
-"""Logs and metrics of the server. Any layer may import this; it imports nothing of ours."""
+"""Logs, metrics and traces of the server. Every layer may import this package."""

@@ -1,8 +1,8 @@
-"""Keeps the pauses of Python's garbage collector short, however large the state and however old the process.
+"""Keeps garbage collection pauses short, regardless of the size of the state and the age of the process.
 
-A full collection walks every container, a third of a second for 100,000 Runs, while the event loop stands still.
-Long-lived objects are therefore frozen, which takes them out of collections; reference counts still free them. The
-collector belongs to the process, so a server embedded in another program must not use this.
+A full collection visits every container and blocks the event loop, for a third of a second with 100,000 Runs. So
+long-lived objects are frozen, which excludes them from collections; reference counting still frees them. These settings
+apply to the whole process, so an embedded server must not use this module.
 """
 
 import asyncio
@@ -17,20 +17,20 @@ from typing import Final
 from berth_server.observability.logging import Log
 
 YOUNG: Final = 10_000
-"""Containers made before the youngest are looked at. By default it is 700, which a few placements make."""
+"""Allocations that trigger a collection of the youngest generation. A few placements exceed the default of 700."""
 PERIOD_SECONDS: Final = 0.5
 PAUSE_SECONDS: Final = 0.003
-"""CPU time of a collection above which its survivors are frozen."""
+"""If a collection takes more CPU time than this, its survivors are frozen."""
 THAW_SECONDS: Final = 3600.0
 THAW_GROWTH: Final = 1.25
 TRIM_SECONDS: Final = 60.0
 _MALLOC_TRIM: Final = getattr(ctypes.CDLL(None), "malloc_trim", None)
-"""Of glibc, which keeps the free pages inside its heap. Under steady TLS traffic they grow by megabytes an hour."""
+"""glibc's `malloc_trim`, which releases free heap pages. Under TLS traffic they grow by megabytes an hour."""
 
 
 @contextmanager
 def reading_much() -> Iterator[None]:
-    """Let the collector rest while much is read that will stay, and leave all of that out of later collections."""
+    """Disable garbage collection while the initial state is loaded, then freeze the loaded objects."""
     gc.disable()
     try:
         yield
@@ -41,10 +41,10 @@ def reading_much() -> Iterator[None]:
 
 
 class Collector:
-    """Collects by time. Python's own trigger counts net allocations, so it misses a state that is being replaced."""
+    """Collects garbage on a timer. Python's trigger counts net allocations, so it misses state that is replaced."""
 
     def __init__(self, monotonic: Callable[[], float], log: Log, cpu: Callable[[], float] = time.thread_time) -> None:
-        """`cpu`: the CPU seconds of this thread."""
+        """`cpu` returns the CPU time of this thread in seconds."""
         self._monotonic = monotonic
         self._log = log
         self._cpu = cpu
@@ -73,7 +73,7 @@ class Collector:
             _MALLOC_TRIM(ctypes.c_size_t(0))
 
     def _thaw(self) -> None:
-        """Free the reference cycles that became garbage after they were frozen; nothing else can."""
+        """Run a full collection, which is the only way to free reference cycles among frozen objects."""
         began = self._cpu()
         gc.unfreeze()
         freed = gc.collect()

@@ -1,7 +1,7 @@
-"""Serves the metrics over HTTP or HTTPS, for Prometheus. Threads of its own: it must not touch the event loop.
+"""Serves Prometheus metrics over HTTP or HTTPS. It runs in its own threads and must not use the event loop.
 
-With a token file a scrape needs `Authorization: Bearer <what the file holds>`, as Prometheus sends with
-`authorization.credentials_file`. The file is read at each scrape, so that it can be replaced at any time.
+With a token file, a scrape must send `Authorization: Bearer TOKEN` (`authorization.credentials_file` in Prometheus).
+The file is read at each scrape, so the token can be rotated at any time.
 """
 
 import hmac
@@ -25,12 +25,12 @@ _HANDSHAKE_SECONDS: Final = 10.0
 
 
 class ExpositionError(Exception):
-    """The address can't be served on, or a file can't be used. The message is one sentence for the operator."""
+    """The address cannot be bound, or a file is unusable. The message is one sentence for the operator."""
 
 
 @dataclass(frozen=True, slots=True)
 class Pair:
-    """PEM files of a certificate and its key. `client_ca`: whoever scrapes must have a certificate of one of these."""
+    """PEM files for TLS. If `client_ca` is set, a scraper needs a certificate signed by one of its CAs."""
 
     certificate: Path
     key: Path
@@ -39,14 +39,14 @@ class Pair:
 
 @dataclass(frozen=True, slots=True)
 class Exposition:
-    """A running endpoint. `port` is the real one, also when 0 was asked for."""
+    """A running metrics endpoint. `port` is the bound port, which matters if port 0 was requested."""
 
     port: int
     _server: WSGIServer
     _thread: Thread
 
     def close(self) -> None:
-        """Stop serving and give the port back."""
+        """Stop serving and release the port."""
         self._server.shutdown()
         self._thread.join()
         self._server.server_close()
@@ -60,10 +60,10 @@ def serve_metrics(
     token_file: Path | None = None,
     tls: Pair | None = None,
 ) -> Exposition:
-    """Serve `registry` on http(s)://host:port/metrics. Raises ExpositionError when that is not possible.
+    """Serve `registry` on http(s)://host:port/metrics. Raises ExpositionError.
 
-    `token_file`: what a scrape must know; None: everybody may scrape. Files are read again when they are needed; what
-    can't be used then lets nobody in, or leaves the certificate that was used before.
+    `token_file` holds the bearer token that scrapes must send; without it, no token is required. Files are reloaded on
+    use: an unreadable token file rejects all scrapes, and an unreadable certificate leaves the previous one in use.
 
     The host `::` means every IPv6 and IPv4 address, or every IPv4 address on a machine without IPv6.
     """
@@ -72,7 +72,7 @@ def serve_metrics(
     app: App = make_wsgi_app(registry)
     if token_file is not None:
         _token_in(token_file)
-        app = _for_those_who_know(token_file, app)
+        app = _requiring_token(token_file, app)
     encryption = None if tls is None else _Encryption(tls)
     try:
         server = make_server(host, port, app, _server_of(host, encryption), handler_class=_Silent)
@@ -85,7 +85,7 @@ def serve_metrics(
 
 
 def _token_in(file: Path) -> bytes:
-    """Return what the file holds. Raises ExpositionError if that is nothing."""
+    """Return the token in the file. Raises ExpositionError if the file is unreadable or empty."""
     try:
         token = file.read_bytes().strip()
     except OSError as error:
@@ -97,13 +97,13 @@ def _token_in(file: Path) -> bytes:
     return token
 
 
-def _for_those_who_know(file: Path, app: App) -> App:
+def _requiring_token(file: Path, app: App) -> App:
     def guarded(environ: dict[str, Any], start_response: Callable[..., Any]) -> Iterable[bytes]:
         scheme, _, given = environ.get("HTTP_AUTHORIZATION", "").partition(" ")
         try:
             known = scheme.lower() == "bearer" and hmac.compare_digest(given.strip().encode(), _token_in(file))
         except ExpositionError:
-            # A file that is gone for a moment lets nobody in.
+            # Fail closed while the file is missing.
             known = False
         if known:
             return app(environ, start_response)
@@ -114,10 +114,10 @@ def _for_those_who_know(file: Path, app: App) -> App:
 
 
 class _Encryption:
-    """TLS for each new connection, with the files as they are by then."""
+    """Wraps connections in TLS, and reloads the certificate files for each one."""
 
     def __init__(self, files: Pair) -> None:
-        """Read them. Raises ExpositionError."""
+        """Load the files. Raises ExpositionError."""
         self._files = files
         try:
             self._context = self._read()
@@ -126,7 +126,7 @@ class _Encryption:
 
     def around(self, plain: socket.socket) -> ssl.SSLSocket:
         """Encrypt a connection. The handshake is left to the thread that reads from it."""
-        # A pair that is half written leaves the old one in force.
+        # Keep the previous certificate while the files are half written.
         with suppress(OSError):
             self._context = self._read()
         return self._context.wrap_socket(plain, server_side=True, do_handshake_on_connect=False)
@@ -142,7 +142,7 @@ class _Encryption:
 
 
 class _Connections:
-    """Bounds the connections, each of which has a thread. The oldest gives way, so idle ones keep no scrape out."""
+    """Limits the number of connections and threads. It closes the oldest, so idle clients cannot block a scrape."""
 
     def __init__(self) -> None:
         self._lock = Lock()
@@ -152,7 +152,7 @@ class _Connections:
         with self._lock, suppress(OSError):
             self._open.append(connection)
             if len(self._open) > MAX_CONNECTIONS:
-                # Not SSLSocket.shutdown, which would take TLS away under the thread that reads.
+                # SSLSocket.shutdown would remove the TLS layer while another thread reads from it.
                 socket.socket.shutdown(self._open.pop(0), socket.SHUT_RDWR)
 
     def closing(self, connection: socket.socket) -> None:
@@ -164,7 +164,7 @@ def _server_of(host: str, encryption: _Encryption | None) -> type[WSGIServer]:
     connections = _Connections()
 
     class Threaded(ThreadingMixIn, WSGIServer):
-        """One thread a connection."""
+        """A WSGI server with one thread per connection."""
 
         daemon_threads = True
         request_queue_size = socket.SOMAXCONN
@@ -190,15 +190,15 @@ def _server_of(host: str, encryption: _Encryption | None) -> type[WSGIServer]:
             super().shutdown_request(request)
 
         def handle_error(self, request: Any, client_address: Any) -> None:
-            """Say nothing: a caller that has no certificate, or goes away, is no fault of ours."""
+            """Ignore the error: a client that disconnects or has no certificate is not a server failure."""
 
     return Threaded
 
 
 class _Silent(WSGIRequestHandler):
-    """Logs nothing: a scrape is no event."""
+    """A request handler without an access log."""
 
     timeout = _HANDSHAKE_SECONDS
 
     def log_message(self, format: str, *args: Any) -> None:  # noqa: A002 -- as in the library
-        """Say nothing."""
+        """Drop the log line."""

@@ -1,6 +1,6 @@
-"""Log lines: JSON for machines, text for people, both with the same keys. Called once by the composition root.
+"""Configures logging as JSON or as text, with the same keys in both formats.
 
-Lines of libraries (grpc, asyncio) go the same way. No line may carry a token or a dump of labels.
+The logs of libraries (grpc, asyncio) use the same format. A log line must not contain a token or a full set of labels.
 """
 
 import json
@@ -41,10 +41,10 @@ def configure_logging(
     level: str = "info",
     trace_id: Callable[[], str] | None = None,
 ) -> None:
-    """Send all log lines to `stream` (default: stdout), as `log_format`, or by default text on a terminal, else JSON.
+    """Send all logs to `stream` (default: stdout). The default format is text on a terminal, otherwise JSON.
 
-    Keys come in the order ts (RFC 3339, UTC), level, msg, then what the caller bound. `trace_id` tells the trace that a
-    line belongs to, empty for none. Calling again replaces all.
+    Each line starts with ts (RFC 3339, UTC), level and msg. `trace_id` returns the ID of the current trace, or an empty
+    string. Calling this function again replaces the previous configuration.
     """
     stream = stream or sys.stdout
     threshold = logging.getLevelNamesMapping()[level.upper()]
@@ -66,17 +66,17 @@ def configure_logging(
     )
     root = logging.getLogger()
     root.handlers[:] = [handler]
-    # Libraries tell at info what only their authors need.
+    # The info logs of libraries are of no use to operators.
     root.setLevel(max(threshold, logging.WARNING))
 
 
 def _as_json(logger: WrappedLogger, method: str, event: EventDict) -> str:
-    """One processor in place of structlog's five: every Plan of an outside caller writes a line."""
+    """Render a JSON line in one step instead of structlog's five, because every external Plan call is logged."""
     if "exc_info" in event:
         event = structlog.processors.format_exc_info(logger, method, event)
     now = msgspec.to_builtins(datetime.now(UTC))
     line = {"ts": now, "level": "error" if method == "exception" else method, "msg": event.pop("event"), **event}
-    # msgspec is faster, but it escapes less, and would spell out the fields that an object's repr hides.
+    # msgspec is faster, but it escapes fewer characters and would print fields that an object's repr hides.
     try:
         if "".join(line.values()).isascii():
             return msgspec.json.encode(line).decode()

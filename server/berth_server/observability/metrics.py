@@ -1,7 +1,8 @@
-"""Every metric of the server, in one place, on the registry that it is given.
+"""Declares every metric of the server.
 
-Labels are closed sets: each family with labels is a mapping that holds one child per allowed value, made at start, so a
-value outside the set is a KeyError (a bug), never a new series. No label carries a name, a namespace or a resource.
+Label values are closed sets. A metric with labels is a mapping with one child for each allowed value, created at
+startup, so an unknown value raises KeyError instead of creating a series. No label value is the name of an object, a
+namespace or a requested resource.
 """
 
 import platform
@@ -41,7 +42,7 @@ ObserveCall = Callable[[str, float], None]
 
 
 class Metrics:
-    """The families, by attribute. Names with `kruntimes_scheduler_` are those of the scheduler replaced."""
+    """The metrics, as attributes. The `kruntimes_scheduler_` names are kept from the scheduler that Berth replaces."""
 
     def __init__(
         self,
@@ -50,10 +51,10 @@ class Metrics:
         rejections: Iterable[tuple[str, str]] = (),
         resources: Mapping[str, str] = NOTHING,
     ) -> None:
-        """Register all families.
+        """Register all metrics.
 
-        `rejections`: every (plugin, reason) that can occur. `resources`: what is followed, the name of each in a store
-        -> its plural, as kubectl has it.
+        `rejections` lists every possible (plugin, reason) pair. `resources` maps the store name of each watched
+        resource to its plural name.
         """
         self._registry = registry
         self._resources = resources
@@ -63,15 +64,15 @@ class Metrics:
         self._add_watches()
 
     def set_build(self, version: str, revision: str = "") -> None:
-        """Say which build runs, and on what."""
+        """Publish the versions of Berth, Python and grpcio."""
         labels = ["version", "revision", "python", "grpcio"]
         info = Gauge("berth_build_info", "Always 1. The labels identify the build.", labels, registry=self._registry)
         info.labels(version, revision, platform.python_version(), version_of("grpcio")).set(1)
 
     def call_observer(self, service: str, method: str) -> ObserveCall:
-        """Return what records one call of a method that the server has: its code (as in NOT_FOUND) and its seconds.
+        """Return a function that records a call of the method, given its status code (such as NOT_FOUND) and seconds.
 
-        The caller guarantees that the method exists: names that a client made up must not become series.
+        The method must exist on the server: names that a client invents must not create series.
         """
         handling = self._grpc_handling.labels(service, method)
         handled: dict[str, Counter] = {}

@@ -1,8 +1,8 @@
-"""Spans, for those who ask for them: off unless the extra `otel` is installed and tracing is switched on.
+"""Optional tracing with OpenTelemetry. It needs the `otel` extra and `--traces otlp`.
 
-A trace comes in with a caller's metadata and goes out with our requests, as W3C Trace Context; OpenTelemetry reads and
-writes that. What is traced names no label, namespace or resource, so no message of an exception either; the UID of a
-Run is allowed, since spans are no metric series.
+Trace context is read from gRPC metadata and sent with requests to the API server, in the W3C format. Spans must not
+contain labels, namespaces or resource names, so they omit exception messages. The UID of a Run is allowed, because
+spans do not create metric series.
 """
 
 import logging
@@ -18,27 +18,27 @@ _NOTHING: Final = nullcontext()
 
 
 class Tracer(Protocol):
-    """Opens spans. A span opened inside of another one is its child."""
+    """Opens spans. A span that is opened inside another span is its child."""
 
     def span(self, name: str, *, default_parent: object = None, **attributes: str) -> AbstractContextManager[object]:
-        """Return a span to enter; it gives what a later span, opened elsewhere, names as its `default_parent`.
+        """Return a context manager for a span. It yields a value that a later span can pass as `default_parent`.
 
-        That counts only where no span is open, and where the caller brought no trace. An Exception that leaves the span
-        marks it as failed.
+        `default_parent` applies only if no span is open and the caller sent no trace context. An Exception that
+        propagates out of the span marks it as failed.
         """
         ...
 
     def failed(self, error: Exception) -> None:
-        """Mark the span that is open as failed, for an error that does not leave it."""
+        """Mark the current span as failed, for an error that is caught inside it."""
         ...
 
     def annotate(self, key: str, value: str) -> None:
-        """Set an attribute on the span that is open, if one is."""
+        """Set an attribute on the current span, if there is one."""
         ...
 
 
 class NoTracer:
-    """The Tracer that costs nothing."""
+    """A Tracer that does nothing."""
 
     def span(self, name: str, *, default_parent: object = None, **attributes: str) -> AbstractContextManager[object]:  # noqa: ARG002 -- as the Protocol has it
         """See Tracer."""
@@ -52,27 +52,27 @@ class NoTracer:
 
 
 class TracingError(Exception):
-    """Tracing was asked for and can't be had. The message is one sentence for the operator."""
+    """Tracing is enabled but unavailable. The message is one sentence for the operator."""
 
 
 class OtelTracer:
-    """OpenTelemetry's SDK with one processor. Made by `otlp_tracer`, or in tests with an exporter in memory."""
+    """A Tracer on the OpenTelemetry SDK. `otlp_tracer` creates it; tests pass an in-memory exporter."""
 
     def __init__(self, processor: "SpanProcessor") -> None:
-        # The SDK is an extra, and imported only by those who trace.
+        # The SDK is optional, so import it only when tracing is on.
         from opentelemetry import context, trace  # noqa: PLC0415
         from opentelemetry.sdk.resources import Resource  # noqa: PLC0415
         from opentelemetry.sdk.trace import TracerProvider  # noqa: PLC0415
         from opentelemetry.trace.propagation import tracecontext  # noqa: PLC0415
 
-        # OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES of the environment are heard, too.
+        # Resource.create also reads OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES.
         self._provider = TracerProvider(resource=Resource.create({"service.name": SERVICE_NAME}))
         self._provider.add_span_processor(processor)
         self._tracer = self._provider.get_tracer("berth_server")
         self._attach, self._detach, self._current = context.attach, context.detach, context.get_current
         self._current_span, self._error = trace.get_current_span, trace.StatusCode.ERROR
         self._w3c = tracecontext.TraceContextTextMapPropagator()
-        # They would write a line for each malformed header, with what the caller put there.
+        # These loggers would log every malformed header, including text that the caller controls.
         for name in (tracecontext.__name__, trace.TraceState.__module__):
             logging.getLogger(name).setLevel(logging.ERROR)
 
@@ -99,14 +99,14 @@ class OtelTracer:
 
     @contextmanager
     def join(self, metadata: Iterable[tuple[str, str | bytes]]) -> Iterator[None]:
-        """Let spans that are opened inside belong to the trace that a caller's metadata names.
+        """Add the spans that are opened inside this block to the trace in the caller's metadata.
 
-        Without one, or with one that is malformed, each of them begins a trace of its own.
+        If the metadata has no valid trace context, each span starts a new trace.
         """
         carrier: dict[str, str] = {}
         for key, value in metadata:
             if isinstance(value, str):
-                # Values of one key are one list (RFC 9110, section 5.3).
+                # Repeated keys form one comma-separated list (RFC 9110, section 5.3).
                 carrier[key] = f"{carrier[key]},{value}" if key in carrier else value
         token = self._attach(self._w3c.extract(carrier))
         try:
@@ -115,20 +115,20 @@ class OtelTracer:
             self._detach(token)
 
     def headers(self) -> Mapping[str, str]:
-        """Return what makes whoever gets a request go on with the span that is open; nothing if none of ours is."""
+        """Return the headers that propagate the current span, or no headers if this process has no open span."""
         carrier: dict[str, str] = {}
-        # What a caller brought is not passed on as such: work done in its call need not be done for it.
+        # Do not forward the caller's own context: work that is done during its call may be unrelated to it.
         if not self._current_span().get_span_context().is_remote:
             self._w3c.inject(carrier)
         return carrier
 
     def trace_id(self) -> str:
-        """Return the id of the trace that goes on here, as W3C writes it; empty: none does."""
+        """Return the ID of the current trace in W3C format, or an empty string if there is none."""
         context = self._current_span().get_span_context()
         return f"{context.trace_id:032x}" if context.is_valid else ""
 
     def close(self) -> None:
-        """Send what is left and stop."""
+        """Export the remaining spans and shut down."""
         self._provider.shutdown()
 
 

@@ -1,1 +1,1 @@
-"""The living example: simulated workers and kubelets, and the console of `--show`."""
+"""The demo: simulated workers and kubelets for `--play`, and the console for `--show`."""

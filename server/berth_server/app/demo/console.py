@@ -1,6 +1,6 @@
-"""What `--show` prints for a person at a terminal: where everything is, who waits and why, and a line to paste.
+"""The output of `--show`: current placements, pending items with their reasons, and a sample grpcurl command.
 
-It asks as any caller would and changes nothing.
+The console only reads; it changes nothing.
 """
 
 import asyncio
@@ -33,7 +33,7 @@ from berth_server.placement.service import PlacementService
 TICK_SECONDS: Final = 1.0
 QUIET_SECONDS: Final = 0.05
 QUIET_LIMIT: Final = 10.0
-"""A busy cluster may never be quiet; then it is shown as it is."""
+"""The longest wait for the queue to become idle, in seconds. A busy cluster may never be idle."""
 ROWS: Final = 60
 WIDTH: Final = 110
 _CELL_WIDTH: Final = 60
@@ -46,16 +46,16 @@ _OVER: Final = frozenset({"Succeeded", "Failed", "Timeout", "Cancelled"})
 
 Items = Sequence[results.ItemSummary]
 _HEADS: Final = {RUN: ("RUNTIME POD", "RUNS", "RUN"), POD: ("NODE", "PODS", "POD")}
-"""Kind -> what its candidates, many of its items, and one of them are called in a table."""
+"""For each kind, the column headings for a candidate, for several items and for one item."""
 
 
 def say(line: str) -> None:
-    """Print a line at once, also into a pipe."""
+    """Print a line and flush it."""
     print(line, flush=True)  # noqa: T201 -- this is what --show is for
 
 
 class Console:
-    """Prints through `out`. Start it once."""
+    """Prints the state of the cluster through `out`. Call `run` only once."""
 
     def __init__(
         self,
@@ -67,7 +67,7 @@ class Console:
         *,
         live: bool = False,
     ) -> None:
-        """`origin`: one line that names the cluster. `live`: keep printing what changes."""
+        """`origin` describes the cluster in one line. With `live`, the console keeps printing changes."""
         self._service = service
         self._inspector = inspector
         self._origin = origin
@@ -76,9 +76,9 @@ class Console:
         self._out = out
 
     async def run(self, *, driven: bool) -> None:
-        """Print the whole picture once it is quiet, then, where the cluster lives, a line or two at each change.
+        """Print the tables once the queue is idle. If the console is live, keep printing changes.
 
-        `driven`: keys are taken from the queue. If not, each waiting Run is told where it would go.
+        `driven` is true if a driver runs. Without a driver, the tables show where each pending Run would go.
         """
         if driven:
             await self._quiet()
@@ -93,10 +93,10 @@ class Console:
                 self._out(line)
 
     async def _quiet(self) -> None:
-        """Wait until nothing is left to be tried at once."""
+        """Wait until the queue is idle, for at most QUIET_LIMIT seconds."""
         with suppress(TimeoutError):
             async with asyncio.timeout(QUIET_LIMIT):
-                while self._busy():  # noqa: ASYNC110 -- being quiet is no event of anybody
+                while self._busy():  # noqa: ASYNC110 -- no event signals an idle queue
                     await asyncio.sleep(QUIET_SECONDS)
 
     def _busy(self) -> bool:
@@ -116,7 +116,7 @@ class Console:
                 more = bool(token)
         return found
 
-    # --- the picture ----------------------------------------------------------------------------------------------
+    # --- tables ---------------------------------------------------------------------------------------------------
 
     async def _picture(self, items: Items, groups: Sequence[GroupSummary], *, driven: bool) -> None:
         title = textwrap.fill(f"Berth serves {self._origin}", WIDTH, break_long_words=False, break_on_hyphens=False)
@@ -136,7 +136,7 @@ class Console:
         rows, total = await self._placements(kind, items)
         self._table((candidate, "USE", many), rows, left_out=total - len(rows))
         waiting = [item for item in items if item.phase == "Pending" and item.assigned is None]
-        # Pods of other schedulers wait, too, whoever takes keys here.
+        # The Pods of other schedulers may fit and still be pending, even if a driver runs.
         why = "WHY IT WAITS" if driven and kind == RUN else _WHERE_OR_WHY
         verdicts = [(_key(item), await self._verdict(item)) for item in waiting[:ROWS]]
         self._table((f"WAITING {one}", why), verdicts, left_out=len(waiting) - len(verdicts))
@@ -144,7 +144,7 @@ class Console:
         self._table((f"FAILED {one}", "WHY"), failed[:ROWS], left_out=len(failed) - ROWS)
 
     async def _placements(self, kind: str, items: Items) -> tuple[list[tuple[str, str, list[str]]], int]:
-        """Return a row for each of the first candidates, and how many there are."""
+        """Return rows for the first ROWS candidates, and the total number of candidates."""
         page = await self._inspector.list_candidates(kind=kind, namespace="", pool="", page_size=ROWS, page_token="")
         there: dict[tuple[str, str], list[str]] = {}
         for item in items:
@@ -160,7 +160,7 @@ class Console:
         return rows, sum(each.pool.kind == kind for each in candidates)
 
     def _remarks(self, row: results.CandidateSummary) -> Iterator[str]:
-        """Yield what keeps a candidate from taking more."""
+        """Yield the reasons why a candidate accepts no more items."""
         if row.reason:
             yield f"({row.reason})"
         candidate = self._service.state.candidates.get(row.candidate.uid)
@@ -189,7 +189,7 @@ class Console:
                 return ""
 
     def _held_back(self, item: results.ItemSummary) -> str:
-        """Say what keeps an item from being placed where it would go; empty: nothing does."""
+        """Return the reason why the item is ineligible, as a prefix for its row, or an empty string."""
         service = self._service
         why = service.reader.ineligibility(service.state.items[item.uid])
         return f"{why.why.value}: " if isinstance(why, Ineligible) else ""
@@ -226,7 +226,7 @@ class Console:
 
 
 def news(before: Items, after: Items, clock: str) -> Iterator[str]:
-    """Yield what changed between two looks: how many items are where, who was placed, who ended. Else nothing."""
+    """Yield lines with the count of each phase and the items that were placed or ended, if anything changed."""
     known = {item.uid: item for item in before}
     changed = [item for item in after if item.uid not in known or known[item.uid].phase != item.phase]
     if not changed and len(before) == len(after):
@@ -265,7 +265,7 @@ def _key(item: results.ItemSummary) -> str:
 
 
 def _grpcurl() -> tuple[str, bool]:
-    """Return how grpcurl is called here, and whether it is missing. The environment's own comes first."""
+    """Return the grpcurl command, and whether it is missing. The copy in the virtual environment is preferred."""
     own = Path(sys.executable).parent / "grpcurl"
     if os.access(own, os.X_OK):
         return (str(own.relative_to(Path.cwd())) if own.is_relative_to(Path.cwd()) else str(own)), False

@@ -1,4 +1,4 @@
-"""What `--show` says about trees of groups: which ones wait and why, and when one starts. It must not print."""
+"""Builds the lines of `--show` about groups: which trees wait and why, and which have started."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -16,7 +16,7 @@ _PAGE: Final = 1000
 
 
 async def roots(kinds: Kinds, inspector: Inspection) -> list[GroupSummary]:
-    """List the root of every tree; none if the server follows no groups."""
+    """List the root group of every tree. The list is empty if groups are off."""
     found: list[GroupSummary] = []
     token, more = "", POD_GROUP in kinds.followed
     while more:
@@ -27,7 +27,7 @@ async def roots(kinds: Kinds, inspector: Inspection) -> list[GroupSummary]:
 
 
 async def waiting_row(service: PlacementService, row: GroupSummary) -> tuple[str, str, str]:
-    """Return the name of a tree, how many of its members wait, and where it would go or what it lacks."""
+    """Return the name of a tree, the number of its pending members, and where it would go or why it does not fit."""
     group, verdict = row.group, ""
     with suppress(PlacementError):  # deleted since it was listed
         plan = await service.plan_group(PlanGroupRequest(GroupRef(group.kind, group.namespace, group.name)))
@@ -40,7 +40,7 @@ async def waiting_row(service: PlacementService, row: GroupSummary) -> tuple[str
 
 
 def started(before: Sequence[GroupSummary], after: Sequence[GroupSummary]) -> Iterator[str]:
-    """Yield a sentence for each tree that got its minimum between two looks."""
+    """Yield a line for each tree that reached its minimum between the two lists."""
     had_it = {row.group.uid for row in before if row.state is GroupState.SCHEDULED}
     for row in after:
         if row.state is GroupState.SCHEDULED and row.group.uid not in had_it:

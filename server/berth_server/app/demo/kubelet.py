@@ -1,7 +1,7 @@
-"""Plays the kubelets on an embedded store: a Pod that is bound runs, and one that is to end does.
+"""Simulates kubelets on an embedded store: bound Pods start, and Pods that run to completion succeed.
 
-All of it by conditional writes to the status, as a kubelet would. It must not decide anything about placement, and must
-not be used on a real cluster.
+Like a kubelet, it only makes conditional status writes. It makes no placement decisions, and must not be used on a real
+cluster.
 """
 
 import asyncio
@@ -20,13 +20,13 @@ START_DELAY: Final = 1.0
 """Seconds from a binding to Running."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _ENDING: Final = ("Never", "OnFailure")
-"""Restart policies of Pods that are meant to end."""
+"""The restart policies of Pods that run to completion."""
 
 Sleep = Callable[[float], Awaitable[None]]
 
 
 class Kubelet:
-    """One task, `run`, on the loop of its store. `duration`: seconds that a Pod runs which is meant to end."""
+    """Simulates all kubelets on the store's event loop. A Pod that runs to completion takes `duration` seconds."""
 
     def __init__(self, store: EmbeddedStore, clock: Clock, *, duration: float, sleep: Sleep = asyncio.sleep) -> None:
         self._store = store
@@ -36,7 +36,7 @@ class Kubelet:
         self._lives: dict[str, asyncio.Task[None]] = {}
 
     async def run(self) -> None:
-        """Play until cancelled."""
+        """Run until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             while True:
                 version = 0
@@ -49,7 +49,7 @@ class Kubelet:
                         self._observe(event.resource, tasks)
 
     def _observe(self, pod: Any, tasks: asyncio.TaskGroup) -> None:
-        """Begin the life of a Pod that is bound and has not started; one whose Pod is gone ends by itself."""
+        """Start a task for a Pod that is bound and still Pending. The task ends by itself if the Pod is deleted."""
         if not isinstance(pod, Pod) or pod.spec is None or not pod.spec.node_name:
             return
         uid, phase = pod.metadata.uid, (pod.status.phase if pod.status is not None else None) or "Pending"

@@ -1,8 +1,8 @@
-"""Plays the other components of kruntimes on an embedded store, so that a cluster from files lives.
+"""Simulates the other components of kruntimes on an embedded store, for `--play`.
 
-Runtime Pods that were fresh go on giving heartbeats; a Scheduled Run is claimed and runs, and succeeds. All of it by
-conditional writes to the status, as runtimed would: Berth sees nothing that a real cluster could not show. It must not
-decide anything about placement, and must not be used on a real cluster.
+Runtime Pods with a fresh heartbeat keep sending heartbeats. A Scheduled Run is claimed, runs and succeeds. Like
+runtimed, the simulation only makes conditional status writes, so Berth sees what a real cluster would show. It makes no
+placement decisions, and must not be used on a real cluster.
 """
 
 import asyncio
@@ -24,34 +24,34 @@ from berth_server.objects.resources import Pod, Resource
 from berth_server.objects.timestamps import format_time, parse_time
 
 DURATION_ANNOTATION: Final = "berth.dev/play-duration"
-"""On a Run: how long it is Running, as a Go duration."""
+"""An annotation that sets how long a Run is Running, as a Go duration."""
 DEFAULT_DURATION: Final = 20.0
 HEARTBEAT_PERIOD: Final = 5.0
 CLAIM_DELAY: Final = 1.0
-"""Seconds, as all of these: from Scheduled to Running."""
+"""Seconds from Scheduled to Running."""
 
 _FRESH_AGE: Final = timedelta(seconds=15)
 _FRESH_AHEAD: Final = timedelta(seconds=30)
-"""A heartbeat is fresh at first sight if it is at most that old, or that far ahead of this machine's clock."""
+"""At startup, a heartbeat is fresh if it is at most _FRESH_AGE old and at most _FRESH_AHEAD in the future."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _SCHEDULED: Final = "Scheduled"
 _RUNNING: Final = "Running"
 
 Sleep = Callable[[float], Awaitable[None]]
 _Claim = tuple[int, str]
-"""An assignment as the Run shows it: attempt and UID of the Pod."""
+"""Identifies an assignment of a Run: the attempt number and the UID of the Runtime Pod."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Life:
-    """A Run on its way from Scheduled to Succeeded, for one assignment."""
+    """The task that takes one assignment of a Run from Scheduled to Succeeded."""
 
     claim: _Claim
     task: asyncio.Task[None]
 
 
 class Play:
-    """One task, `run`, on the loop of its store. `duration`: seconds for Runs without (a valid) annotation."""
+    """Runs the simulation on the store's event loop. A Run without a valid annotation takes `duration` seconds."""
 
     def __init__(
         self, store: EmbeddedStore, clock: Clock, *, duration: float = DEFAULT_DURATION, sleep: Sleep = asyncio.sleep
@@ -63,7 +63,7 @@ class Play:
         self._lives: dict[str, _Life] = {}
 
     async def run(self) -> None:
-        """Play until cancelled. Pods that are fresh now are kept fresh from now on."""
+        """Run until cancelled. Only Pods that are fresh at the start get heartbeats."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._beat())
             await self._follow(tasks)
@@ -107,7 +107,7 @@ class Play:
                     self._observe(event.resource, tasks)
 
     def _observe(self, run: Resource | None, tasks: asyncio.TaskGroup) -> None:
-        """Begin the life of a Run that is assigned, and end that of one whose assignment is over."""
+        """Start a task for a Run's new assignment, and cancel the task of an assignment that has ended."""
         if not isinstance(run, Run):
             return
         uid, claim = run.metadata.uid, _claim_of(run)
@@ -139,7 +139,7 @@ class Play:
     async def _advance(
         self, ref: ObjectRef, claim: _Claim, phase: str, change: Callable[[JSON, datetime], JSON]
     ) -> bool:
-        """Write the change if the Run still is in that phase of that assignment, else return False."""
+        """Write the change and return True if the Run still has that phase and assignment; otherwise return False."""
         try:
             raw = self._store.get(ref)
         except NotFoundError:
@@ -147,7 +147,7 @@ class Play:
         status = raw.get("status") or {}
         if status.get("phase") != phase or _claim(status.get("attempt"), status.get("assignedPodUID")) != claim:
             return False
-        # No await lies between reading and writing, so the version is the newest.
+        # There is no await between the read and the write, so the version is current.
         await self._store.patch_status(ref, change(status, self._now()), version=_version(raw))
         return True
 
@@ -174,7 +174,7 @@ def _claim(attempt: int | None, pod_uid: str | None) -> _Claim:
 
 
 def _claim_of(run: Run) -> _Claim | None:
-    """The assignment of a Run that is Scheduled or Running, else None."""
+    """Return the assignment of a Run that is Scheduled or Running, or None in any other phase."""
     status = run.status
     if status is None or status.phase not in {_SCHEDULED, _RUNNING}:
         return None

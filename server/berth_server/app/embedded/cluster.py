@@ -1,4 +1,4 @@
-"""Changes to the cluster of an embedded server, for `berth.testing`. Each returns when the server has reacted."""
+"""Changes the cluster of an embedded server, for `berth.testing`. Each method waits until the server reacts."""
 
 import asyncio
 from collections.abc import Iterator, Mapping
@@ -18,7 +18,7 @@ _POLL_SECONDS: Final = 0.01
 
 
 class EmbeddedCluster:
-    """Belongs to the server's event loop. Raises ValueError where an API server would refuse."""
+    """Use it only on the server's event loop. Its methods raise ValueError where an API server would refuse."""
 
     def __init__(self, target: str, service: PlacementService, *, driver: bool) -> None:
         assert isinstance(service.api.store, EmbeddedStore)
@@ -43,7 +43,7 @@ class EmbeddedCluster:
         await self._reacted(ref.kind, self._store.version)
 
     async def patch_status(self, manifest: Manifest, status: Manifest) -> None:
-        """Merge into the status of the newest version."""
+        """Merge `status` into the current status of the object."""
         ref, version = self._ref(manifest), int((await self.get(manifest))["metadata"]["resourceVersion"])
         with _refusals():
             stored = await self._store.patch_status(ref, status, version=version)
@@ -57,7 +57,7 @@ class EmbeddedCluster:
         await self._reacted(ref.kind, version)
 
     async def until_idle(self, *states: str) -> None:
-        """Wait until no item is active or in flight, or in one of these further states of the queue."""
+        """Wait until the queue has no item that is active, in flight, or in one of `states`."""
         while True:
             await asyncio.sleep(_POLL_SECONDS)
             counts = self._service.work.counts()

@@ -1,4 +1,4 @@
-"""Wires a service around a dump, for `berth replay` and `--cluster dump.json`. It reaches no cluster."""
+"""Builds a service from a dump, for `berth replay` and `--cluster dump.json`. It connects to no cluster."""
 
 import io
 import logging
@@ -60,7 +60,7 @@ def is_dump(source: str) -> bool:
 
 
 def restored_parts(source: str, log: Log) -> Parts:
-    """Build a service that answers reads as the dumped one did. Its clock stands still. Raises StartError."""
+    """Build a service that answers reads as the dumped server did, with a stopped clock. Raises StartError."""
     with _reading(source):
         dump = _load(source)
         header = dump.header

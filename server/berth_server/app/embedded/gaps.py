@@ -1,4 +1,4 @@
-"""What a snapshot of a cluster lacks, and what that means for a question: an error, a warning, or nothing. Pure."""
+"""Turns the resources that are missing from a cluster snapshot into errors or warnings for a command."""
 
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final
@@ -34,7 +34,7 @@ class GapError(Exception):
 
 
 class Gaps:
-    """Compares a snapshot with what a question needs."""
+    """Compares the resources in a snapshot with those that a command needs."""
 
     def __init__(self, kinds: Kinds, listed: Mapping[str, Listed]) -> None:
         self._kinds = kinds

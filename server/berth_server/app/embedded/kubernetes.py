@@ -29,7 +29,7 @@ from berth_server.objects.timestamps import instant
 
 _USER_AGENT: Final = f"berth/{version_of('berth-scheduler')}"
 _SETTINGS: Final = Settings(cluster="-", metrics_listen=None, driver="off")
-"""Those of a cluster from files: every kind is evaluated, and there is no election."""
+"""The settings of a cluster from files, so that every kind is evaluated and there is no election."""
 
 
 def namespace_of(kubeconfig: str, context: str) -> str:

@@ -1,7 +1,7 @@
-"""A whole server inside another program, on a cluster of its own: for tests of callers, and for asking a dump.
+"""Runs a server inside another program, to test clients or to query manifests and dumps.
 
-It is the server that `berth-server serve --cluster FILE` runs, without its process: no signals, no metrics port, no log
-but of failures. `embedded_kubernetes` serves a snapshot of a real cluster.
+It is the same server as `berth-server serve --cluster FILE`, but it handles no signals, serves no metrics and logs only
+problems. `embedded.kubernetes` serves a snapshot of a real cluster.
 """
 
 import asyncio
@@ -49,8 +49,8 @@ class StdlibLog:
 async def serving(cluster: str, *, driver: bool = False) -> AsyncIterator[EmbeddedCluster]:
     """Serve a cluster from files (a path, or `-` for standard input) until the block ends.
 
-    With `driver` what can be placed is placed before the block begins, and goes on being placed. Raises StartError for
-    what can't be read.
+    With `driver`, every item that fits is placed before the block starts, and scheduling continues inside it. Raises
+    StartError if the files cannot be read.
     """
     parts = _build(cluster, driver=driver)
     tasks: list[asyncio.Task[None]] = []
@@ -80,7 +80,7 @@ async def serving(cluster: str, *, driver: bool = False) -> AsyncIterator[Embedd
 async def listening(parts: Parts, *, grace: float = 0.0) -> AsyncIterator[RpcServer]:
     """Start the service and serve it on a private socket until the block ends. The caller stops the service.
 
-    `grace`: seconds that clients get to disconnect. gRPC logs a line in a client whose connection is cut.
+    `grace` is the time in seconds that clients get to disconnect; a gRPC client logs a line if it is cut off.
     """
     with TemporaryDirectory(prefix="berth-") as folder:
         server = build_server(

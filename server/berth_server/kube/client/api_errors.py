@@ -1,7 +1,7 @@
-"""What an answer of the API server means: a code, a Status body and a header become one `KubeError`. Pure.
+"""Converts an error response of the API server (status code, Status body, Retry-After) into a `KubeError`.
 
-For a read any failure may pass. For a write it must be known whether it landed: only a closed list of codes says that
-nothing was written, and everything else leaves that open.
+A failed read can always be retried. For a write, only a fixed list of codes proves that nothing was written; any other
+code means that the outcome is unknown.
 """
 
 from typing import Final
@@ -19,15 +19,15 @@ from berth_server.api.ports import (
 )
 
 REFUSALS: Final = frozenset({400, 401, 403, 405, 413, 415, 422})
-"""Besides 404, 409 and 429: the request was judged, and nothing was written."""
+"""Codes which, like 404, 409 and 429, mean that the request was rejected and nothing was written."""
 DEFAULT_RETRY_AFTER: Final = 1.0
 MAX_RETRY_AFTER: Final = 60.0
-"""Seconds. Nobody is believed who wants to be left alone for longer."""
+"""The upper limit on a Retry-After, in seconds."""
 _MESSAGE_CHARACTERS: Final = 512
 
 
 class UnavailableError(KubeError):
-    """A read failed and may be tried again, not before `retry_after` seconds (0: whenever)."""
+    """A read failed, and may be retried after `retry_after` seconds."""
 
     def __init__(self, message: str, *, retry_after: float = 0.0) -> None:
         super().__init__(message)
@@ -39,7 +39,7 @@ class _Details(msgspec.Struct, rename="camel"):
 
 
 class Status(msgspec.Struct):
-    """`v1.Status`, as far as it is read. Every field may be missing."""
+    """The fields of `v1.Status` that Berth reads. Each one may be missing."""
 
     code: int | None = None
     reason: str | None = None
@@ -48,7 +48,7 @@ class Status(msgspec.Struct):
 
     @property
     def retry_after(self) -> float:
-        """Seconds that the body asks to wait; 0: it does not."""
+        """The retry delay in the body, in seconds, or 0 if there is none."""
         seconds = self.details.retry_after_seconds if self.details is not None else None
         return min(max(float(seconds or 0), 0.0), MAX_RETRY_AFTER)
 
@@ -57,7 +57,7 @@ _statuses: Final = msgspec.json.Decoder(Status)
 
 
 def status_of(body: bytes | msgspec.Raw) -> Status:
-    """Return the Status in a body; an empty one if it is something else."""
+    """Decode a Status, or return an empty Status if the body is something else."""
     try:
         return _statuses.decode(body)
     except (msgspec.DecodeError, RecursionError):
@@ -65,7 +65,7 @@ def status_of(body: bytes | msgspec.Raw) -> Status:
 
 
 def read_failure(code: int, body: bytes, retry_after: str | None = None) -> KubeError:
-    """Return what a read's answer that is no success means. `retry_after`: the header of that name."""
+    """Return the error for a failed read. `retry_after` is the Retry-After header."""
     status = status_of(body)
     text = _text(code, status)
     match code:
@@ -82,7 +82,7 @@ def read_failure(code: int, body: bytes, retry_after: str | None = None) -> Kube
 
 
 def write_failure(code: int, body: bytes, retry_after: str | None = None) -> KubeError:
-    """Return what a write's answer that is no success means."""
+    """Return the error for a failed write. `retry_after` is the Retry-After header."""
     status = status_of(body)
     text = _text(code, status)
     if code == 404:
@@ -97,7 +97,7 @@ def write_failure(code: int, body: bytes, retry_after: str | None = None) -> Kub
 
 
 def _seconds(header: str | None, status: Status) -> float:
-    """The longer of what header and body ask for. A date in the header is not understood and counts as none."""
+    """Return the longer of the retry delays in the header and the body. An HTTP date in the header is ignored."""
     from_header = float(header) if header is not None and header.isascii() and header.isdecimal() else 0.0
     return min(max(from_header, status.retry_after), MAX_RETRY_AFTER)
 

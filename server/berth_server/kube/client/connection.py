@@ -1,7 +1,7 @@
-"""The one HTTP session to the API server, and the credentials that it carries.
+"""The HTTP connection to the API server, including the renewal of its credentials.
 
-Requests go through an aiohttp session, which is several times cheaper than the typed calls of kubernetes-asyncio.
-Nothing here knows what is asked, retries a write that may have landed, or decides what a failure means.
+It uses aiohttp directly, which is several times cheaper than the typed calls of kubernetes-asyncio. It never retries a
+write that may have been applied, and leaves the meaning of status codes to the caller.
 """
 
 import asyncio
@@ -23,26 +23,30 @@ from berth_server.kube.client.outages import outage
 from berth_server.kube.client.tls import TlsError
 
 CONNECTIONS: Final = 256
-"""Watches, 64 binds, messages and Events together stay well below."""
+"""The size of the connection pool: well above the needs of watches, 64 binds, status messages and Events."""
 RESERVED_CONNECTIONS: Final = 4
 """A separate pool for the Lease, so that a renewal never waits for a connection behind other requests."""
 CONNECT_SECONDS: Final = 5.0
 WRITE_CONNECT_SECONDS: Final = 2.0
-"""Of a write that only a leader may send, from its being allowed to its being on its way. What an election counts with
-is this, UNACKNOWLEDGED_SECONDS, and the time in which the API server still lets a write land."""
+"""How long a leader's write may wait for a connection after the leadership check.
+
+`election.Timing.write` must cover this, UNACKNOWLEDGED_SECONDS, and the API server's timeout for a write.
+"""
 UNACKNOWLEDGED_SECONDS: Final = 2.0
-"""What is not acknowledged by then is given up by the system. It would go on sending it, even after the connection is
-closed, for a quarter of an hour: a write of an old leader would land when the network is back."""
+"""The kernel drops a connection whose data is unacknowledged for this long.
+
+By default it retransmits for 15 minutes, even after a close, so a former leader's write could arrive after a partition.
+"""
 READ_BUFFER_BYTES: Final = 2**21
-"""More than etcd takes as one object: a line of a watch comes in one piece."""
+"""Larger than etcd's limit on an object, so that a watch event fits in the buffer."""
 READ_TIMEOUT_SECONDS: Final = 60.0
 _RENEW_PAUSE_SECONDS: Final = 5.0
-"""Between two readings of the credentials: a plugin that fails must not be run for every request."""
+"""The minimum time between reloads of the credentials, so that a failing plugin is not run for every request."""
 _RENEW_SECONDS: Final = 60.0
-"""A plugin that waits for somebody, at a terminal that may not be there, must not hold requests for ever."""
+"""The timeout of a reload, so that a plugin that waits for input cannot block requests forever."""
 _UNAUTHORIZED: Final = 401
 _USER_TIMEOUT: Final[int | None] = getattr(socket, "TCP_USER_TIMEOUT", None)
-"""RFC 5482; Linux has it."""
+"""The TCP user timeout option (RFC 5482), or None on systems that lack it."""
 JSON_TYPE: Final = "application/json"
 MERGE_PATCH: Final = "application/merge-patch+json"
 STRATEGIC_PATCH: Final = "application/strategic-merge-patch+json"
@@ -53,7 +57,7 @@ METADATA_LIST: Final = _METADATA.format("List")
 
 @dataclass(frozen=True, slots=True)
 class Response:
-    """What came back. `retry_after` and `date`: the headers of these names."""
+    """An HTTP response, with its Retry-After and Date headers."""
 
     code: int
     body: bytes
@@ -63,7 +67,7 @@ class Response:
 
 @dataclass(frozen=True, slots=True)
 class _Request:
-    """What is sent, before the credentials."""
+    """An HTTP request, without credentials."""
 
     method: str
     path: str
@@ -77,7 +81,7 @@ class _Request:
 
 @dataclass(slots=True, eq=False)
 class _Session:
-    """The connections that were made with one TLS. `running`: how many requests use it now."""
+    """The connection pools for one TLS configuration. `running` counts the requests that use them."""
 
     credentials: Credentials
     http: aiohttp.ClientSession
@@ -90,12 +94,12 @@ class _Session:
 
 
 def _session(credentials: Credentials) -> _Session:
-    """Raises TlsError."""
+    """Create the connection pools for the credentials. Raises TlsError."""
     tls = credentials.tls.context()
 
     def pool(limit: int) -> aiohttp.ClientSession:
-        # Not the library's own session: it looks for a netrc file and a proxy anew for every request, in a thread,
-        # which costs more than the request; and credentials of a netrc file would make every request with a token fail.
+        # kubernetes-asyncio's session looks up netrc and proxy settings in a thread for every request, which costs more
+        # than the request. Credentials in a netrc file would also make every request with a token fail.
         return aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=limit, ssl=tls, socket_factory=_socket),
             cookie_jar=aiohttp.DummyCookieJar(),
@@ -113,25 +117,25 @@ def _socket(address: tuple[Any, ...]) -> socket.socket:
 
 
 def _abort(response: aiohttp.ClientResponse) -> None:
-    """Let go of a connection whose answer was not read to its end.
+    """Abort the connection of a response that was not read completely.
 
-    The client would end TLS in order, and nobody would wait for that: neither `close` nor the event loop.
+    aiohttp would start a graceful TLS shutdown, which neither `close` nor the event loop waits for.
     """
-    connection = response.connection  # None: read to its end, and free for the next request
+    connection = response.connection  # None if the response was read and the connection released
     if connection is not None and connection.transport is not None:
         connection.transport.abort()
 
 
 def _always() -> bool:
-    """Answer a process that nobody else writes beside."""
+    """The default for `may_write`: allow every write."""
     return True
 
 
 class Connection:
-    """Sends requests. Open it with `async with`; it belongs to one event loop.
+    """Sends requests to the API server. Open it with `async with`, and use it on one event loop.
 
-    `trace_headers` is asked for each request, where it is sent, for what names the trace that it belongs to.
-    `may_write` is asked before a write waits for a connection, and again as it goes to the socket.
+    `trace_headers` returns the trace context for each request. `may_write` is checked twice for each write: before it
+    waits for a connection, and again when it is written to the socket.
     """
 
     def __init__(
@@ -162,7 +166,7 @@ class Connection:
 
     @property
     def server(self) -> str:
-        """The URL of the API server, the same for ever."""
+        """The URL of the API server, which never changes."""
         return self._current.credentials.server
 
     @property
@@ -183,13 +187,15 @@ class Connection:
         fenced: bool = True,
         reserved: bool = False,
     ) -> Response:
-        """Send one request and return its answer, whatever its code; one that was not authenticated is sent once more.
+        """Send a request and return the response, whatever its code. After a 401, retry once with new credentials.
 
-        `fenced` False: a write that is no leader's alone. `reserved`: use the pool that is reserved for the Lease.
+        Pass `fenced=False` for a write that any replica may send, and `reserved=True` to use the pool for the Lease.
 
-        Raises RefusedError (code 0) if no connection came about, so nothing was sent, or (401) if newer credentials
-        can't be had; FencedError if this process may not write; UnavailableError if what happened is not known: a
-        time-out, a connection lost.
+        Raises:
+            RefusedError: With code 0 if no connection was made, so nothing was sent. With code 401 if the credentials
+            could not be renewed.
+            FencedError: This process may not write.
+            UnavailableError: The outcome is unknown, after a timeout or a lost connection.
         """
         fenced = fenced and method != "GET"
         connect = WRITE_CONNECT_SECONDS if fenced else None
@@ -203,15 +209,15 @@ class Connection:
     async def stream(
         self, path: str, *, params: Mapping[str, str], accept: str, silence: float
     ) -> AsyncIterator[aiohttp.ClientResponse]:
-        """Open an answer that does not end; its code may be any. Raises as `request`, also after `silence` seconds."""
-        # `sock_connect` is over when a proxy is connected to: its own answer may never come.
+        """Open a streaming GET, whatever its code. Raises like `request`, also after `silence` idle seconds."""
+        # `sock_connect` ends once a proxy is connected, so `connect` must limit the wait for the proxy's response.
         limits = aiohttp.ClientTimeout(total=None, connect=silence, sock_connect=CONNECT_SECONDS, sock_read=silence)
         async with self._exchange(_Request("GET", path, params, {"Accept": accept}, limits)) as response:
             yield response
 
     @asynccontextmanager
     async def _exchange(self, request: _Request) -> AsyncIterator[aiohttp.ClientResponse]:
-        """Send; once more with newer credentials if one side did not trust the other, for then nothing was done yet."""
+        """Send the request. A 401 or a TLS error means that it had no effect, so retry once with new credentials."""
         aged_at = self._current.credentials.aged_at
         if aged_at is not None and datetime.now(UTC) >= aged_at:
             await self._renew()
@@ -250,7 +256,7 @@ class Connection:
         try:
             async with (session.reserved if request.reserved else session.http).request(
                 request.method,
-                # Names of Kubernetes need no quoting, which would be tried on every part of each new URL.
+                # Kubernetes names need no quoting, so skip the cost of quoting each part of the URL.
                 URL(f"{url}?{urlencode(request.params)}" if request.params else url, encoded=True),
                 data=body,
                 headers=[*sent.items(), *credentials.impersonation],
@@ -270,7 +276,7 @@ class Connection:
     # --- credentials ----------------------------------------------------------------------------------------------
 
     async def _renew(self) -> None:
-        """Read the credentials anew, unless that was just done. A failure leaves the old ones, which may still do."""
+        """Reload the credentials, unless they were just reloaded. On failure, keep the old ones, which may work."""
         async with self._renewing:
             now = asyncio.get_running_loop().time()
             if now - self._renewed_at < _RENEW_PAUSE_SECONDS:
@@ -286,11 +292,11 @@ class Connection:
                 self._not_renewed = f"cannot load cluster credentials from {self._source}: timed out"
 
     async def _load(self) -> None:
-        """Use what the source has now: a token goes into the session at hand, other TLS needs a new one."""
+        """Load the credentials. A new token reuses the current session; new TLS settings need a new session."""
         fresh = await self._source.read()
         old = self._session
         if old is None:
-            # Whoever chooses another context or server in the file does not mean this process, whose view is of one.
+            # Pin the context, so that a later `kubectl config use-context` does not affect this process.
             self._source = replace(self._source, context=fresh.context)
         elif old.credentials.server != fresh.server:
             raise CredentialsError(f"{self._source} now names another server, {fresh.server}: restart to use it")
@@ -302,7 +308,7 @@ class Connection:
         except TlsError as error:
             raise CredentialsError(f"cannot load cluster credentials from {self._source}: {error}") from None
         if old is not None:
-            # What runs on it ends by itself: whoever reads from a session that is closed would wait for ever.
+            # Let running requests finish first: a read from a closed session would hang.
             self._retired.append(old)
             await self._close_unused()
 

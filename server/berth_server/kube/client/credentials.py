@@ -18,37 +18,39 @@ from berth_server.kube.client.proxies import proxy_of
 from berth_server.kube.client.tls import Tls
 
 FILES_AGE: Final = timedelta(minutes=1)
-"""Tokens and certificates in files are renewed by others. So often client-go reads tokens again."""
+"""How often credentials in files are reloaded, since they are rotated. client-go reloads tokens as often."""
 _POD_NAMESPACE: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
 EXPIRES_AHEAD: Final = timedelta(minutes=1)
 
 
 class CredentialsError(Exception):
-    """There is no way to the cluster. The message is one sentence for the operator."""
+    """The cluster's credentials cannot be loaded. The message is one sentence for the operator."""
 
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
-    """What was read.
-
-    `server`: its URL. `server_name`: the name that its certificate must have, if not that of the URL. `authorization`:
-    the header. `proxy`: the URL of the one on the way. `context`: of the kubeconfig file. `aged_at`: when to read them
-    again; None: when the server refuses them. `impersonation`: the Impersonate-* headers, whose names may repeat.
-    """
+    """Everything that is needed to connect to an API server."""
 
     server: str
+    """The URL of the API server."""
     server_name: str | None
+    """The name to verify in the server's certificate, or None for the host of the URL."""
     tls: Tls
     authorization: str | None = field(repr=False)
+    """The value of the Authorization header."""
     proxy: str | None = field(repr=False)
+    """The URL of the proxy."""
     context: str
+    """The name of the kubeconfig context."""
     aged_at: datetime | None
+    """When to reload the credentials. If None, they are reloaded only when the server rejects them."""
     impersonation: tuple[tuple[str, str], ...] = ()
+    """The Impersonate-* headers, whose names may repeat."""
 
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """Where credentials come from: a kubeconfig file and a context in it, or the Pod that this runs in."""
+    """The source of credentials: a context in a kubeconfig file, or the service account of this Pod."""
 
     kubeconfig: str = ""
     context: str = ""
@@ -66,12 +68,12 @@ class Source:
 
     @property
     def namespace(self) -> str:
-        """The namespace of the Pod that this runs in; empty if it runs in none."""
+        """The namespace of this Pod, or an empty string if in-cluster credentials are not used."""
         return _POD_NAMESPACE.read_text(encoding="utf-8").strip() if self.in_cluster else ""
 
     @property
     def files(self) -> str:
-        """The kubeconfig file or, as KUBECONFIG has it, files."""
+        """The path of the kubeconfig file, or a list of paths in the format of KUBECONFIG."""
         return self.kubeconfig or os.environ.get("KUBECONFIG") or str(Path.home() / ".kube" / "config")
 
     def context_namespace(self) -> str:
@@ -85,7 +87,7 @@ class Source:
             raise CredentialsError(f"kubeconfig {self.files}: {error}") from None
 
     def check_files(self) -> None:
-        """Raise CredentialsError if none of the kubeconfig files is there."""
+        """Raise CredentialsError if none of the kubeconfig files exists."""
         if not self._existing_files():
             raise CredentialsError(
                 f"there is no kubeconfig file {self.files}: name one with --kubeconfig, or serve a cluster from a file "
@@ -93,7 +95,7 @@ class Source:
             )
 
     async def read(self) -> Credentials:
-        """Read the credentials, by a plugin where the file says so. Raises CredentialsError."""
+        """Load the credentials, and run the exec plugin if there is one. Raises CredentialsError."""
         if not self.in_cluster:
             self.check_files()
         try:

@@ -31,7 +31,7 @@ async def serves(connection: Connection, api: Api) -> bool:
 
 
 async def absence(connection: Connection, followed: Followed, error: KubeError) -> Absence | None:
-    """Return why a resource counts as empty after its list failed with `error`; None: the list must be retried.
+    """Return why a resource counts as empty after its list failed with `error`, or None to retry the list.
 
     Discovery decides whether an API is served, because RBAC answers 403 for an API that does not exist.
     """

@@ -1,7 +1,7 @@
-"""The last check that this process may write, at the moment at which a request goes to its socket.
+"""Checks leadership one last time, at the moment when a write goes to its socket.
 
-A request waits for its connection. A process that is stopped during that wait may resume long after its lease, and
-find the connection ready before any timer fires. Nothing here knows who leads.
+A process can be suspended while a request waits for a connection. It may resume long after its Lease has expired, and
+find the connection ready before any timeout fires.
 """
 
 from collections.abc import Callable
@@ -19,9 +19,9 @@ def check_fence(may_write: Callable[[], bool]) -> None:
 
 
 class FencedBody(BytesPayload):
-    """The body of a PATCH or POST, which aiohttp sends once at most, together with the headers.
+    """A request body that checks leadership before it is sent. aiohttp sends it at most once, with the headers.
 
-    If it may not be sent, the request raises a ClientError whose cause is the FencedError.
+    If the check fails, the request raises a ClientError whose cause is the FencedError.
     """
 
     def __init__(self, body: bytes, may_write: Callable[[], bool]) -> None:

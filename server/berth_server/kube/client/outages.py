@@ -1,6 +1,6 @@
-"""What it means that no answer came: either nothing was sent, or nobody knows. Pure.
+"""Converts an exception of the HTTP client into a KubeError: either nothing was sent, or the outcome is unknown.
 
-Here errors of the HTTP client become sentences. Their `repr` must not: it has the headers of the request, and so the
+Messages must not include the `repr` of a ClientResponseError, which contains the request headers and so the
 credentials.
 """
 
@@ -14,9 +14,9 @@ from berth_server.kube.client.api_errors import UnavailableError
 
 
 def outage(error: Exception, server: str, trusted_by: str, proxy: str | None) -> KubeError:
-    """Return RefusedError (code 0) if no connection came about, so nothing was sent; else UnavailableError.
+    """Return RefusedError (code 0) if no connection was made, so nothing was sent; otherwise UnavailableError.
 
-    `trusted_by`: what says whom to trust. `proxy`: its URL; neither user nor password gets into the message.
+    `trusted_by` names the source of the CA bundle. `proxy` is a URL; the message omits its user and password.
     """
     match error:
         case aiohttp.ClientHttpProxyError():

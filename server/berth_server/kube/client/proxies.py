@@ -1,7 +1,7 @@
-"""Which proxy is on the way to the API server: the kubeconfig's, or what HTTPS_PROXY and NO_PROXY say.
+"""Chooses the proxy for the API server, from the kubeconfig or from HTTPS_PROXY and NO_PROXY.
 
-The rules are those of Go's net/http and so of kubectl, which differ from Python's: loopback addresses never go through
-the environment's proxy, and NO_PROXY may have networks (10.0.0.0/8) and ports.
+It follows the rules of Go's net/http, like kubectl and unlike Python: loopback addresses never use the environment's
+proxy, and NO_PROXY may contain networks (10.0.0.0/8) and ports.
 """
 
 import os
@@ -17,8 +17,8 @@ _PORTS: Final = {"http": 80, "https": 443}
 def proxy_of(server: str, configured: str | None) -> str | None:
     """Return the URL of the proxy for that server, or None.
 
-    `configured`: the `proxy-url` of the kubeconfig, which nothing excepts. Raises ValueError, whose message does not
-    have the password, for what is no HTTP proxy.
+    `configured` is the kubeconfig's `proxy-url`, to which NO_PROXY does not apply. Raises ValueError if the URL is not
+    that of an HTTP proxy; the message omits the password.
     """
     target = urlsplit(server)
     found = configured or (_variable(f"{target.scheme}_proxy") if _proxied(target) else "")
@@ -48,11 +48,11 @@ def _proxied(target: SplitResult) -> bool:
     if host in {"", "localhost"} or (address is not None and address.is_loopback):
         return False
     entries = _variable("no_proxy").lower().split(",")
-    return not any(_excepts(entry.strip(), host, _port(target), address) for entry in entries)
+    return not any(_matches(entry.strip(), host, _port(target), address) for entry in entries)
 
 
-def _excepts(entry: str, host: str, port: int | None, address: IPv4Address | IPv6Address | None) -> bool:
-    """Whether an entry of NO_PROXY means that host: `*`, a network, an address or a domain, with or without a port."""
+def _matches(entry: str, host: str, port: int | None, address: IPv4Address | IPv6Address | None) -> bool:
+    """Whether a NO_PROXY entry matches the host. Entries are `*`, networks, or hosts with an optional port."""
     if entry == "*":
         return True
     with suppress(ValueError):

@@ -1,6 +1,6 @@
-"""What a TLS connection to the API server is made of: whom it trusts, and the certificate that it shows.
+"""The TLS settings for the API server: the CA bundle and the client certificate.
 
-The contents of the files are kept, not their names: certificates are renewed in place. Nothing is read here.
+They hold the contents of the files and not the paths, because certificates are rotated in place.
 """
 
 import ssl
@@ -9,14 +9,14 @@ from dataclasses import dataclass, field
 
 
 class TlsError(ValueError):
-    """No TLS can be made of it. The message is part of a sentence for the operator."""
+    """The certificates are unusable. The message is part of a sentence for the operator."""
 
 
 @dataclass(frozen=True, slots=True)
 class Tls:
-    """PEM, as bytes. Whoever compares equal makes the same connections.
+    """TLS settings, as PEM bytes. Equal settings can share connections.
 
-    `authority`: None trusts what the system trusts. `verify`: False trusts everybody.
+    If `authority` is None, the system's CAs are used. If `verify` is false, any server certificate is accepted.
     """
 
     authority: bytes | None = None
@@ -25,9 +25,9 @@ class Tls:
     verify: bool = True
 
     def context(self) -> ssl.SSLContext:
-        """Return a new context, as strict as client-go and not more. Raises TlsError."""
-        # Not `create_default_context`: from Python 3.13 it refuses authorities without a key identifier, which
-        # Kubernetes clusters have.
+        """Return a new SSL context that is exactly as strict as client-go. Raises TlsError."""
+        # From Python 3.13, `create_default_context` rejects CAs without a key identifier, which some Kubernetes
+        # clusters use.
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         if not self.verify:
@@ -38,28 +38,28 @@ class Tls:
         else:
             _trust(context, self.authority)
         if self.certificate is not None:
-            _show(context, self.certificate, self.key)
+            _load_client_certificate(context, self.certificate, self.key)
         return context
 
 
 def _trust(context: ssl.SSLContext, authority: bytes) -> None:
     try:
-        # As text it is taken for PEM; what is not ASCII is a comment.
+        # `cadata` must be ASCII text to be read as PEM. Other characters can occur only in comments.
         context.load_verify_locations(cadata=authority.decode("ascii", errors="ignore"))
     except (ssl.SSLError, ValueError) as error:
         raise TlsError(f"the certificate authority is not a PEM certificate ({_reason(error)})") from None
 
 
-def _show(context: ssl.SSLContext, certificate: bytes, key: bytes | None) -> None:
-    """Only files can be loaded, so there are two for a moment, which nobody else may read."""
+def _load_client_certificate(context: ssl.SSLContext, certificate: bytes, key: bytes | None) -> None:
+    """Load the client certificate. `ssl` reads only files, so this writes two private temporary files."""
     try:
         with tempfile.NamedTemporaryFile() as chain_file, tempfile.NamedTemporaryFile() as key_file:
             for file, content in ((chain_file, certificate), (key_file, certificate if key is None else key)):
                 file.write(content)
                 file.flush()
-            # Without a password OpenSSL would ask the terminal for that of an encrypted key.
+            # Without a password, OpenSSL would prompt on the terminal for an encrypted key.
             context.load_cert_chain(chain_file.name, key_file.name, password="")
-    except OSError as error:  # an SSLError is one, too
+    except OSError as error:  # includes SSLError
         raise TlsError(f"the client certificate and its key can't be used ({_reason(error)})") from None
 
 

@@ -1,8 +1,8 @@
-"""Who leads, as one replica can know it: a state machine over what the Lease showed and when. Pure: it asks nobody.
+"""The state machine of leader election for one replica. It does no I/O.
 
-Every instant is one of this machine's monotonic clock. The stamps in a Lease are those of other clocks, so they are
-only compared for being the same. A leader counts from the moment at which it sent its last renewal, and everybody else
-from the moment at which they saw it: so a leader gives up before anybody else can take over.
+All times come from this machine's monotonic clock. The timestamps in a Lease come from other clocks, so they are only
+compared for equality. The leader measures the lease from when it sent its last renewal, and other replicas from when
+they saw that renewal. So the leader gives up before another replica can take over.
 """
 
 from collections import OrderedDict
@@ -12,48 +12,51 @@ from math import inf
 from typing import Final
 
 _KEPT_RENEWALS: Final = 64
-"""Of more renewals than these none can still be the one that the Lease shows."""
+"""How many sent renewals are remembered. An older one can no longer appear in the Lease."""
 
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """Seconds. `lease`, `renew` and `retry` are those of Kubernetes' own components.
-
-    `lease`: how long a leader that is silent is waited for. `renew`: after that long without a renewal a leader gives
-    up. `retry`: from one renewal to the next. `poll`: between two looks of those who wait. `request`: how long one
-    request may take. `again`: the pause after one that failed. `write`: how long a write that is sent may still take to
-    land. `margin`: what a write keeps away from the end of the lease.
-    """
+    """The durations of the election, in seconds. `lease`, `renew` and `retry` match those of Kubernetes components."""
 
     lease: float = 15.0
+    """How long a standby waits after the last renewal before it takes over."""
     renew: float = 10.0
+    """The renew deadline: a leader gives up after this long without a renewal."""
     retry: float = 2.0
+    """The interval between renewals."""
     poll: float = 1.0
+    """The interval at which a standby reads the Lease."""
     request: float = 3.0
+    """The timeout of one request."""
     again: float = 0.5
+    """The delay after a failed request."""
     write: float = 9.0
+    """The longest time between sending a write and the API server applying it."""
     margin: float = 1.0
+    """The safety margin between the last write and the end of the lease."""
 
 
 @dataclass(frozen=True, slots=True)
 class LeaseRecord:
-    """A Lease. An empty `holder`: nobody leads. `renewed`, `acquired`: stamps as they are written, never interpreted.
-
-    `duration`: seconds that the holder may be silent. `address`: where it can be called, if it says so. `version`: the
-    resourceVersion; empty in one that is to be written.
-    """
+    """The fields of a Lease that the election uses."""
 
     holder: str = ""
+    """Empty if there is no leader."""
     duration: float = 0.0
+    """The lease duration in seconds."""
     renewed: str = ""
+    """The renewTime as written. Like `acquired`, it is never parsed."""
     acquired: str = ""
     transitions: int = 0
     address: str = ""
+    """The address at which clients reach the holder, if it publishes one."""
     version: str = ""
+    """The resourceVersion; empty in a record that has not been written yet."""
 
 
 class LeaderState(Enum):
-    """Where a replica stands. Nothing leads back from LOST: the process ends, and begins anew."""
+    """The role of a replica. LOST is final: the process exits and is restarted."""
 
     WAITING = "waiting"
     LEADING = "leading"
@@ -61,32 +64,32 @@ class LeaderState(Enum):
 
 
 class Election:
-    """One replica's part in it. `candidate` False: it looks, and never leads."""
+    """The election state of one replica. If `candidate` is false, it only observes the Lease and never leads."""
 
     def __init__(self, identity: str, timing: Timing | None = None, *, candidate: bool = True) -> None:
-        """`identity`: unique to this process for ever: a name that is used again could be taken for its predecessor."""
+        """`identity` must never be reused, or a new process could be mistaken for its predecessor."""
         self.identity = identity
         self.timing = timing or Timing()
         self.candidate = candidate
         self.state = LeaderState.WAITING
         self.record: LeaseRecord | None = None
-        """The newest Lease that was seen. It stays when the Lease is deleted, whose holder may not know yet."""
+        """The last Lease that was seen. It is kept after a deletion, because the holder may not have noticed yet."""
         self.absent = True
-        """Whether there was no Lease at the last look."""
+        """Whether the last read found no Lease."""
         self._seen_at = 0.0
         self._renewed_at = -inf
         self._sent: OrderedDict[str, float] = OrderedDict()
 
-    # --- what happens ---------------------------------------------------------------------------------------------
+    # --- events ---------------------------------------------------------------------------------------------------
 
     def sends(self, renewed: str, now: float) -> None:
-        """A proposal with that stamp is about to be sent. Its answer may be lost, and it may still land."""
+        """Record that a write with this renewTime is about to be sent. It may succeed even if its response is lost."""
         self._sent[renewed] = now
         while len(self._sent) > _KEPT_RENEWALS:
             self._sent.popitem(last=False)
 
     def sees(self, record: LeaseRecord | None, now: float) -> None:
-        """The Lease is so; None: there is none. `now`: when that was known, not when it was asked."""
+        """Record the current Lease, or None if there is none. `now` is the time of the response, not of the request."""
         self.absent = record is None
         if record is not None and record != self.record:
             self.record, self._seen_at = record, now
@@ -96,20 +99,20 @@ class Election:
             if self.state is LeaderState.LEADING:
                 self.state = LeaderState.LOST
             return
-        # A renewal whose answer was lost did land. It counts from when it was sent.
+        # The Lease may show a renewal whose response was lost. Every renewal counts from when it was sent.
         self._renewed_at = max(self._renewed_at, self._sent.get(record.renewed, self._renewed_at))
         if self.state is LeaderState.WAITING and now < self._gives_up_at:
             self.state = LeaderState.LEADING
 
     def passes(self, now: float) -> None:
-        """Time goes on: a leader that could not renew in time leads no more."""
+        """Advance the time. A leader that has missed its renew deadline loses leadership."""
         if self.state is LeaderState.LEADING and now >= self._gives_up_at:
             self.state = LeaderState.LOST
 
-    # --- what follows ---------------------------------------------------------------------------------------------
+    # --- queries --------------------------------------------------------------------------------------------------
 
     def proposal(self, now: float, stamp: str, address: str) -> LeaseRecord | None:
-        """Return the Lease that is to be written now, at the version that was seen; None: it is for others to write."""
+        """Return the Lease to write now over the last seen version, or None if this replica must not write it."""
         mine = LeaseRecord(self.identity, self.timing.lease, stamp, stamp, 0, address)
         known = self.record
         if self.state is LeaderState.LOST or not self.candidate:
@@ -124,20 +127,20 @@ class Election:
         return replace(mine, transitions=known.transitions + moved)
 
     def may_write(self, now: float) -> bool:
-        """Whether a write that is sent now is over before anybody else can lead."""
+        """Whether a write that is sent now will finish before another replica can become the leader."""
         if self.state is not LeaderState.LEADING:
             return False
         return now + self.timing.write <= self._renewed_at + self.timing.lease - self.timing.margin
 
     def leader(self, now: float) -> LeaseRecord | None:
-        """Return the Lease of somebody else who leads as far as is known; None: nobody does, or this replica."""
+        """Return the Lease if another replica leads, or None if this replica leads or no leader is known."""
         known = self.record
         if known is None or known.holder in {"", self.identity} or self._is_free(known, now):
             return None
         return known
 
     def wait(self, now: float) -> float:
-        """Return the seconds until the next look or renewal, if all goes well."""
+        """Return the seconds until the next read or renewal, after a successful step."""
         timing = self.timing
         if self.state is LeaderState.LEADING:
             return max(0.0, min(self._renewed_at + timing.retry, self._gives_up_at) - now)
@@ -147,7 +150,7 @@ class Election:
         return min(timing.poll, self._free_at(known) - now)
 
     def left(self, now: float) -> float:
-        """Return how many seconds a request may take now: to the moment at which a leader gives up, at most."""
+        """Return the timeout for a request in seconds. For a leader, it ends at the renew deadline at the latest."""
         if self.state is LeaderState.LEADING:
             return max(0.0, min(self.timing.request, self._gives_up_at - now))
         return self.timing.request
@@ -162,5 +165,5 @@ class Election:
         return now >= self._free_at(known)
 
     def _free_at(self, known: LeaseRecord) -> float:
-        # A holder may ask for longer; whoever asks for less, or for nothing, gets what everybody gets.
+        # Honour a longer duration in the Lease, but never wait less than our own lease duration.
         return self._seen_at + max(known.duration, self.timing.lease)

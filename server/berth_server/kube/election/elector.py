@@ -1,7 +1,7 @@
-"""Keeps a replica in the election: looks at the Lease, proposes, renews, and releases it at the end.
+"""Runs the election loop: reads, acquires, renews and releases the Lease.
 
-Time limits hold whatever the API server does: a request that hangs must not keep a leader from giving up. What the
-outcomes mean is for `election` to say.
+Every request has a timeout, so that a hanging request cannot stop a leader from giving up. `election` interprets the
+results.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ from berth_server.objects.timestamps import instant
 from berth_server.observability.logging import Log
 
 RELEASED_SECONDS: Final = 1.0
-"""The API server wants a duration of at least that in any Lease."""
+"""The duration of a released Lease. The API server requires at least one second."""
 _RELEASE_TRIES: Final = 3
 _MICROSECOND: Final = timedelta(microseconds=1)
 T = TypeVar("T")
@@ -29,16 +29,16 @@ class Lease(Protocol):
     """See lease.LeaseClient."""
 
     async def read(self, seconds: float) -> LeaseRecord | None:
-        """Return the Lease as it is; None: there is none."""
+        """Return the current Lease, or None if it does not exist."""
         ...
 
     async def write(self, record: LeaseRecord, version: str, seconds: float) -> LeaseRecord:
-        """Write it if `version` is still the newest, or create it if that is empty; return it as stored."""
+        """Update the Lease at `version`, or create it if `version` is empty. Return the stored Lease."""
         ...
 
 
 class Elector:
-    """Runs one replica's election. `changed` is called after each step; `address`: where this replica is called."""
+    """Runs one replica's election. It calls `changed` after each step, and publishes `address` in the Lease."""
 
     def __init__(
         self,
@@ -59,23 +59,26 @@ class Elector:
         self._looked = False
         self._beaten = False
         self._stamped = datetime.min.replace(tzinfo=UTC)
-        self._said = ""
+        self._logged_error = ""
         self._waits_for = ""
 
     async def run(self) -> None:
-        """Take part until leadership is lost; for a replica that waits that is never."""
+        """Run until leadership is lost. On a standby replica, this never returns."""
         election = self.election
         while True:
             pause = await self._step()
             election.passes(self._clock.monotonic())
-            self._tell()
+            self._log_leader()
             self.changed()
             if election.state is LeaderState.LOST:
                 return
             await self._sleep(pause)
 
     async def release(self) -> None:
-        """Let the next one lead at once. Only for a leader of whom no write can land any more. Never raises."""
+        """Release the Lease so that another replica can lead at once. Call it only when no write is in flight.
+
+        Failures are logged, not raised.
+        """
         election = self.election
         for _ in range(_RELEASE_TRIES):
             try:
@@ -86,7 +89,7 @@ class Elector:
                 await self._write(nobody, found.version)
                 break
             except ConflictError:
-                # Our own last renewal, whose answer nobody waited for.
+                # Our own last renewal was applied after we stopped waiting for it.
                 continue
             except KubeError as error:
                 self._log.warning("cannot release the lease: it will expire", lease=str(self._lease), reason=str(error))
@@ -94,7 +97,7 @@ class Elector:
         election.state = LeaderState.LOST
 
     async def _step(self) -> float:
-        """Look or propose, whatever is next; return the seconds until the next step."""
+        """Read or write the Lease as needed, and return the seconds until the next step."""
         election = self.election
         try:
             if election.state is LeaderState.WAITING or not self._looked:
@@ -108,13 +111,13 @@ class Elector:
                 election.sends(stamp, self._clock.monotonic())
                 election.sees(await self._write(proposal, version), self._clock.monotonic())
         except (ConflictError, NotFoundError) as error:
-            # Somebody wrote, deleted or created it, or a renewal of ours did land: look again at once. That explains
-            # it once: a namespace that does not exist, or a webhook, says the same for ever.
+            # Another replica changed the Lease, or one of our renewals was applied late: read it again at once. A
+            # second failure in a row is an error, because a missing namespace or a webhook would fail forever.
             again, self._beaten = self._beaten, True
             return self._failed(error) if again else self._look_again()
         except KubeError as error:
             return self._failed(error)
-        self._said, self._beaten = "", False
+        self._logged_error, self._beaten = "", False
         return election.wait(self._clock.monotonic())
 
     def _look_again(self) -> float:
@@ -122,9 +125,9 @@ class Elector:
         return 0.0
 
     def _failed(self, error: KubeError) -> float:
-        """Say it once, and return the pause: a leader tries again before it has to give up."""
+        """Log a new error and return the delay before a retry, which ends no later than the renew deadline."""
         self._look_again()
-        self._say(str(error))
+        self._log_error(str(error))
         election = self.election
         return min(election.timing.again, election.left(self._clock.monotonic()))
 
@@ -132,7 +135,7 @@ class Elector:
         return await self._in_time(lambda seconds: self._lease.write(record, version, seconds))
 
     async def _in_time(self, ask: Callable[[float], Awaitable[T]]) -> T:
-        """Ask within the time that is left. The way may hang before it is sent, where its own limit does not count."""
+        """Run a request with a timeout. It can hang before it is sent, where its own timeout does not apply."""
         seconds = self.election.left(self._clock.monotonic())
         try:
             async with asyncio.timeout(seconds):
@@ -141,17 +144,17 @@ class Elector:
             raise UnavailableError("no answer from the API server in time") from None
 
     def _stamp(self) -> str:
-        """Return the wall time, and never the same twice: it tells renewals of one process apart."""
+        """Return a strictly increasing wall time, which identifies each renewal of this process."""
         now = max(instant(self._clock.wall()), self._stamped + _MICROSECOND)
         self._stamped = now
         return now.strftime("%Y-%m-%dT%H:%M:%S.%fZ")
 
-    def _say(self, why: str) -> None:
-        if why != self._said:
-            self._said = why
+    def _log_error(self, why: str) -> None:
+        if why != self._logged_error:
+            self._logged_error = why
             self._log.warning("cannot read or write the lease", lease=str(self._lease), reason=why)
 
-    def _tell(self) -> None:
+    def _log_leader(self) -> None:
         leader = self.election.leader(self._clock.monotonic())
         holder = "" if leader is None else leader.holder
         if holder and holder != self._waits_for and self.election.state is LeaderState.WAITING:
@@ -160,4 +163,4 @@ class Elector:
 
 
 def _nothing() -> None:
-    """Do nothing about a change."""
+    """The default for `Elector.changed`."""

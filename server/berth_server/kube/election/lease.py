@@ -2,7 +2,7 @@
 
 Updates are PUT requests, because the API server's built-in FlowSchema for leader election does not match PATCH. With a
 role that grants `patch` but not `update`, they are merge patches. Both keep the fields that others have set. The HTTP
-client may resend a PUT after a lost connection; if the first one landed, the second gets a conflict.
+client may resend a PUT after a lost connection; if the first one succeeded, the second gets a conflict.
 """
 
 from typing import Any, Final
@@ -44,7 +44,7 @@ _leases: Final = msgspec.json.Decoder(_Lease)
 
 
 class LeaseClient:
-    """One Lease. Every method raises a KubeError for an answer that is no success."""
+    """A client for one Lease. Every method raises a KubeError if the request fails."""
 
     def __init__(self, connection: Connection, namespace: str, name: str) -> None:
         self._connection = connection
@@ -58,7 +58,7 @@ class LeaseClient:
         return f"{self._namespace}/{self._name}"
 
     async def read(self, seconds: float) -> LeaseRecord | None:
-        """Return the Lease as it is; None: there is none. The request may take `seconds`."""
+        """Return the current Lease, or None if it does not exist. `seconds` is the timeout."""
         answer = await self._connection.request("GET", self._path, seconds=seconds, reserved=True)
         if answer.code in _CREATED:
             return self._remember(answer)
@@ -68,7 +68,7 @@ class LeaseClient:
         raise failure
 
     async def write(self, record: LeaseRecord, version: str, seconds: float) -> LeaseRecord:
-        """Write it if `version` is still the newest, or create it if that is empty; return it as stored."""
+        """Update the Lease at `version`, or create it if `version` is empty. Return the stored Lease."""
         body = _body(record)
         if version:
             body["metadata"]["resourceVersion"] = version
@@ -137,5 +137,5 @@ def _body(record: LeaseRecord) -> dict[str, Any]:
         "acquireTime": record.acquired,
         "leaseTransitions": record.transitions,
     }
-    # None takes the annotation away: the address of the leader before must not outlive it.
+    # None removes the annotation, so that the previous leader's address does not remain.
     return {"metadata": {"annotations": {ADDRESS_ANNOTATION: record.address or None}}, "spec": spec}

@@ -1,7 +1,7 @@
-"""Follows one kind on an API server: a list in pages, then watches, each from where the last one ended.
+"""Lists one kind in pages and then watches it, resuming each watch where the previous one ended.
 
-It survives whatever ends a watch, and says how old what it knows is. Only a version that the server no longer has goes
-to the caller, who lists again and compares. It must not keep objects or interpret them.
+The informer reconnects after errors and reports the age of its data. Only an expired resource version reaches the
+caller, which then lists again. The informer does not store or interpret objects.
 """
 
 import asyncio
@@ -25,24 +25,27 @@ from berth_server.observability.metrics import Metrics
 
 PAGE: Final = 500
 PART: Final = 100
-"""Objects of a page that are decoded, and taken, in one turn of the loop: a Node with its images takes 0.2 ms."""
+"""Objects that are decoded and applied in one turn of the event loop. A Node with its images takes 0.2 ms."""
 MAX_EMPTY_PAGES: Final = 3
-"""In a row. A page may be empty, and a list of nothing but empty pages never ends."""
+"""The limit on consecutive empty pages. An empty page is valid, but an endless series of them is not."""
 TURN: Final = 16
-"""Events in a row after which a backlog lets the other tasks of the loop run."""
+"""After this many events, a watch yields to the other tasks of the event loop."""
 WATCH_SECONDS: Final = 30
-"""The server ends a watch after that long, a sixth more or less, and tells before how far it is: so a quiet view is
-never older than this, and a resource version never ages."""
+"""The timeout of a watch, which varies by up to a sixth.
+
+The server sends a bookmark before it ends a watch. So an idle view is at most about this old, and its resource version
+does not expire.
+"""
 SILENCE_SECONDS: Final = 45.0
-"""A watch that brings nothing for longer than it may live at all is dead, whatever the socket says."""
+"""A watch that is silent for this long has outlived its timeout, so its connection is considered dead."""
 SAY_AGAIN_SECONDS: Final = 60.0
 _FULL_SECONDS: Final = WATCH_SECONDS * 5 / 6 - 1
-"""A watch that lived as long was ended by the server because its time was over."""
+"""A watch that lasted at least this long ended because of its timeout."""
 _OK: Final = 200
 
 
 def listings_of(page: Page, kind: str, decoder: Decoder, *, first: bool) -> Iterator[Listing]:
-    """Yield what an API server's page has, decoded, in parts that are short work each. `first`: it begins a list."""
+    """Decode a page and yield it in parts of at most PART objects. `first` marks the first page of a list."""
     items, rest = page.items or [], page.metadata.continue_
     starts = range(0, len(items) or 1, PART)
     for start in starts:
@@ -56,7 +59,7 @@ def listings_of(page: Page, kind: str, decoder: Decoder, *, first: bool) -> Iter
 
 
 class Informer:
-    """One kind. `list` and `watch` are for one caller, who alternates between them."""
+    """Lists and watches one kind. A single caller alternates between `list` and `watch`."""
 
     def __init__(
         self,
@@ -79,19 +82,19 @@ class Informer:
         self._silence = silence
         self._reconnect = Reconnect()
         self._complete_at = monotonic()
-        self._said = ""
-        self._said_at = 0.0
+        self._logged = ""
+        self._logged_at = 0.0
         self._absent: Absence | None = None
         metrics.watch_last_event_age[followed.kind].set_function(self.age)
 
     def age(self) -> float:
-        """Return how many seconds ago the server last told something, or how long there has been no first list."""
+        """Return the seconds since the API server last sent data, or since the start if it has sent none."""
         return self._monotonic() - self._complete_at
 
     async def list(self) -> AsyncIterator[Listing]:
-        """Yield all objects, as new as the server's store. Retries from the first page until the server gives them.
+        """Yield all objects from a consistent read. After a failure, retry from the first page until it succeeds.
 
-        An add-on that is not served, or an optional resource that is forbidden, yields one empty page that says so.
+        An add-on that is not served, or an optional resource that is forbidden, yields one empty page with the reason.
         """
         while True:
             await asyncio.sleep(self._reconnect.wait(self._monotonic()))
@@ -129,7 +132,7 @@ class Informer:
                 async for event in self._stream(version):
                     version = max(version, event.version)
                     yield event
-                # One that lived out its time and moved on was on the same store to its end.
+                # A watch that made progress until its timeout shows that etcd was not restored meanwhile.
                 sure = version > before and self._monotonic() - opened >= _FULL_SECONDS
             except NotFoundError as error:
                 # The list that follows logs why the resource is missing.
@@ -144,10 +147,10 @@ class Informer:
                 self._ended("closed", None, opened)
 
     async def newest(self) -> int:
-        """Return a version that no older object of this kind than now has. Raises a KubeError.
+        """Return the API server's current resource version for this kind. Raises a KubeError.
 
-        Asked without a version the API server answers as of its store's newest, and not from a cache that lags.
-        An absent resource is at version 0.
+        A list without a resourceVersion is a consistent read, so a lagging cache cannot affect the result. An absent
+        resource has version 0.
         """
         found = await self._probe()
         return 0 if isinstance(found, Absence) else found
@@ -178,9 +181,9 @@ class Informer:
                 self._succeed()
 
     async def _check(self, version: int) -> None:
-        """Raise GoneError if the server's store is older than `version`: a watch from there would be silent for long.
+        """Raise GoneError if etcd was restored to before `version`. A watch from that version would miss events.
 
-        A restored store comes with a restart of the API server, which ends every watch.
+        A restore restarts the API server and so ends every watch, which is why a check between watches is enough.
         """
         newest = await self._probe()
         if isinstance(newest, Absence):
@@ -191,7 +194,7 @@ class Informer:
     # --- list -----------------------------------------------------------------------------------------------------
 
     async def _list(self) -> AsyncIterator[Listing]:
-        """All pages are of one version: the first one's, which is the newest that the server's store has."""
+        """Yield all pages of one list. They share the resource version of the first page."""
         token, given, empty = "", set[str](), 0
         while True:
             page = await self._page(token)
@@ -212,13 +215,13 @@ class Informer:
             params["continue"] = token
         accept = METADATA_LIST if self._followed.metadata_only else JSON_TYPE
         answer = await self._connection.request("GET", self._followed.api.path(), params=params, accept=accept)
-        # 410 here: the list took so long that its version is gone. It starts anew, as after any failure.
+        # A 410 means that the continue token expired. The list restarts, as after any other failure.
         return page_of(answer)
 
     # --- watch ----------------------------------------------------------------------------------------------------
 
     async def _stream(self, version: int) -> AsyncIterator[WatchEvent]:
-        spread = random.uniform(5 / 6, 7 / 6)  # noqa: S311 -- no secret: watches should not end all at once
+        spread = random.uniform(5 / 6, 7 / 6)  # noqa: S311 -- jitter, so that watches do not end together
         params = {
             "watch": "1",
             "allowWatchBookmarks": "true",
@@ -239,14 +242,14 @@ class Informer:
                     yield event_of(self._kind, line, self._decoder)
                     told += 1
                     if told % TURN == 0:
-                        # A server that sends without a pause must not starve the rest of the loop.
+                        # A continuous stream of events must not starve other tasks.
                         await asyncio.sleep(0)
                 if now - looked_at < self._followed.moderation:
                     await self._let_more_come(response)
                 looked_at = self._monotonic()
 
     async def _let_more_come(self, response: aiohttp.ClientResponse) -> None:
-        """Leave a busy stream alone for a moment: to be woken for each event costs twice what the event itself does."""
+        """Pause a busy stream so that events arrive in batches. A wake-up costs twice as much as handling an event."""
         transport = None if response.connection is None else response.connection.transport
         if transport is not None:
             transport.pause_reading()
@@ -261,7 +264,7 @@ class Informer:
         else:
             self._fail(error, lived=self._monotonic() - opened)
 
-    # --- what both share ------------------------------------------------------------------------------------------
+    # --- shared by list and watch ---------------------------------------------------------------------------------
 
     def _selection(self) -> dict[str, str]:
         return {"labelSelector": self._followed.selector} if self._followed.selector else {}
@@ -279,8 +282,8 @@ class Informer:
             said = f"{error}: add list and watch on {self._followed.api.resource} to Berth's ClusterRole"
         else:
             said = str(error)
-        if said != self._said or now - self._said_at >= SAY_AGAIN_SECONDS:
-            self._said, self._said_at = said, now
+        if said != self._logged or now - self._logged_at >= SAY_AGAIN_SECONDS:
+            self._logged, self._logged_at = said, now
             self._log.warning(said, kind=self._kind)
 
     def _log_absence(self, absent: Absence | None) -> None:
@@ -298,8 +301,8 @@ class Informer:
 
     def _succeed(self) -> None:
         self._complete_at = self._monotonic()
-        if self._said:
-            self._said = ""
+        if self._logged:
+            self._logged = ""
             self._log.info("the API server answers again", kind=self._kind)
 
 

@@ -1,7 +1,4 @@
-"""What an API server answers to a list: one page, its items as they came.
-
-Whether the answer is a list at all is judged here, and what is in its items is not.
-"""
+"""Parses one page of a list response. It validates the list, and leaves the items as raw JSON."""
 
 from typing import Final
 
@@ -19,19 +16,19 @@ _SHOWN: Final = 64
 
 
 class ListMeta(msgspec.Struct, rename="camel"):
-    """`resource_version`: of the whole list, the same on each of its pages. `continue_`: asks for the next page."""
+    """The metadata of a page. All pages share `resource_version`; `continue_` is the token for the next page."""
 
     resource_version: str
     continue_: str | None = msgspec.field(default=None, name="continue")
 
     @property
     def version(self) -> int:
-        """The version as versions of one store compare."""
+        """The resource version as a number, for comparison."""
         return int(self.resource_version)
 
 
 class Page(msgspec.Struct):
-    """A page of a list, its items as they came."""
+    """A page of a list, with its items as raw JSON."""
 
     metadata: ListMeta
     items: list[msgspec.Raw] | None = None
@@ -41,7 +38,7 @@ _pages: Final = msgspec.json.Decoder(Page)
 
 
 def page_of(answer: Response) -> Page:
-    """Return the page that an API server answered. Raises a KubeError if there is none."""
+    """Parse a response into a page. Raises a KubeError if the request failed or the body is not a list."""
     if answer.code != _OK:
         raise read_failure(answer.code, answer.body, answer.retry_after)
     try:
@@ -58,7 +55,7 @@ def _decoded(body: bytes) -> Page:
     try:
         return _pages.decode(body)
     except RecursionError:
-        # Some object is nested too deeply. The others must be read all the same.
+        # One item is nested too deeply. Split the items without decoding them, so that the others are still read.
         spans = containers(body, _ITEM_LEVEL)
         page = _pages.decode(without(body, spans))
         if len(spans) != len(page.items or ()):

@@ -1,7 +1,7 @@
-"""When to ask again after a list or a watch ended. A pure state machine: time and chance come in as arguments.
+"""The backoff between retries of a list or watch. The caller passes in the time and the random jitter.
 
-Failures in a row wait longer and longer, and a server that asks for time gets it. A watch that the server closes in
-order is opened again at once, unless it closes at once, too. One that lived for a while ends the row of failures.
+Consecutive failures back off exponentially, and Retry-After is honoured. A watch that the server closes normally is
+reopened at once, unless it was very short. A long-lived watch resets the backoff.
 """
 
 from typing import Final
@@ -9,36 +9,36 @@ from typing import Final
 BASE_SECONDS: Final = 0.2
 CAP_SECONDS: Final = 10.0
 HEALTHY_SECONDS: Final = 10.0
-"""A watch that lived this long was no failure of the way to the server."""
+"""A watch that lasted this long resets the backoff, even if it ended with an error."""
 SHORT_SECONDS: Final = 1.0
-"""A watch that the server closed sooner was no watch: opening it at once again would be a hot loop."""
+"""A watch that closes sooner counts as a failure, because reopening it at once would be a hot loop."""
 
 
 class Reconnect:
-    """For one kind. Times are monotonic seconds; `chance` is from 0 to 1 and spreads the waits of many clients."""
+    """The backoff of one kind. Times are monotonic seconds, and `chance` is a random number from 0 to 1 for jitter."""
 
     def __init__(self) -> None:
         self.failures = 0
         self._not_before = 0.0
 
     def failed(self, now: float, *, chance: float, lived: float = 0.0, retry_after: float = 0.0) -> None:
-        """A request failed, or a stream ended with an error after it had lived for so long."""
+        """Record that a request failed, or that a watch ended with an error after `lived` seconds."""
         self.failures = 1 if lived >= HEALTHY_SECONDS else self.failures + 1
         longest = min(CAP_SECONDS, BASE_SECONDS * 2.0 ** min(self.failures - 1, 16))
-        # At least half, so that a row of failures never becomes a burst.
+        # Jitter keeps at least half of the delay, so that retries never come in a burst.
         self._not_before = now + max(longest * (0.5 + chance / 2), retry_after)
 
     def closed(self, now: float, *, chance: float, lived: float) -> None:
-        """The server closed a stream in order."""
+        """Record that the server closed a watch normally after `lived` seconds."""
         if lived < SHORT_SECONDS:
             self.failed(now, chance=chance)
         else:
             self.failures = 0
 
     def listed(self) -> None:
-        """A list succeeded. The failures of watches count on: a watch that fails after each list must not spin."""
+        """Record a successful list. The failure count stays, so a watch that fails after each list still backs off."""
         self._not_before = 0.0
 
     def wait(self, now: float) -> float:
-        """Return how many seconds from now the next request may go out."""
+        """Return the seconds until the next request may be sent."""
         return max(self._not_before - now, 0.0)

@@ -1,7 +1,7 @@
-"""From the bytes of a watch stream to events. Pure: chunks in, events out, one error for each way of going wrong.
+"""Parses the bytes of a watch stream into events.
 
-A stream is lines of JSON; a chunk may end anywhere. A line that is an object becomes a partial struct straight from its
-bytes, which are not kept. What is no object (a bookmark, a Status) never reaches the store as one.
+The stream consists of JSON lines, and a chunk may end anywhere. Objects are decoded directly into partial structs, and
+their bytes are not kept. Bookmarks and Status errors are never passed on as objects.
 """
 
 from collections.abc import Iterator
@@ -16,7 +16,7 @@ from berth_server.objects.nesting import MAX_DEPTH, containers, is_too_deep, wit
 from berth_server.objects.resources import is_version
 
 MAX_LINE_BYTES: Final = 32 * 2**20
-"""Far above what etcd takes as one object (1.5 MiB); what is longer is no watch stream."""
+"""Far above etcd's limit on an object (1.5 MiB). A longer line cannot be a watch event."""
 _GONE: Final = 410
 _OBJECT_LEVEL: Final = 2
 
@@ -39,16 +39,16 @@ _bare: Final = msgspec.json.Decoder(_Bare)
 
 
 class LineSplitter:
-    """Cuts chunks into lines and keeps the unfinished end."""
+    """Splits chunks into lines, and buffers the incomplete last line."""
 
     def __init__(self) -> None:
         self._parts: list[bytes] = []
         self._size = 0
 
     def feed(self, chunk: bytes) -> Iterator[bytes]:
-        """Yield the lines that are complete now, without their ends; empty ones are left out.
+        """Yield the complete, non-empty lines without their line ends.
 
-        Raises UnavailableError for a line that does not end.
+        Raises UnavailableError if a line exceeds MAX_LINE_BYTES.
         """
         lines = chunk.split(b"\n")
         if len(lines) > 1:
@@ -64,9 +64,9 @@ class LineSplitter:
 
 
 def event_of(kind: str, line: bytes, decoder: Decoder) -> WatchEvent:
-    """Return the event that a line tells. One of an object that can't be decoded says of which.
+    """Parse a line into an event. If its object cannot be decoded, the event identifies it in `undecodable`.
 
-    Raises GoneError for an ERROR event of code 410, UnavailableError for any other and for what is no watch line.
+    Raises GoneError for an ERROR event with code 410, and UnavailableError for other errors and invalid lines.
     """
     try:
         read = _line_of(line)
@@ -90,7 +90,7 @@ def event_of(kind: str, line: bytes, decoder: Decoder) -> WatchEvent:
 
 
 def _line_of(line: bytes) -> _Line:
-    # The line is a level around the object.
+    # The event adds one level of nesting around the object.
     return _deep_line(line) if is_too_deep(line, MAX_DEPTH + 1) else _lines.decode(line)
 
 
@@ -104,7 +104,7 @@ def _deep_line(line: bytes) -> _Line:
 
 
 def bare_version(data: bytes | msgspec.Raw) -> int:
-    """Return the version in the metadata of anything; 0 if it can't be read."""
+    """Return the resourceVersion of any object as a number, or 0 if it cannot be read."""
     whole = bytes(data)
     if is_too_deep(whole):
         whole = without(whole, containers(whole, _OBJECT_LEVEL + 1))

@@ -1,4 +1,4 @@
-"""Files to documents, by the reader that all of Berth has; a cluster is read whole or not at all."""
+"""Reads manifest files with Berth's shared reader, and fails on the first error."""
 
 from collections.abc import Iterator
 from typing import BinaryIO
@@ -9,13 +9,13 @@ from berth.manifests.files import read
 
 
 class ManifestError(Exception):
-    """The input is not a cluster. The message is one sentence that names file, object and field, if there are any."""
+    """The manifests are invalid. The message is one sentence that names the file, object and field, if known."""
 
 
 def read_documents(source: str, stdin: BinaryIO) -> Iterator[Document]:
-    """Yield the documents of a file, of all *.yaml *.yml *.json below a folder in order of path, or of stdin (`-`).
+    """Yield the documents of a file, of stdin (`-`), or of all YAML and JSON files below a folder in path order.
 
-    Empty documents are left out, and so is what is hidden in a folder. Raises ManifestError for the first fault.
+    Empty documents and hidden files in a folder are skipped. Raises ManifestError for the first error.
     """
     for each in read(source, stdin):
         if isinstance(each, Fault):

@@ -1,7 +1,7 @@
-"""The recent changes of one kind, and those who follow them.
+"""The bounded buffer of recent changes of one kind, which all its watches share.
 
-Followers share one bounded sequence and each keeps a place in it: an event is stored once however many follow, and one
-who falls behind the bound is told to list again instead of holding memory or missing an event. Nothing here decodes.
+Each watch keeps only a position in the buffer, so an event is stored once. A watch that falls too far behind gets
+GoneError and must list again; it never misses an event silently.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ _version_of: Final = attrgetter("version")
 
 @dataclass(frozen=True, slots=True)
 class StoredChange:
-    """One change at one version: the object as JSON after it, or as it was last if it was deleted."""
+    """One change. `json` is the object after the change, or its last state if it was deleted."""
 
     type: EventType
     version: int
@@ -26,7 +26,7 @@ class StoredChange:
 
 
 class History:
-    """Changes of one kind in the order of their versions, the oldest dropped beyond `limit`. Written by the store."""
+    """The last `limit` changes of one kind, in version order. Only the store appends to it."""
 
     def __init__(self, limit: int) -> None:
         self._changes: deque[StoredChange] = deque(maxlen=limit)
@@ -35,7 +35,7 @@ class History:
         self._waiting: set[asyncio.Future[None]] = set()
 
     def append(self, change: StoredChange) -> None:
-        """Record a change, newer than all before, and wake everybody who waits for one."""
+        """Append the newest change and wake the waiting watches."""
         if len(self._changes) == self._changes.maxlen:
             self._floor = self._changes[0].version
         self._changes.append(change)
@@ -43,20 +43,20 @@ class History:
         self.wake()
 
     def wake(self) -> None:
-        """Let all who wait look again."""
+        """Wake all tasks that wait in `changed`."""
         for waiter in self._waiting:
             if not waiter.done():
                 waiter.set_result(None)
         self._waiting.clear()
 
     def place_after(self, version: int) -> int:
-        """Return the place of the first change after `version`. Raises GoneError if a change after it was dropped."""
+        """Return the position of the first change after `version`. Raises GoneError if that change was dropped."""
         if version < self._floor:
             raise GoneError(f"version {version} is too old: changes are kept from {self._floor} on")
         return self._appended - len(self._changes) + bisect_right(self._changes, version, key=_version_of)
 
     def at(self, place: int) -> StoredChange | None:
-        """Return the change at a place, None if it has not happened yet. Raises GoneError if it was dropped."""
+        """Return the change at a position, or None if it has not happened yet. Raises GoneError if it was dropped."""
         if place == self._appended:
             return None
         behind = self._appended - place

@@ -1,8 +1,8 @@
-"""A cluster from files: what `--cluster FILE|DIR|-` means.
+"""Loads a cluster from manifests, for `--cluster FILE|DIR|-`.
 
-Objects come whole and in order, with what kubectl apply would have added, or not at all: a manifest that is dropped
-silently is a wrong answer later. The clock of such a cluster stands still at the moment that its stamps tell, because
-old heartbeats say nothing about today. This module must not judge a spec, and gives no versions: the store does.
+It loads all objects in order or fails, because a silently skipped manifest would cause wrong answers. Missing UIDs and
+creation times are filled in. The cluster's clock stops at its newest timestamp, so that old heartbeats do not expire.
+Specs are not validated here, and the store assigns the resource versions.
 """
 
 import sys
@@ -18,14 +18,14 @@ from berth_server.kube.scheme import Scheme
 from berth_server.objects.timestamps import format_time, parse_time
 
 _UIDS: Final = uuid.uuid5(uuid.NAMESPACE_DNS, "berth.dev")
-"""The UUIDv5 namespace of made-up uids. Never change it: the same file must give the same uids for ever."""
+"""The UUIDv5 namespace of generated UIDs. Never change it: a file must always yield the same UIDs."""
 
 
 @dataclass(frozen=True, slots=True)
 class _AsOf:
-    """The wall time by which stamps are judged, and where it comes from.
+    """The wall time against which timestamps are compared, and a description of its origin.
 
-    If `live` it is only where the wall clock was at the start and time goes on, else it stands still.
+    If `live` is true, the clock starts at this time and runs. Otherwise it is stopped.
     """
 
     instant: datetime
@@ -35,7 +35,7 @@ class _AsOf:
 
 @dataclass(frozen=True, slots=True)
 class LoadedCluster:
-    """Objects as JSON values, complete but for their versions, in the order of the input; and the moment they show."""
+    """The objects of a cluster as JSON in input order, without resource versions, and the time of that state."""
 
     objects: list[JSON]
     as_of: datetime
@@ -46,10 +46,10 @@ class LoadedCluster:
 def load_cluster(
     source: str, scheme: Scheme, *, as_of: str = "", now: datetime | None = None, stdin: BinaryIO | None = None
 ) -> LoadedCluster:
-    """Load a file, a folder (recursively, in order of path) or stdin (`-`).
+    """Load a file, a folder (recursively, in path order) or stdin (`-`). Raises ManifestError.
 
-    `as_of` is RFC 3339, `now`, or empty: then it is the newest heartbeat in the input, else the newest
-    creationTimestamp, else `now`. `now` and `stdin` are those of the process if left out. Raises ManifestError.
+    `as_of` is an RFC 3339 time or "now". If it is empty, the time is the newest heartbeat, else the newest
+    creationTimestamp, else the current time. `now` and `stdin` default to those of the process.
     """
     now = now or datetime.now(UTC)
     given = _given(as_of, now) if as_of else None
@@ -89,7 +89,7 @@ def _heartbeats(found: list[Found], scheme: Scheme) -> Iterator[_AsOf]:
 
 
 def _creations(found: list[Found]) -> Iterator[_AsOf]:
-    """The creation times. A deletionTimestamp never counts: it lies in the future of the one who wrote it."""
+    """Yield the creation times. A deletionTimestamp is not used, because it is usually in the future."""
     for one in found:
         instant = parse_time(one.raw["metadata"].get("creationTimestamp") or "")
         if instant is not None:

@@ -1,13 +1,14 @@
-"""JSON merge patch (RFC 7386) on decoded JSON. It must not know what it patches."""
+"""JSON merge patch (RFC 7386) on decoded JSON."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any
 
 
 def merge_patch(target: Any, patch: Any) -> Any:
-    """Return the target with the patch merged in; neither is changed, and parts of both are shared by the result.
+    """Return the target with the patch applied. The inputs are unchanged, but the result shares values with them.
 
-    Null in the patch removes a member, a map is merged member by member, anything else (a list too) replaces whole.
+    A null in the patch removes a key, maps are merged recursively, and any other value, including a list, replaces the
+    old one.
     """
     if not isinstance(patch, Mapping):
         return patch
@@ -21,10 +22,7 @@ def merge_patch(target: Any, patch: Any) -> Any:
 
 
 def merge_by_type(target: Sequence[Mapping[str, Any]], patch: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
-    """Return the entries of the target with those of the patch merged in by their `type`; new ones come last.
-
-    What a strategic merge patch does to a list of conditions.
-    """
+    """Merge two lists of conditions by `type`, as a strategic merge patch does. New conditions come last."""
     merged = {each.get("type"): each for each in target}
     for each in patch:
         merged[each.get("type")] = merge_patch(merged.get(each.get("type")), each)

@@ -1,7 +1,7 @@
-"""Moves a cluster in time: what was stale stays stale, what was fresh is fresh.
+"""Shifts all timestamps of a cluster by the same amount, so that their ages stay the same.
 
-A field is a stamp by the API conventions of Kubernetes: its name ends in Time or Timestamp, its value is RFC 3339. This
-module must not know which stamps mean what.
+Following the Kubernetes API conventions, a timestamp is an RFC 3339 value in a field whose name ends in Time or
+Timestamp.
 """
 
 from dataclasses import replace
@@ -13,7 +13,7 @@ from berth_server.objects.timestamps import format_time, parse_time
 
 
 def brought_to(cluster: LoadedCluster, now: datetime) -> LoadedCluster:
-    """Return the cluster as if its moment were now: every stamp moved by the difference, and time goes on from here."""
+    """Return the cluster with its timestamps shifted so that its time is `now`, and with a running clock."""
     by = now - cluster.as_of
     origin = f"now, all timestamps shifted from {format_time(cluster.as_of)} ({cluster.as_of_origin})"
     return replace(
@@ -39,5 +39,5 @@ def _moved_stamp(text: str, by: timedelta) -> str:
     try:
         return format_time(instant + by)
     except OverflowError:
-        # A stamp at the end of the calendar means never, and stays there.
+        # A timestamp at the end of the calendar means "never", so keep it.
         return text

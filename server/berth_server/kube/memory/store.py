@@ -1,8 +1,7 @@
-"""An API server's store in memory: for a cluster from files, for what-if on a real dump, for play and for tests.
+"""An in-memory store, for clusters from files, dumps, `--play` and tests.
 
-It is no mock: versions, conflicts, the status subresource, merge patches and watches behave as those of Kubernetes, and
-the same contract suite judges both. Objects are kept as JSON bytes: what Berth does not know survives, and nobody can
-change a stored object in place. It must not interpret an object beyond its metadata.
+Versions, conflicts, the status subresource, merge patches and watches behave as in Kubernetes, and one contract test
+suite runs against both. Objects are stored as JSON bytes, so unknown fields survive and callers cannot mutate them.
 """
 
 import asyncio
@@ -26,10 +25,10 @@ from berth_server.objects.timestamps import format_time
 JSON = dict[str, Any]
 PAGE: Final = 500
 DEFAULT_HISTORY: Final = 8192
-"""Changes kept for each kind: at least half a minute of heartbeats of a thousand Pods."""
+"""Changes kept for each kind: enough for 30 s of heartbeats from 1,000 Pods."""
 
 MINOR: Final = 38
-"""The minor version of Kubernetes whose words are understood here."""
+"""The minor version of Kubernetes that this store reports."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,10 +39,10 @@ class _Stored:
 
 
 class EmbeddedStore:
-    """Implements `api.ports.Store`, and the writes of everybody else: create, update, delete.
+    """Implements `api.ports.Store`, plus create, update and delete to simulate other clients.
 
-    Kinds are named as `Scheme.store_name` does. All of it belongs to one event loop; a write happens at once, whole,
-    and watchers may see it before its caller returns. `now` stamps what is created. Written by its own methods alone.
+    Kinds are named by `Scheme.store_name`. Use the store on one event loop. A write is atomic, and watches may see it
+    before the call returns. `now` supplies the creation timestamps.
     """
 
     def __init__(
@@ -67,10 +66,10 @@ class EmbeddedStore:
         """The version of the last write of any kind."""
         return self._version
 
-    # --- placement.ports.Store ---------------------------------------------------------------------------------
+    # --- api.ports.Store ---------------------------------------------------------------------------------------
 
     async def list(self, kind: str) -> AsyncIterator[Listing]:
-        """See Store. In order of namespace and name."""
+        """See Store. Objects are sorted by namespace and name."""
         version, every = self._version, [stored.json for _, stored in sorted(self._objects.get(kind, {}).items())]
         for start in range(0, len(every) or 1, PAGE):
             is_last = start + PAGE >= len(every)
@@ -78,11 +77,11 @@ class EmbeddedStore:
             yield Listing(kind, version, *page, first=not start, last=is_last)
 
     def watch(self, kind: str, since: int) -> Watch:
-        """See Store. Raises when it is iterated, and also if `since` is a version that this store never gave."""
+        """See Store. Iteration raises GoneError if `since` has expired or is newer than the store."""
         return Watch(kind, self._history(kind), since, newest=self._version, decoder=self._scheme.decoder)
 
     def age(self, kind: str) -> float:  # noqa: ARG002 -- as the Protocol has it
-        """See Store. Nothing lies between this store and those who watch it."""
+        """See Store. An in-memory watch never lags."""
         return 0.0
 
     async def read(self, ref: ObjectRef) -> Resource:
@@ -90,20 +89,20 @@ class EmbeddedStore:
         return self._decoded(ref.kind, self._find(replace(ref, uid="")))
 
     async def minor(self) -> int:
-        """See Store: the newest that is known."""
+        """See Store."""
         return MINOR
 
     async def patch_status(self, ref: ObjectRef, status: Mapping[str, Any], *, version: int) -> Resource:
-        """See Store. A patch that changes nothing succeeds and leaves the version as it is.
+        """See Store. A no-op patch succeeds and keeps the version.
 
-        Also raises RefusedError for a status that the kind's struct can't take.
+        Also raises RefusedError if the patched object cannot be decoded.
         """
         if not self._scheme.api(ref.kind).has_status:
             raise NotFoundError(f"{ref.kind} has no status subresource")
         stored = self._find(ref)
         _check_version(ref, stored, str(version))
         old = _json(stored)
-        # Through JSON, so that the caller's values (Raw among them) become plain ones and are not shared.
+        # A round trip through JSON copies the caller's values and turns msgspec.Raw into plain data.
         patch = msgspec.json.decode(msgspec.json.encode(status))
         if self._scheme.api(ref.kind).merges_conditions and patch.get("conditions"):
             there = (old.get("status") or {}).get("conditions") or ()
@@ -117,7 +116,7 @@ class EmbeddedStore:
         return resource
 
     async def bind(self, ref: ObjectRef, target: str, *, version: int) -> None:
-        """See Store. As an API server does: a condition PodScheduled comes with it, and the generation stays."""
+        """See Store. Like an API server, it sets the PodScheduled condition and keeps the generation."""
         stored = self._find(replace(ref, uid=""))
         if ref.uid and ref.uid != stored.uid:
             raise ConflictError(f"{_named(ref)} has the uid {stored.uid}, not {ref.uid}")
@@ -132,21 +131,21 @@ class EmbeddedStore:
         new = {**old, "spec": {**spec, "nodeName": target}, "status": {**status, "conditions": [*others, bound]}}
         await self._commit(ref, EventType.MODIFIED, self._successor(stored, new))
 
-    # --- what others do to a cluster ---------------------------------------------------------------------------
+    # --- writes of other clients -------------------------------------------------------------------------------
 
     def load(self, objects: Iterable[JSON]) -> None:
-        """Add objects whole, their status included, as a backup is restored; versions are given in this order.
+        """Add objects with their status, as when restoring a backup. Versions are assigned in the given order.
 
-        A missing uid or creationTimestamp is made up. Raises ConflictError for an object that is already there.
+        A missing uid or creationTimestamp is generated. Raises ConflictError if an object already exists.
         """
         for raw in objects:
             ref, stored = self._new(raw, raw["metadata"])
             self._record(ref, EventType.ADDED, stored)
 
     async def create(self, raw: JSON) -> JSON:
-        """Add an object as POST does: as a new one, and without its status if that is a subresource.
+        """Create an object as POST does: with a new UID, and without its status if that is a subresource.
 
-        Returns it as stored. Raises ConflictError if one of its name is there.
+        Returns the stored object. Raises ConflictError if the name is taken.
         """
         if self._scheme.api(self._scheme.store_name(raw)).has_status:
             raw = {key: value for key, value in raw.items() if key != "status"}
@@ -155,10 +154,10 @@ class EmbeddedStore:
         return _json(stored)
 
     async def update(self, raw: JSON) -> JSON:
-        """Replace an object as PUT does: a status that is a subresource stays as it was, and so does its identity.
+        """Replace an object as PUT does, keeping its UID, its creation time and its status subresource.
 
-        Returns it as stored. Raises NotFoundError, or ConflictError if it carries a version or uid that is not the
-        object's; one without a version is written whatever is there.
+        Returns the stored object. Raises NotFoundError, or ConflictError if the resourceVersion or UID does not match.
+        Without a resourceVersion, the update is unconditional.
         """
         ref, metadata = self._ref_of(raw), raw["metadata"]
         stored = self._find(ref)
@@ -173,15 +172,15 @@ class EmbeddedStore:
         return _json(stored)
 
     async def delete(self, ref: ObjectRef) -> None:
-        """Remove an object at once; finalizers are not waited for. Raises NotFoundError."""
+        """Delete an object immediately, ignoring its finalizers. Raises NotFoundError."""
         stored = self._find(ref)
         await self._commit(ref, EventType.DELETED, self._successor(stored, _json(stored)))
 
     def get(self, ref: ObjectRef) -> JSON:
-        """Return the whole object, a copy. Raises NotFoundError."""
+        """Return a copy of the object. Raises NotFoundError."""
         return _json(self._find(ref))
 
-    # --- inside ------------------------------------------------------------------------------------------------
+    # --- helpers -----------------------------------------------------------------------------------------------
 
     def _decoded(self, kind: str, stored: _Stored) -> Resource:
         try:
@@ -217,14 +216,14 @@ class EmbeddedStore:
         return ref, self._successor(_Stored(b"", uid, 0), {**raw, "metadata": metadata})
 
     def _successor(self, stored: _Stored, raw: JSON) -> _Stored:
-        """What an object becomes if the next write makes it `raw`. Nothing is written yet."""
+        """Return `raw` encoded with the next resource version, without storing it."""
         version = self._version + 1
         metadata = {**raw["metadata"], "resourceVersion": str(version)}
         return _Stored(msgspec.json.encode({**raw, "metadata": metadata}), stored.uid, version)
 
     async def _commit(self, ref: ObjectRef, event: EventType, stored: _Stored) -> None:
         self._record(ref, event, stored)
-        # A writer in a loop must not starve those who watch.
+        # Yield, so that a writer in a loop does not starve the watches.
         await asyncio.sleep(0)
 
     def _record(self, ref: ObjectRef, event: EventType, stored: _Stored) -> None:
@@ -238,7 +237,7 @@ class EmbeddedStore:
 
 
 def _updated(old: JSON, raw: JSON, *, status_apart: bool) -> JSON:
-    """`old` replaced by `raw`, but for what a replacement must not touch."""
+    """Return `raw` with the fields of `old` that an update must keep, and a new generation if the spec changed."""
     kept = {key: old["metadata"].get(key) for key in ("uid", "creationTimestamp", "generation", "resourceVersion")}
     new = {**raw, "metadata": {**raw["metadata"], **{key: value for key, value in kept.items() if value is not None}}}
     if status_apart:
@@ -251,12 +250,12 @@ def _updated(old: JSON, raw: JSON, *, status_apart: bool) -> JSON:
 
 
 def _body(raw: JSON) -> JSON:
-    """What metadata.generation counts the changes of."""
+    """Return the fields whose changes increment metadata.generation."""
     return {key: value for key, value in raw.items() if key not in {"metadata", "status"}}
 
 
 def _canonical(raw: JSON) -> bytes:
-    # Not ==, to which 1, 1.0 and true are the same.
+    # Compare encoded JSON, because == treats 1, 1.0 and true as equal.
     return msgspec.json.encode(raw, order="sorted")
 
 

@@ -1,7 +1,6 @@
-"""Documents to objects: lists taken apart, every object named, checked and put into the form that a store keeps.
+"""Converts documents to objects: flattens lists, validates metadata, and normalizes objects for the store.
 
-What is wrong is told at once, by file, object and field. This module must not compare objects with each other, and must
-not judge a spec: an odd one is the business of whoever schedules it.
+An error names the file, the object and the field. Specs are validated later, by the kind that schedules them.
 """
 
 from collections.abc import Iterator
@@ -27,33 +26,31 @@ _DEFAULT_NAMESPACE: Final = "default"
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """One object: its place, its name in the store, its JSON with the namespace filled in.
-
-    `resource` is the object as decoded, None for a kind that Berth does not decode.
-    """
+    """An object from a manifest."""
 
     place: str
+    """The file and document, for messages."""
     kind: str
+    """The store name of the kind."""
     namespace: str
     name: str
     raw: JSON
+    """The JSON, with the default namespace filled in."""
     resource: Resource | None
+    """The decoded object, or None for a kind that Berth does not decode."""
 
     @property
     def title(self) -> str:
-        """The object as people write it."""
+        """The kind, namespace and name, for messages."""
         return _title(self.kind, self.namespace, self.name)
 
     def fault(self, problem: str) -> ManifestError:
-        """Return the error that says what is wrong with this object."""
+        """Return an error about this object."""
         return ManifestError(f"{self.place}: {self.title}: {problem}")
 
 
 def unpack(document: Document, scheme: Scheme) -> Iterator[Found]:
-    """Yield the objects of a document: itself, or the items of a List, which is what kubectl get prints.
-
-    Raises ManifestError.
-    """
+    """Yield the object in a document, or the items of a List such as `kubectl get` prints. Raises ManifestError."""
     try:
         yield from _unpack(document.where, document.value, scheme)
     except RecursionError:
@@ -74,7 +71,7 @@ def _unpack(where: str, value: Any, scheme: Scheme) -> Iterator[Found]:
         return
     if not isinstance(items, list):
         raise ManifestError(f"{where}: {kind}: items must be a list, not {_type(items)}")
-    # The items of a typed list, as the API itself gives one, do not repeat what the list says.
+    # The items of a typed list from the API server omit apiVersion and kind.
     implied = {} if kind == "List" else {"apiVersion": value.get("apiVersion"), "kind": kind.removesuffix("List")}
     for index, item in enumerate(items):
         whole = {**implied, **item} if isinstance(item, dict) else item
@@ -129,7 +126,7 @@ def _decoded(where: str, title: str, kind: str, raw: JSON, scheme: Scheme) -> Re
 
 
 def _text(mapping: JSON, field: str, path: str) -> str:
-    """The string at a field, empty if it is absent or null."""
+    """Return a string field, or an empty string if it is absent or null. Raises ManifestError for other types."""
     value = mapping.get(field)
     if value is None or isinstance(value, str):
         return value or ""

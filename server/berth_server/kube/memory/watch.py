@@ -1,4 +1,4 @@
-"""One watch: a place in the history of a kind, and the events from there on, decoded as they are taken."""
+"""A watch on the in-memory store. It keeps a position in a kind's history and decodes events on demand."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -9,14 +9,14 @@ from berth_server.kube.memory.history import History, StoredChange
 from berth_server.objects.decode import DecodeError, Decoder
 
 _TURN: Final = 64
-"""Events in a row after which a backlog lets the other tasks of the loop run."""
+"""After this many events, a watch yields to the other tasks of the event loop."""
 
 
 class Watch(AsyncIterator[WatchEvent]):
-    """The events of one kind after a version, in order, until it is closed or the task that iterates is cancelled.
+    """Iterates over the events of one kind after a version, in order, until it is closed or cancelled.
 
-    Raises GoneError, and then ends, if changes after that version were dropped before they were taken. For one
-    consumer; `aclose` may be called by any task and ends a wait.
+    It raises GoneError and ends if unread changes were dropped from the history. It supports one consumer, but any task
+    may call `aclose`.
     """
 
     def __init__(self, kind: str, history: History, since: int, *, newest: int, decoder: Decoder) -> None:
@@ -42,12 +42,12 @@ class Watch(AsyncIterator[WatchEvent]):
         raise StopAsyncIteration
 
     async def aclose(self) -> None:
-        """End the iteration, also one that waits."""
+        """End the iteration, even if it is waiting for an event."""
         self._closed = True
         self._history.wake()
 
     def _take(self) -> StoredChange | None:
-        """The next change, None if there is none yet. No await comes after it, so a cancelled wait loses nothing."""
+        """Return the next change, or None if there is none yet. No await follows, so cancellation loses no event."""
         try:
             place = self._start() if self._place is None else self._place
             change = self._history.at(place)
