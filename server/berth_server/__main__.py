@@ -54,7 +54,7 @@ def serve(**flags: Any) -> None:
 
 @main.command(cls=_Serve, params=_flags(Settings))
 def doctor(**flags: Any) -> None:
-    """Check that a server with these flags would work on its cluster, and suggest fixes."""
+    """Check the cluster for a server with these flags. Each problem comes with a suggested fix."""
     _run(flags, "doctor")
 
 

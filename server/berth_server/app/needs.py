@@ -1,6 +1,6 @@
 """The RBAC rights that a server needs with the given settings.
 
-docs/reference/operations.md lists the same rights, and a test compares the two.
+docs/reference/permissions.md lists the same rights, and a test compares the two.
 """
 
 from collections.abc import Iterator
