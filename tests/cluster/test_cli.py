@@ -182,6 +182,7 @@ VERBS = {
     "plan job pod/ours --dry-run": "pod/ours: fits on n1",
     "simulate pod/web --add node/n1=1": "on n1-new-1",
     "top": "nodes",
+    "doctor": "ok       snapshot     complete",
     "version": "server: none",
     "dump - --no-redact": "web",
     "watch decisions": "",
@@ -224,6 +225,21 @@ def test_missing_rights_are_named(cluster, everywhere, in_shop, line, answer, sa
     else:
         assert result.exit_code == 0
         assert answer in result.stdout
+
+
+def test_doctor_reports_the_rights_of_the_user(cluster):
+    result = ask("doctor", kubeconfig_of(cluster, ["pods", "nodes"]))
+    assert (result.exit_code, result.stderr) == (0, "")
+    checks = {tuple(line.split()[:2]) for line in result.stdout.splitlines()}
+    assert checks == {("ok", "connection"), ("warning", "snapshot")}
+    assert "so the volumes of Pods are not evaluated" in result.stdout
+
+
+def test_doctor_of_the_plugin_fails_without_a_server(cluster, monkeypatch):
+    monkeypatch.setattr("berth.cli.target._accepts", lambda _: False)
+    result = berth("doctor", program="kubectl-berth", KUBECONFIG=str(kubeconfig_of(cluster, EVERYTHING)))
+    checks = [line.split()[:2] for line in result.stdout.splitlines() if "->" not in line]
+    assert (result.exit_code, checks) == (1, [["failed", "server"], ["ok", "connection"], ["ok", "snapshot"]])
 
 
 def test_all_pages_are_read(cluster, monkeypatch):

@@ -222,7 +222,7 @@ class FakeService:
         ]
         return explanation.ExplainResult(
             reason="InsufficientCapacity",
-            message="None of 3 runtime pods takes Run default/train: 2 InsufficientCapacity.",
+            message="Run default/train fits on 0 of 3 runtime pods: 2 InsufficientCapacity.",
             plan=results.PlanResult(make_snapshot(), POOL, make_diagnosis(), self.result, [make_scored(1)]),
             now=EVALUATED_AT,
             phase="Pending",

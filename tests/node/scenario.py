@@ -65,7 +65,7 @@ async def follow_the_notes() -> str:
     await sh("kill -KILL $(cat ~/forward.pid) || true; rm -f ~/forward.log")
     await sh(f"{forward} &> ~/forward.log & echo $! > ~/forward.pid")
     await until_prints("cat ~/forward.log", "Forwarding from")
-    return await until_prints(f"cd ~\n{calls}", ", leads)")
+    return await until_prints(f"cd ~\n{calls}", ", leader)")
 
 
 async def test_install_with_defaults(release: Release) -> None:

@@ -45,20 +45,20 @@ def word(enum: Any, value: int) -> str:
 
 
 def _state(row: "inspection_pb.PendingItem", _now: datetime) -> str:
-    from berth.v1 import inspection_service_pb2 as messages  # noqa: PLC0415 - brings protobuf
+    from berth.v1 import inspection_service_pb2 as messages  # noqa: PLC0415 - imports protobuf
 
     return word(messages.PendingState, row.state)
 
 
 def _reservation_state(row: "pb.Reservation", _now: datetime) -> str:
-    from berth.v1 import resources_pb2 as messages  # noqa: PLC0415 - brings protobuf
+    from berth.v1 import resources_pb2 as messages  # noqa: PLC0415 - imports protobuf
 
     return word(messages.ReservationState, row.state)
 
 
 def group_state(row: "inspection_pb.GroupSummary") -> str:
     """Write the state of a group as its conditions spell it: `PartiallyBound`."""
-    from berth.v1 import inspection_service_pb2 as messages  # noqa: PLC0415 - brings protobuf
+    from berth.v1 import inspection_service_pb2 as messages  # noqa: PLC0415 - imports protobuf
 
     return word(messages.GroupState, row.state).title().replace("_", "")
 

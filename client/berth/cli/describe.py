@@ -52,7 +52,7 @@ def describe(session: Session, what: str) -> None:
 
 
 async def _item(client: "Client", session: Session, kind: str, name: str) -> list[str]:
-    from berth.cli.explanation import explained  # noqa: PLC0415 - brings gRPC
+    from berth.cli.explanation import explained  # noqa: PLC0415 - imports gRPC
 
     namespace = session.settings.namespace
     listing = client.list_pods if kind == "pod" else client.list_runs
@@ -60,8 +60,8 @@ async def _item(client: "Client", session: Session, kind: str, name: str) -> lis
     found = next((row for row in getattr(page, f"{kind}s") if row.key.name == name), None)
     if found is None:
         raise ServerError("UNKNOWN_ITEM", f"there is no {kind.capitalize()} {namespace}/{name}")
-    told = await explained(client, session, session.item(kind.capitalize(), name))
-    return [*_pairs(_fields(found, kind, moment)), "", *told.lines]
+    answer = await explained(client, session, session.item(kind.capitalize(), name))
+    return [*_pairs(_fields(found, kind, moment)), "", *answer.lines]
 
 
 def _fields(row: Any, kind: str, moment: datetime) -> Iterator[tuple[str, str]]:
@@ -82,7 +82,7 @@ def _fields(row: Any, kind: str, moment: datetime) -> Iterator[tuple[str, str]]:
 
 
 async def _group(client: "Client", session: Session, named: tuple[str, str]) -> list[str]:
-    from berth.cli import group_text, groups  # noqa: PLC0415 - brings gRPC
+    from berth.cli import group_text, groups  # noqa: PLC0415 - imports gRPC
 
     row, moment = await asyncio.gather(groups.listed(client, session, named), now(client))
     plan = await client.plan_group(row)

@@ -4,7 +4,8 @@ The server's own access to Kubernetes is checked by `berth-server doctor`, which
 """
 
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from dataclasses import replace
 from importlib.metadata import version as version_of
 from typing import TYPE_CHECKING, Final
 
@@ -14,6 +15,7 @@ from berth.cli import options
 from berth.cli.failures import failure_of
 from berth.cli.findings import Finding, State, print_findings
 from berth.cli.session import Session
+from berth.cli.table import printable
 
 if TYPE_CHECKING:
     from berth.client import Client
@@ -26,20 +28,49 @@ _EXAMPLES = """\b
 Examples:
   berth doctor
   berth doctor --context prod -n team-a
+  berth doctor --cluster kubernetes     check what you can read without a server
 """
 
 
 @click.command(epilog=_EXAMPLES)
 @options.namespaced
-@options.connected
+@options.reads
 def doctor(session: Session) -> None:
-    """Check the connection, the server's health, the clocks, and what you may read. Exits with 1 on a failure."""
-    if session.follow(lambda client: print_findings(_examine(session, client))):
+    """Check the connection, the server's health, the clocks, and your read access.
+
+    With --cluster, check what can be read without a server instead. Exits with 1 if a check fails.
+    """
+    gaps: list[str] = []
+    if session.kubernetes is not None:
+        session = replace(session, kubernetes=replace(session.kubernetes, warn=gaps.append))
+
+    def examine(client: "Client") -> AsyncIterator[Finding]:
+        return _examine_snapshot(session, client, gaps) if session.cluster else _examine(session, client)
+
+    if session.follow(lambda client: print_findings(examine(client))):
         raise click.exceptions.Exit(1)
 
 
+async def _examine_snapshot(session: Session, client: "Client", gaps: Sequence[str]) -> AsyncIterator[Finding]:
+    """Check what --cluster has read. The in-process server's version, clock, leader and rights would mean nothing."""
+    info = await client.server_info()
+    if session.kubernetes is None:
+        yield Finding("source", State.OK, f"read {printable(session.cluster)}; no Berth server was checked")
+    else:
+        if session.kubernetes.is_fallback:
+            remedy = "name it with --server; if you run none, use --cluster kubernetes"
+            yield Finding("server", State.FAILED, "found no Berth server", remedy)
+        yield Finding("connection", State.OK, "read the cluster with your credentials; no Berth server was checked")
+        for gap in gaps:
+            yield Finding("snapshot", State.WARNING, gap)
+        if not gaps:
+            yield Finding("snapshot", State.OK, "complete: you can list every resource that Berth reads")
+    for finding in _capacity(info):
+        yield finding
+
+
 async def _examine(session: Session, client: "Client") -> AsyncIterator[Finding]:
-    from berth.errors import BerthError  # noqa: PLC0415 - brings gRPC
+    from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
 
     settings = session.settings
     try:
@@ -78,17 +109,23 @@ def health(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
             says = f"the server may not list {each.kind} objects, so {each.limitation}"
             yield Finding("view", State.WARNING, says, _SERVER_DOCTOR)
     if undecodable := sum(each.undecodable for each in info.views):
-        yield Finding("objects", State.WARNING, f"{undecodable} cannot be decoded", "the server's log names them")
-    if overcommitted := info.counts.get("overcommitted_candidates"):
-        says = f"overcommitted candidates: {overcommitted}"
-        yield Finding("capacity", State.WARNING, says, "look for a second scheduler, or for capacity that shrank")
+        yield Finding(
+            "objects", State.WARNING, f"{undecodable} objects cannot be decoded", "the server's log names them"
+        )
+    yield from _capacity(info)
     if info.brake:
         yield Finding("placement", State.FAILED, f"paused: {info.brake}", _SERVER_DOCTOR)
 
 
+def _capacity(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
+    if overcommitted := info.counts.get("overcommitted_candidates"):
+        says = f"overcommitted candidates: {overcommitted}"
+        yield Finding("capacity", State.WARNING, says, "look for a second scheduler, or for capacity that shrank")
+
+
 async def _probe(session: Session, client: "Client", kind: str) -> AsyncIterator[Finding]:
     """Make one small call for each right to read. Some of them reach only the leader, and so test the way to it."""
-    from berth.errors import BerthError  # noqa: PLC0415 - brings gRPC
+    from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
 
     namespace = session.settings.namespace
 
@@ -116,7 +153,9 @@ async def _probe(session: Session, client: "Client", kind: str) -> AsyncIterator
             denied.append(right)
     if denied:
         says = f"in namespace {namespace} you cannot {', '.join(denied)}"
-        yield Finding("rights", State.WARNING, says, "ask for a Role with these in the API group placement.berth.dev")
+        yield Finding(
+            "rights", State.WARNING, says, "ask for a Role with these rights in the API group placement.berth.dev"
+        )
     else:
         yield Finding("leader", State.OK, "reachable")
         yield Finding("rights", State.OK, f"you can read everything in namespace {namespace}")

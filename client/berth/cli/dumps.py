@@ -31,14 +31,14 @@ Examples:
 _REPLAY_EXAMPLES = """\b
 Examples:
   berth replay dump.json
-  berth replay dump.json --config new.yaml    what would other weights change?
+  berth replay dump.json --config new.yaml    compare with another configuration
 """
 _PARTIAL: Final = {"feasible": "checked by the filters only", "skipped": "skipped (their state cannot be restored)"}
 
 
 @click.command(epilog=_DUMP_EXAMPLES)
 @click.argument("path", metavar="FILE|-")
-@click.option("--no-redact", is_flag=True, help="Keep labels, selectors, images and messages readable.")
+@click.option("--no-redact", is_flag=True, help="Do not redact labels, selectors, images and messages.")
 @options.reads
 def dump(session: Session, path: str, *, no_redact: bool) -> None:
     """Save the server's whole state and its recent decisions, for `berth replay` and --cluster."""

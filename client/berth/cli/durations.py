@@ -11,7 +11,7 @@ def seconds_of(text: str) -> float:
     """Read a span; a bare number is seconds. Raises ValueError."""
     match = _WRITTEN.fullmatch(text.strip())
     if match is None or not any(match.groups()):
-        raise ValueError(f"{text!r} is no span of time such as 90s, 2m or 1h30m")
+        raise ValueError(f"{text!r} is not a duration such as 90s, 2m or 1h30m")
     return sum(float(part) * unit for part, (_, unit) in zip(match.groups(), _UNITS, strict=True) if part)
 
 

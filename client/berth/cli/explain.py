@@ -20,9 +20,9 @@ if TYPE_CHECKING:
 
 _EXAMPLES = """\b
 Examples:
-  berth explain train-7 -n team-a              every filter's verdict, and the scores
-  berth explain -f pod.yaml -o wide            also the plugins that have nothing to say
-  berth explain pod/web-1 --html > web-1.html  as a page to open or to send
+  berth explain train-7 -n team-a              show filter results and scores
+  berth explain -f pod.yaml -o wide            include plugins that had no effect
+  berth explain pod/web-1 --html > web-1.html  write an HTML report
 """
 
 
@@ -30,7 +30,14 @@ Examples:
 @options.optional_item
 @options.file_option
 @options.namespaced
-@click.option("--limit", type=click.IntRange(1, 1000), default=20, show_default=True, metavar="N", help="Candidates.")
+@click.option(
+    "--limit",
+    type=click.IntRange(1, 1000),
+    default=20,
+    show_default=True,
+    metavar="N",
+    help="Maximum number of candidates.",
+)
 @click.option("--html", is_flag=True, help="Print one self-contained HTML page.")
 @options.profile_option
 @options.output("table", "wide", "json", "yaml", default="table")
@@ -49,20 +56,20 @@ def explain(
 ) -> None:
     """Show what every plugin says about every candidate, the best candidates first."""
     if html and form != "table":
-        raise click.UsageError("--html and -o both choose the output; give one of them")
+        raise click.UsageError("--html cannot be used with -o")
     asked = one_item(session, item, filename)
-    told = session.about(*subjects_of(asked)).call(
+    answer = session.about(*subjects_of(asked)).call(
         lambda client: session.explain(client, asked, matrix_rows=limit, profile=profile)
     )
     if html:
-        click.echo(page(told, map(click.unstyle, paragraph(told))).encode())
+        click.echo(page(answer, map(click.unstyle, paragraph(answer))).encode())
     elif form in ("json", "yaml"):
-        print_data(fields_of(told), form)
+        print_data(fields_of(answer), form)
     else:
-        print_lines([*paragraph(told), *_tables(told.matrix, wide=form == "wide")])
-    if not told.HasField("matrix") and told.plan.diagnosis.considered:
-        click.echo("The matrices are hidden: they need the right to list candidates.", err=True)
-    if exit_code and told.plan.HasField("unschedulable"):
+        print_lines([*paragraph(answer), *_tables(answer.matrix, wide=form == "wide")])
+    if not answer.HasField("matrix") and answer.plan.diagnosis.considered:
+        click.echo("The plugin results are hidden: you need the right to list candidates.", err=True)
+    if exit_code and answer.plan.HasField("unschedulable"):
         raise click.exceptions.Exit(UNSCHEDULABLE)
 
 

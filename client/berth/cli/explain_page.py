@@ -34,22 +34,26 @@ mark { background: #1a7f37; border-radius: 1em; color: white; font-size: .75rem;
 </style>"""
 _LEGEND: Final = (
     "Raw scores are in each plugin's own unit; their bars show the score normalized to 0-100."
-    " A weighted score is that times the plugin's weight. The highest total wins, and the name breaks ties."
+    " A weighted score is the normalized score times the plugin's weight."
+    " The highest total wins, and the name breaks ties."
 )
 
 
-def page(told: "inspection_pb.ExplainResponse", paragraph: Iterable[str]) -> str:
+def page(answer: "inspection_pb.ExplainResponse", paragraph: Iterable[str]) -> str:
     """Return the document: the reason, the lines of `berth why`, and the matrices with every plugin."""
-    reason, text = escape(told.reason), escape("\n".join(line for line in paragraph if not line.endswith(told.message)))
+    reason, text = (
+        escape(answer.reason),
+        escape("\n".join(line for line in paragraph if not line.endswith(answer.message))),
+    )
     parts = [
         _HEAD,
         f"<title>{reason} - berth explain</title>",
         f"<h1>{reason}</h1>",
-        f"<p>{escape(told.message)}</p>",
+        f"<p>{escape(answer.message)}</p>",
         f"<pre>{text}</pre>",
-        *(_section(each, told.plan.fits.candidate.name) for each in matrices(told.matrix, wide=True)),
-        f"<p><small>{_LEGEND}</small></p>" if told.plan.diagnosis.feasible else "",
-        f"<p><small>As of {told.now.ToDatetime():%Y-%m-%d %H:%M:%S} UTC. {left_out(told.matrix)}</small></p>",
+        *(_section(each, answer.plan.fits.candidate.name) for each in matrices(answer.matrix, wide=True)),
+        f"<p><small>{_LEGEND}</small></p>" if answer.plan.diagnosis.feasible else "",
+        f"<p><small>As of {answer.now.ToDatetime():%Y-%m-%d %H:%M:%S} UTC. {left_out(answer.matrix)}</small></p>",
         "</html>",
     ]
     return "\n".join(parts)

@@ -5,10 +5,10 @@ It imports gRPC, so verbs must import it only once they are about to call a serv
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any
 
 from berth.cli import group_text, groups
-from berth.cli.item_text import head, paragraph
+from berth.cli.item_text import OTHER_SCHEDULER, paragraph, status, verdict
 from berth.cli.printing import fields_of
 from berth.cli.session import Session
 from berth.client import Client
@@ -16,8 +16,6 @@ from berth.errors import BerthError
 from berth.v1 import resources_pb2 as pb
 from berth.v1.group_service_pb2 import PlanGroupRequest
 from berth.v1.inspection_service_pb2 import ExplainResponse
-
-_OTHER_SCHEDULER: Final = "OtherScheduler"
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,28 +33,28 @@ async def explained(
     """Explain an item, a group of the cluster or an inline group."""
     if not isinstance(what, pb.Item):
         return await _of_group(client, session, what, profile)
-    told = await session.explain(client, what, profile=profile)
-    blocked = told.plan.HasField("unschedulable")
-    alone = told.plan.unschedulable if blocked else told.plan.fits
+    answer = await session.explain(client, what, profile=profile)
+    blocked = answer.plan.HasField("unschedulable")
+    alone = answer.plan.unschedulable if blocked else answer.plan.fits
     if alone.group and not alone.HasField("reservation") and not what.HasField("manifest"):
         try:
-            return await _of_member(client, what, told, profile)
+            return await _of_member(client, what, answer, profile)
         except BerthError as error:
             if error.reason != "INVALID_FIELD":  # that of a server which follows no groups
                 raise
-    return Explanation(list(paragraph(told)), fields_of(told), blocked)
+    return Explanation(list(paragraph(answer)), fields_of(answer), blocked)
 
 
-async def _of_member(client: Client, item: pb.Item, told: ExplainResponse, profile: str) -> Explanation:
+async def _of_member(client: Client, item: pb.Item, answer: ExplainResponse, profile: str) -> Explanation:
     plan = await client.plan_group(item, profile=profile)
-    lines, blocked = [*_waiting(told), *group_text.paragraph(plan)], group_text.is_blocked(plan)
+    lines, blocked = list(group_text.paragraph(plan)), group_text.is_blocked(plan)
     named = ("Pod", item.pod.name) if item.HasField("pod") else ("Run", item.run.name)
     member = next((each for each in group_text.members_of(plan) if (each.kind, each.item.name) == named), None)
     if member is not None and not blocked:
         blocked = not member.HasField("candidate")
         fate = f"would be left out: {member.message}" if blocked else f"would go to {member.candidate.name}"
-        lines.append(f"This member {fate}")
-    return Explanation(lines, {**fields_of(told), "group": fields_of(plan)}, blocked)
+        lines.append(f"This member {fate}.")
+    return Explanation(_framed(lines, answer), {**fields_of(answer), "group": fields_of(plan)}, blocked)
 
 
 async def _of_group(
@@ -67,9 +65,12 @@ async def _of_group(
     first = next((each for each in group_text.members_of(plan) if not each.scheduled), None)
     if first is not None and isinstance(what, tuple):
         # All members wait under one key, so any of them tells the group's place in the queue.
-        lines[:0] = _waiting(await session.explain(client, session.item(first.kind, first.item.name), profile=profile))
+        member = await session.explain(client, session.item(first.kind, first.item.name), profile=profile)
+        lines = _framed(lines, member)
     return Explanation(lines, fields_of(plan), group_text.is_blocked(plan))
 
 
-def _waiting(told: ExplainResponse) -> list[str]:
-    return [head(told), f"{told.reason}: {told.message}"] if told.reason == _OTHER_SCHEDULER else [head(told)]
+def _framed(lines: Sequence[str], member: ExplainResponse) -> list[str]:
+    """Put a member's status after the group's lines, and its scheduler before them if that is not Berth."""
+    scheduler = [verdict(member)] if member.reason == OTHER_SCHEDULER else []
+    return [*scheduler, *lines, *status(member)]

@@ -18,7 +18,7 @@ class CliError(click.ClickException):
 
     exit_code = 1
 
-    def show(self, file: object = None) -> None:  # noqa: ARG002 - as click calls it
+    def show(self, file: object = None) -> None:  # noqa: ARG002 - click's signature
         """Print it."""
         click.echo(f"error: {self.message}", err=True)
 
@@ -36,7 +36,7 @@ class ServerError(CliError):
         super().__init__(message)
         self.reason = reason
 
-    def show(self, file: object = None) -> None:  # noqa: ARG002 - as click calls it
+    def show(self, file: object = None) -> None:  # noqa: ARG002 - click's signature
         """Print it as kubectl does."""
         click.echo(f"Error from server ({self.reason}): {self.message}", err=True)
 
@@ -49,9 +49,9 @@ def failure_of(error: "BerthError", server: str, *, embedded: bool = False) -> C
     code = error.code.name
     direct = "" if embedded else ", or read without a server: --cluster kubernetes"
     if code == "UNAVAILABLE":
-        return CliError(f"no answer from {server} ({message}); name another with --server or BERTH_SERVER{direct}")
+        return CliError(f"no answer from {server} ({message}); choose a server with --server or BERTH_SERVER{direct}")
     if code == "DEADLINE_EXCEEDED":
-        return CliError(f"{server} did not answer in time; allow more with --timeout{direct}")
+        return CliError(f"{server} did not answer in time; raise --timeout{direct}")
     if code == "UNIMPLEMENTED":
-        return CliError(f"{server} does not know this call ({message}): is it a Berth server, and as new as this?")
+        return CliError(f"{server} does not support this call ({message}); check that it is a current Berth server")
     return ServerError(code, message)

@@ -84,7 +84,7 @@ def get(
     what = _ALIASES.get(what, what)
     thing = _THINGS[what]
     if names and "names" not in thing.takes:
-        raise click.UsageError(f"{what} can't be asked for by name; leave out {' '.join(names)}")
+        raise click.UsageError(f"{what} cannot be selected by name; leave out {' '.join(names)}")
     if selector and names:
         raise click.UsageError("-l cannot be used with names")
     if watch or what == "reservations":

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from typing import Final
 
+from berth.cli.item_text import caveat, remedies
 from berth.cli.table import Table
 from berth.v1 import group_service_pb2 as pb
 
@@ -52,31 +53,40 @@ def where(group: pb.GroupResult) -> str:
 
 
 def paragraph(plan: pb.PlanGroupResponse, *, most: int | None = MOST_DOMAINS) -> Iterator[str]:
-    """Yield what the tree needs, and where it would go or what it lacks in the `most` nearest domains."""
+    """Yield the lines of `berth why` for a tree: the outcome, what the tree needs, and the caveats."""
     if not plan.HasField("root"):
         yield verdict(plan)
         return
+    yield from outcome(plan, most=most)
+    yield needs(plan.root)
+    yield from caveats(plan)
+
+
+def outcome(plan: pb.PlanGroupResponse, *, most: int | None) -> Iterator[str]:
+    """Yield where the tree would go, or what it lacks in the `most` nearest domains."""
     root = plan.root
-    needs = counted(root.minimum, "member" if root.kind == "PodGroup" else "group")
-    within = f" in one {_level(root)}" if root.topology_key else ""
-    counts = f"{counted(root.pending)} waiting, {root.scheduled} scheduled"
-    yield f"{root.kind} {root.namespace}/{root.name} needs {needs}{within}: {counts}"
     if root.HasField("nearest_miss"):
         yield from _misses(root, most)
     elif is_blocked(plan):
         yield f"{plan.reason}: {plan.message}"
         yield from _obstacle(plan)
     elif plan.outcome == pb.GROUP_OUTCOME_FITS:
-        yield f"It fits: {counted(root.placed)} would be placed{where(root)}"
+        yield f"The group fits: {counted(root.placed)} would be placed{where(root)}."
     else:
-        yield f"It is scheduled{where(root)}"
-    yield from caveats(plan)
+        yield f"The group is scheduled{where(root)}."
+
+
+def needs(root: pb.GroupResult) -> str:
+    """Format the minimum of a tree and the counts of its members."""
+    minimum = counted(root.minimum, "member" if root.kind == "PodGroup" else "group")
+    within = f" in one {_level(root)}" if root.topology_key else ""
+    counts = f"{counted(root.pending)} waiting, {root.scheduled} scheduled"
+    return f"{root.kind} {root.namespace}/{root.name} needs {minimum}{within}: {counts}"
 
 
 def caveats(plan: pb.PlanGroupResponse) -> Iterator[str]:
-    """Yield a line for each thing that bears on a member and was not judged."""
-    for caveat in dict.fromkeys(each for member in members_of(plan) for each in member.caveats):
-        yield f"Not judged: {caveat.removeprefix('not_judged: ')}"
+    """Yield a line for each constraint of a member that Berth does not evaluate."""
+    return map(caveat, dict.fromkeys(each for member in members_of(plan) for each in member.caveats))
 
 
 def members_table(plan: pb.PlanGroupResponse) -> Table:
@@ -105,11 +115,11 @@ def _misses(root: pb.GroupResult, most: int | None) -> Iterator[str]:
         if most is not None and len(ranked) > most:
             yield f"  and {len(ranked) - most} more"
     else:
-        yield f"It does not fit: {nearest.message}"
+        yield f"The group does not fit: {nearest.message}"
     # Below a composite the next child may fail once this one fits, so no promise is made there.
     if root.kind == "PodGroup":
-        place = f"{_domain(root, nearest.domain)} has" if nearest.domain else "there is"
-        yield f"Would fit if: {place} room for {counted(nearest.members, 'more member')}"
+        place = f" in {_domain(root, nearest.domain)}" if nearest.domain else ""
+        yield from remedies([f"capacity for {counted(nearest.members, 'more member')}{place}"])
 
 
 def _obstacle(plan: pb.PlanGroupResponse) -> Iterator[str]:

@@ -78,7 +78,7 @@ def reserve(
     if blocked and must_fit:
         raise CliError(f"{_title(named)}: {said}")
     if answer.held:
-        verb = "renewed the hold" if answer.renewed else "reserved room"
+        verb = "renewed the hold" if answer.renewed else "reserved capacity"
         said = f"{verb} for {group_text.counted(answer.held)}{group_text.where(answer.plan.root)}"
         if form == "name":
             click.echo(_title(named))
@@ -95,7 +95,7 @@ def bind(session: Session, named: Named, *, owner_token: str, form: str) -> None
     if answer.failed:
         first = next(each.failure for each in answer.members if each.HasField("failure"))
         failed = f"{answer.failed} of {group_text.counted(len(answer.members))} not bound"
-        raise ServerError(first.reason, f"{failed}; bind the group again. The first: {first.message}")
+        raise ServerError(first.reason, f"{failed}; bind the group again. First error: {first.message}")
 
 
 def release(session: Session, named: Named, *, owner_token: str) -> None:

@@ -1,6 +1,6 @@
 """What the server says about one item, as text for a terminal. It must not call a server or print."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
 from berth.cli.durations import span
@@ -10,71 +10,89 @@ if TYPE_CHECKING:
     from berth.v1 import placement_service_pb2 as placement_pb
     from berth.v1 import resources_pb2 as pb
 
+OTHER_SCHEDULER: Final = "OtherScheduler"
 _CANDIDATE: Final = {"Pod": "node"}
 
 
-def paragraph(told: "inspection_pb.ExplainResponse") -> Iterator[str]:
-    """Yield the lines."""
-    from berth import outcomes  # noqa: PLC0415 - brings protobuf
+def paragraph(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
+    """Yield the lines of `berth why`: the verdict, its reasons, the remedies, and last the item's status."""
+    from berth import outcomes  # noqa: PLC0415 - imports protobuf
 
-    diagnosis, came_to = told.plan.diagnosis, outcomes.outcome(told.plan)
-    nowhere = isinstance(came_to, outcomes.Unschedulable) and came_to.reservation is None and diagnosis.considered > 0
-    yield head(told)
-    if not nowhere or told.reason != diagnosis.reasons[0].reason:
-        yield f"{told.reason}: {told.message}"
-    held = came_to.reservation if isinstance(came_to, outcomes.Fits | outcomes.Unschedulable) else None
+    diagnosis, outcome = answer.plan.diagnosis, outcomes.outcome(answer.plan)
+    held = outcome.reservation if isinstance(outcome, outcomes.Fits | outcomes.Unschedulable) else None
+    rejected = isinstance(outcome, outcomes.Unschedulable) and held is None and diagnosis.considered > 0
+    if not rejected or answer.reason != diagnosis.reasons[0].reason:
+        yield verdict(answer)
     if held is not None:
         yield f"Reservation: {held.id}"
-    elif isinstance(came_to, outcomes.Fits) and f" {came_to.candidate.name}" not in told.message:
-        yield f"It would fit on {came_to.candidate.name}"
-    if nowhere:
-        yield f"No {_CANDIDATE.get(told.plan.pool.kind, 'runtime pod')} fits: {diagnosis.considered} considered"
+    elif isinstance(outcome, outcomes.Fits) and not _names(answer.message, outcome.candidate.name):
+        yield f"It would fit on {outcome.candidate.name}."
+    if rejected:
+        yield f"No {_CANDIDATE.get(answer.plan.pool.kind, 'runtime pod')} fits: {diagnosis.considered} considered"
         yield from reasons_of(diagnosis)
-    if told.would_fit_if:
-        yield f"Would fit if: {' | '.join(told.would_fit_if)}"
-        yield "Preemption: not done by this server"
-    if told.HasField("expected_start"):
-        start = told.expected_start
-        ends = dict.fromkeys(span(each.seconds - told.now.seconds) for each in (start.earliest, start.latest))
-        yield f"Expected start: in {' to '.join(ends)}, if {start.assumption}"
-    if isinstance(came_to, outcomes.Unschedulable) and came_to.group:
-        yield f"It is a member of group {came_to.group}, and placed with it only"
-    for caveat in diagnosis.caveats:
-        yield f"Not judged: {caveat.removeprefix('not_judged: ')}"
+    yield from remedies(answer.would_fit_if)
+    if answer.HasField("expected_start"):
+        start = answer.expected_start
+        ends = dict.fromkeys(span(each.seconds - answer.now.seconds) for each in (start.earliest, start.latest))
+        yield f"Expected start: in {' to '.join(ends)}, if {start.assumption}."
+    if isinstance(outcome, outcomes.Unschedulable) and outcome.group:
+        yield f"It is a member of group {outcome.group}, and is placed only with that group."
+    yield from map(caveat, diagnosis.caveats)
+    yield from status(answer)
 
 
-def head(told: "inspection_pb.ExplainResponse") -> str:
-    """Write phase, age and place in the queue."""
-    parts = [told.phase or "Hypothetical"]
-    if told.HasField("created_at"):
-        parts[0] += f" {span(told.now.seconds - told.created_at.seconds)}"
-    if told.HasField("queue"):
-        parts += _queued(told.queue, told.plan.pool)
-    snapshot = told.plan.snapshot
-    old = snapshot.view_age.seconds
-    seen = f"evaluated on a view that is {span(old)} old" if old else "evaluated now"
-    return f"{', '.join(parts)} ({seen}, generation {snapshot.generation})"
+def verdict(answer: "inspection_pb.ExplainResponse") -> str:
+    """Format the reason and its message. A Pod of another scheduler is not a problem, so it gets no reason word."""
+    return answer.message if answer.reason == OTHER_SCHEDULER else f"{answer.reason}: {answer.message}"
+
+
+def _names(message: str, candidate: str) -> bool:
+    return any(f" {word} {candidate}" in message for word in ("on", "to"))
+
+
+def remedies(alternatives: Sequence[str]) -> Iterator[str]:
+    """Yield a heading and one line for each remedy, or nothing if there are none."""
+    if alternatives:
+        yield "It would fit with:" if len(alternatives) == 1 else "It would fit with any one of:"
+        yield from (f"  - {each}" for each in alternatives)
+
+
+def caveat(text: str) -> str:
+    """Format a constraint that Berth does not evaluate."""
+    return f"Not evaluated: {text.removeprefix('not_judged: ')}"
+
+
+def status(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
+    """Yield the phase, age and queue position of an existing item, and the age of the server's view if it lags."""
+    if answer.phase:
+        parts = [answer.phase]
+        if answer.HasField("created_at"):
+            parts.append(f"created {span(answer.now.seconds - answer.created_at.seconds)} ago")
+        if answer.HasField("queue"):
+            parts += _queued(answer.queue, answer.plan.pool)
+        yield f"Status: {', '.join(parts)}"
+    if age := answer.plan.snapshot.view_age.seconds:
+        yield f"The server's view of the cluster is {span(age)} old."
 
 
 def _queued(queue: "inspection_pb.QueuePlace", pool: "pb.Pool") -> Iterator[str]:
-    from berth.v1 import inspection_service_pb2 as messages  # noqa: PLC0415 - brings protobuf
+    from berth.v1 import inspection_service_pb2 as messages  # noqa: PLC0415 - imports protobuf
 
     item = queue.item
     yield f"attempt {item.attempts}" if item.attempts else "not tried yet"
-    wait = f" for {span(item.backoff_left.seconds)} more" if item.backoff_left.seconds else ""
+    wait = f" for another {span(item.backoff_left.seconds)}" if item.backoff_left.seconds else ""
     match item.state:
         case messages.PENDING_STATE_IN_FLIGHT:
             yield "being tried now"
         case messages.PENDING_STATE_BACKOFF:
-            yield f"backs off{wait}"
+            yield f"in backoff{wait}"
         case messages.PENDING_STATE_RETRY_DELAY:
-            yield f"retry delay{wait}"
+            yield f"in retry delay{wait}"
         case state:
-            where = "in the queue" if state == messages.PENDING_STATE_ACTIVE else "that wait"
-            yield f"position {item.position} of {queue.of} {where}"
-            if queue.pool_of != queue.of:
-                of = f"for runtime {pool.runtime}" if pool.runtime else "for nodes"
-                yield f"{item.pool_position} of {queue.pool_of} {of}"
+            where = "in the queue" if state == messages.PENDING_STATE_ACTIVE else "waiting"
+            of = f"for runtime {pool.runtime}" if pool.runtime else "for nodes"
+            in_pool = f" ({item.pool_position} of {queue.pool_of} {of})" if queue.pool_of != queue.of else ""
+            yield f"position {item.position} of {queue.of} {where}{in_pool}"
 
 
 def reasons_of(diagnosis: "pb.Diagnosis") -> Iterator[str]:

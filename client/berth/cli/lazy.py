@@ -28,11 +28,11 @@ class LazyGroup(click.Group):
         finally:
             gc.freeze()
 
-    def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002 - as click calls it
+    def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002 - click's signature
         """In the order in which they are written down."""
         return list(self._verbs)
 
-    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:  # noqa: ARG002 - as click calls it
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:  # noqa: ARG002 - click's signature
         """Import the command."""
         if cmd_name not in self._verbs:
             return None
@@ -50,7 +50,7 @@ class LazyGroup(click.Group):
             message = " ".join(error.format_message().split())
             raise CommandLineError(f"{message} (see '{(error.ctx or ctx).command_path} --help')") from None
 
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002 - as click calls it
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002 - click's signature
         """List names and their lines."""
         with formatter.section("Commands"):
             formatter.write_dl([(name, line) for name, (_, line) in self._verbs.items()])

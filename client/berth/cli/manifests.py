@@ -32,7 +32,7 @@ def one_item_or_tree(
 
 def subjects_of(*asked: "pb.Item | PlanGroupRequest | tuple[str, str] | Mapping[str, Any]") -> list[str]:
     """Return the subjects for `Session.about` of items, manifests, and kinds with names."""
-    from berth.v1.resources_pb2 import Item  # noqa: PLC0415 - brings protobuf
+    from berth.v1.resources_pb2 import Item  # noqa: PLC0415 - imports protobuf
 
     found = []
     for each in asked:
@@ -52,7 +52,7 @@ def subjects_of(*asked: "pb.Item | PlanGroupRequest | tuple[str, str] | Mapping[
 
 def tree_of(items: "list[pb.Item]") -> "PlanGroupRequest | None":
     """Return manifests as an inline group if one of them is a group, or a Job that brings its own."""
-    from berth.items import inline_group  # noqa: PLC0415 - brings protobuf
+    from berth.items import inline_group  # noqa: PLC0415 - imports protobuf
 
     bodies = [fields_of(each.manifest) for each in items]
     return inline_group(*bodies) if any(map(_defines_group, bodies)) else None
@@ -75,7 +75,7 @@ def _given(session: Session, item: tuple[str, str] | None, filename: str | None)
 
 def _only(found: "list[pb.Item]", filename: str | None) -> "pb.Item":
     if len(found) != 1:
-        raise CliError(f"{filename}: has {len(found)} objects; give one here, or all of them to `berth plan --dry-run`")
+        raise CliError(f"{filename}: has {len(found)} objects; give one, or use `berth plan --dry-run`")
     return found[0]
 
 
@@ -84,10 +84,10 @@ def items_of(session: Session, filename: str) -> "list[pb.Item]":
 
     One that names no namespace is in that of the session.
     """
-    from berth.items import manifest  # noqa: PLC0415 - brings protobuf
-    from berth.manifests.faults import Fault  # noqa: PLC0415 - brings yaml
-    from berth.manifests.files import read  # noqa: PLC0415 - the same
-    from berth.manifests.objects import objects  # noqa: PLC0415 - the same
+    from berth.items import manifest  # noqa: PLC0415 - imports protobuf
+    from berth.manifests.faults import Fault  # noqa: PLC0415 - imports yaml
+    from berth.manifests.files import read  # noqa: PLC0415 - imports yaml
+    from berth.manifests.objects import objects  # noqa: PLC0415 - imports yaml
 
     found = []
     for document in read(filename, getattr(sys.stdin, "buffer", None)):
@@ -102,7 +102,7 @@ def items_of(session: Session, filename: str) -> "list[pb.Item]":
             except ValueError as error:
                 raise CliError(f"{document.where}: {error}") from None
     if not found:
-        raise CliError(f"{filename}: there is no object in it")
+        raise CliError(f"{filename}: the file has no objects")
     return found
 
 

@@ -16,8 +16,8 @@ KINDS: Final = {
     **dict.fromkeys(("pod", "pods", "po"), "Pod"),
 }
 _PLUGIN: Final = "kubectl-berth"
-_CONTEXT: Final = "A context of Berth's configuration file."
-_CONTEXT_OF_READS: Final = "A context of Berth's configuration file; with --cluster kubernetes, of the kubeconfig."
+_CONTEXT: Final = "Context in Berth's configuration file."
+_CONTEXT_OF_READS: Final = "Context in Berth's configuration file or, with --cluster kubernetes, in the kubeconfig."
 ANY_GROUP: Final = "group"
 GROUP_KINDS: Final = {
     prefix: kind
@@ -39,9 +39,9 @@ def item_name(value: str) -> tuple[str, str]:
     prefix, slash, name = value.rpartition("/")
     kind = KINDS.get(prefix.lower()) if slash else "Run"
     if kind is None:
-        raise click.BadParameter(f"{prefix!r} is no kind of item; write run/NAME or pod/NAME, and -n for the namespace")
+        raise click.BadParameter(f"{prefix!r} is not a kind of item; write run/NAME or pod/NAME, with -n NAMESPACE")
     if not name:
-        raise click.BadParameter(f"{value!r} names nothing; write run/NAME or pod/NAME")
+        raise click.BadParameter(f"{value!r} has no name; write run/NAME or pod/NAME")
     return kind, name
 
 
@@ -50,7 +50,7 @@ def group_name(value: str) -> tuple[str, str] | None:
     prefix, _, name = value.rpartition("/")
     kind = GROUP_KINDS.get(prefix.lower())
     if kind is not None and not name:
-        raise click.BadParameter(f"{value!r} names nothing; write group/NAME")
+        raise click.BadParameter(f"{value!r} has no name; write group/NAME")
     return None if kind is None else (kind, name)
 
 
@@ -82,12 +82,20 @@ def _with_session(command: F, *, is_read: bool) -> F:
         metavar="kubernetes|FILE|DIR|-",
         help="Read your cluster, manifests or a dump, without a server.",
     )
-    @click.option("--kubeconfig", default="", hidden=not is_read, metavar="FILE", help="Implies --cluster kubernetes.")
     @click.option(
-        "-s", "--server", metavar="HOST:PORT", help="The server; or unix:///PATH.  [default: 127.0.0.1:50051]"
+        "--kubeconfig",
+        default="",
+        hidden=not is_read,
+        metavar="FILE",
+        help="Kubeconfig file to use; implies --cluster kubernetes.",
+    )
+    @click.option(
+        "-s", "--server", metavar="HOST:PORT", help="Server address, or unix:///PATH.  [default: 127.0.0.1:50051]"
     )
     @click.option("--context", metavar="NAME", help=_CONTEXT_OF_READS if is_read else _CONTEXT)
-    @click.option("--timeout", type=seconds, default="10s", metavar="TIME", help="For each call.  [default: 10s]")
+    @click.option(
+        "--timeout", type=seconds, default="10s", metavar="TIME", help="Timeout of each call.  [default: 10s]"
+    )
     @wraps(command)
     def wrapped(
         cluster: str, kubeconfig: str, server: str | None, context: str | None, timeout: float, **kwargs: Any
@@ -110,21 +118,21 @@ def _with_session(command: F, *, is_read: bool) -> F:
 
 def namespaced(command: F) -> F:
     """Add -n. Goes outside of `connected`, which takes it."""
-    return click.option("-n", "--namespace", metavar="NAME", help="The namespace.  [default: default]")(command)
+    return click.option("-n", "--namespace", metavar="NAME", help="Namespace to use.  [default: default]")(command)
 
 
 def output(*forms: str, default: str) -> Callable[[F], F]:
     """Add -o with these forms."""
     return click.option(
-        "-o", "--output", "form", type=click.Choice(forms), default=default, show_default=True, help="How to print it."
+        "-o", "--output", "form", type=click.Choice(forms), default=default, show_default=True, help="Output format."
     )
 
 
 optional_item = click.argument("item", type=item_name, metavar="[[run/|pod/]NAME]", required=False)
-profile_option = click.option("--profile", default="", metavar="NAME", help="A profile of the server's configuration.")
+profile_option = click.option("--profile", default="", metavar="NAME", help="Scheduling profile to use.")
 file_option = click.option(
-    "-f", "--filename", metavar="FILE|-", help="A manifest instead of a name: it need not exist."
+    "-f", "--filename", metavar="FILE|-", help="Evaluate a manifest instead of an existing object."
 )
 exit_code_option = click.option("--exit-code", is_flag=True, help="Exit with 3 if nothing fits.")
-all_namespaces = click.option("-A", "--all-namespaces", "everywhere", is_flag=True, help="In all namespaces.")
-no_headers = click.option("--no-headers", is_flag=True, help="Leave out the header line.")
+all_namespaces = click.option("-A", "--all-namespaces", "everywhere", is_flag=True, help="Include all namespaces.")
+no_headers = click.option("--no-headers", is_flag=True, help="Omit the header line.")

@@ -19,10 +19,10 @@ if TYPE_CHECKING:
 
 _EXAMPLES = """\b
 Examples:
-  berth plan train-7 -n team-a --hold 60s        decide, and hold the room
-  berth plan train-7 -n team-a --dry-run         only say where it would go
-  berth plan -f runs.yaml --dry-run --exit-code  will all of these fit together?
-  berth plan group/training --dry-run            where each member of a group would go
+  berth plan train-7 -n team-a --hold 60s        choose a candidate and reserve it
+  berth plan train-7 -n team-a --dry-run         only show where it would go
+  berth plan -f runs.yaml --dry-run --exit-code  check that all fit together
+  berth plan group/training --dry-run            show where each member would go
 """
 _FORMS: Final = ("text", "json", "yaml", "name")
 
@@ -31,9 +31,9 @@ _FORMS: Final = ("text", "json", "yaml", "name")
 @click.argument("items", type=options.item_or_group, nargs=-1, metavar="[[run/|pod/|group/]NAME]...")
 @options.file_option
 @options.namespaced
-@click.option("--dry-run", is_flag=True, help="Reserve nothing. Each sees those before it as placed.")
-@click.option("--hold", type=options.seconds, metavar="TIME", help="How long the room is held.  [default: 30s]")
-@click.option("--owner-token", default="", metavar="WORD", help="Tells apart the callers of one identity.")
+@click.option("--dry-run", is_flag=True, help="Reserve nothing; evaluate each item as if the earlier ones were placed.")
+@click.option("--hold", type=options.seconds, metavar="TIME", help="How long the reservation lasts.  [default: 30s]")
+@click.option("--owner-token", default="", metavar="WORD", help="Distinguishes callers that share an identity.")
 @options.profile_option
 @options.output(*_FORMS, default="text")
 @options.exit_code_option
@@ -54,7 +54,7 @@ def plan(
     if bool(items) == (filename is not None):
         raise click.UsageError("name items, or give manifests with -f")
     if filename is not None and not dry_run:
-        raise click.UsageError("-f: a manifest is for --dry-run only; create the object and name it to reserve room")
+        raise click.UsageError("-f: a manifest is for --dry-run only; to reserve capacity, create the object first")
     if not dry_run and (session := session.without_fallback()).cluster:
         raise click.UsageError("--cluster is read-only: add --dry-run, or reserve on a Berth server with --server")
     asked = [session.item(*each) for each in items] if filename is None else items_of(session, filename)
@@ -63,7 +63,7 @@ def plan(
         raise click.UsageError("a group is planned by itself: leave out the other names")
     session = session.about(*subjects_of(*(items or asked)))
     if tree := named or tree_of(asked):
-        from berth.cli import groups  # noqa: PLC0415 - brings gRPC
+        from berth.cli import groups  # noqa: PLC0415 - imports gRPC
 
         if named is None or dry_run:
             fits = groups.dry_run(session, tree, profile=profile, form=form)
@@ -85,7 +85,7 @@ def plan(
     _show(names, results, form)
     failed = [each for each in results if each.WhichOneof("result") == "failure"]
     if failed:
-        raise CliError(f"{len(failed)} of {len(results)} could not be decided")
+        raise CliError(f"{len(failed)} of {len(results)} could not be planned")
     if exit_code and any(each.response.WhichOneof("result") == "unschedulable" for each in results):
         raise click.exceptions.Exit(UNSCHEDULABLE)
 
@@ -93,7 +93,7 @@ def plan(
 def _request(
     item: "pb.Item", *, dry_run: bool, hold: float | None, owner_token: str, profile: str
 ) -> "placement_pb.PlanRequest":
-    from berth.v1 import placement_service_pb2 as messages  # noqa: PLC0415 - brings protobuf
+    from berth.v1 import placement_service_pb2 as messages  # noqa: PLC0415 - imports protobuf
 
     request = messages.PlanRequest(item=item, dry_run=dry_run, owner_token=owner_token)
     request.read.profile = profile
@@ -121,7 +121,7 @@ def _show(names: list[str], results: "list[placement_pb.PlanBatchResult]", form:
         if result.WhichOneof("result") == "failure":
             click.echo(f"{name}: Error from server ({result.failure.reason}): {result.failure.message}", err=True)
         elif form == "text":
-            click.echo(f"{name}: {_said(result.response)}")
+            click.echo(f"{name}: {_outcome_text(result.response)}")
         elif reserved := _reservation(result.response):
             click.echo(f"reservation/{reserved}")
 
@@ -131,8 +131,8 @@ def _reservation(answer: "placement_pb.PlanResponse") -> str:
     return str(getattr(answer, kind).id) if kind in ("reserved", "already_reserved") else ""
 
 
-def _said(answer: "placement_pb.PlanResponse") -> str:
-    from berth import outcomes  # noqa: PLC0415 - brings protobuf
+def _outcome_text(answer: "placement_pb.PlanResponse") -> str:
+    from berth import outcomes  # noqa: PLC0415 - imports protobuf
 
     match outcomes.outcome(answer):
         case outcomes.Reserved(reservation):
@@ -148,7 +148,7 @@ def _said(answer: "placement_pb.PlanResponse") -> str:
         case outcomes.AlreadyAssigned(candidate):
             return f"already on {candidate.name}"
         case outcomes.Ineligible(why, detail, _):
-            return f"takes part in no cycle: {why}{f', {detail}' if detail else ''}"
+            return f"not eligible: {why}{f', {detail}' if detail else ''}"
         case outcomes.Invalid(violations):
             return "invalid: " + "; ".join(map(violation, violations))
         case _:

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 def fields_of(message: "Message") -> dict[str, Any]:
     """Return a message as JSON, as grpcurl prints it."""
-    from google.protobuf.json_format import MessageToDict  # noqa: PLC0415 - brings protobuf
+    from google.protobuf.json_format import MessageToDict  # noqa: PLC0415 - imports protobuf
 
     content: dict[str, Any] = MessageToDict(message)
     _sort_maps(content, message.DESCRIPTOR)

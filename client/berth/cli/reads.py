@@ -22,14 +22,14 @@ PAGE: Final = 1000
 _FILTER_EXAMPLES: Final = """\b
 Examples:
   berth filter train-7 -n team-a
-  berth filter train-7 --all-plugins    every filter, not only the first that says no
-  berth filter -f run.yaml -o name      those that could take it
+  berth filter train-7 --all-plugins    show all rejections, not only the first
+  berth filter -f run.yaml -o name      list the candidates that fit
 """
 _SCORE_EXAMPLES: Final = """\b
 Examples:
   berth score train-7 -n team-a
-  berth score pod/web-1 node-3 node-4   how these two compare
-  berth score -f run.yaml --exit-code   3 if nothing fits
+  berth score pod/web-1 node-3 node-4   compare two Nodes
+  berth score -f run.yaml --exit-code   exit with 3 if nothing fits
 """
 
 
@@ -37,7 +37,7 @@ Examples:
 @options.optional_item
 @options.file_option
 @options.namespaced
-@click.option("--all-plugins", is_flag=True, help="Ask every filter about every candidate.")
+@click.option("--all-plugins", is_flag=True, help="Run every filter on every candidate.")
 @options.profile_option
 @options.output("table", "json", "yaml", "name", default="table")
 @options.exit_code_option
@@ -63,7 +63,7 @@ def filter_(
     else:
         rows = [row for each in answer.rows for row in _verdicts(each)]
         _print(Table(("CANDIDATE", "VERDICT", "PLUGIN", "DETAIL"), rows), answer.diagnosis)
-    _leave(answer.diagnosis, exit_code=exit_code)
+    _exit_if_no_fit(answer.diagnosis, exit_code=exit_code)
 
 
 async def _all_verdicts(
@@ -89,7 +89,7 @@ def _verdicts(row: "placement_pb.FilterRow") -> Iterator[tuple[str, str, str, st
 @click.argument("words", nargs=-1, metavar="[[run/|pod/]NAME] [CANDIDATE]...")
 @options.file_option
 @options.namespaced
-@click.option("--limit", type=click.IntRange(1, 1000), default=10, show_default=True, help="How many rows, best first.")
+@click.option("--limit", type=click.IntRange(1, 1000), default=10, show_default=True, help="Maximum number of rows.")
 @options.profile_option
 @options.output("table", "wide", "json", "yaml", "name", default="table")
 @options.exit_code_option
@@ -122,7 +122,7 @@ def score(
         _print(ranking(answer.rows, raw=form == "wide"), answer.diagnosis)
         for name in answer.unknown_candidates:
             click.echo(f"{name}: no such candidate for this item", err=True)
-    _leave(answer.diagnosis, exit_code=exit_code)
+    _exit_if_no_fit(answer.diagnosis, exit_code=exit_code)
 
 
 def ranking(rows: Any, *, raw: bool = False) -> Table:
@@ -164,6 +164,6 @@ def _print(table: Table, diagnosis: "pb.Diagnosis") -> None:
         print_lines(reasons_of(diagnosis))
 
 
-def _leave(diagnosis: "pb.Diagnosis", *, exit_code: bool) -> None:
+def _exit_if_no_fit(diagnosis: "pb.Diagnosis", *, exit_code: bool) -> None:
     if exit_code and not diagnosis.feasible:
         raise click.exceptions.Exit(UNSCHEDULABLE)

@@ -23,7 +23,7 @@ Manifest = dict[str, Any]
 _Group = tuple[str, str, str]
 """(kind, namespace, name)."""
 _GROUPS: Final = {"PodGroup": items.pod_group, "CompositePodGroup": items.composite_pod_group}
-_NEED_NO_ROOM: Final = (
+_SKIPPED_KINDS: Final = (
     *("Workload", "Namespace", "Service", "Ingress", "NetworkPolicy", "ConfigMap", "Secret", "PersistentVolumeClaim"),
     *("ServiceAccount", "Role", "RoleBinding", "ClusterRole", "ClusterRoleBinding", "PriorityClass"),
     *("PodDisruptionBudget", "HorizontalPodAutoscaler", "ServiceMonitor", "CustomResourceDefinition"),
@@ -50,7 +50,7 @@ class Scenario:
             raise click.UsageError("name items or groups, or give manifests with -f")
         given = list(_steps([fields_of(each.manifest) for name in self.files for each in items_of(self.session, name)]))
         if not self.names and not given:
-            raise CliError(f"{', '.join(self.files)}: nothing in it needs a place")
+            raise CliError(f"{', '.join(self.files)}: found no objects to place")
         # Manifests may bring a namespace of their own, and then `--add pods=2` is meant for that one.
         namespace = self.session.settings.namespace if self.names else given[0][0]
 
@@ -87,7 +87,7 @@ class Scenario:
 
 def _steps(manifests: Sequence[Manifest]) -> Iterator[tuple[str, Manifest | PlanGroupRequest]]:
     """Yield namespace and subject of each step. The objects of one tree are one step, at the place of the first."""
-    manifests = [each for each in manifests if each.get("kind") not in _NEED_NO_ROOM]
+    manifests = [each for each in manifests if each.get("kind") not in _SKIPPED_KINDS]
     parents = {own: _parent(each) for each in manifests if (own := _own(each))}
     steps: dict[_Group | int, list[Manifest]] = {}
     for number, each in enumerate(manifests):

@@ -39,6 +39,7 @@ class Kubernetes:
         everywhere: The command is about all namespaces, so the rights in one namespace are not enough.
         is_fallback: The user did not ask for this; the kubectl plugin found no server.
         subjects: See `berth.embedded.snapshot`.
+        warn: Receives each limitation of the snapshot; None prints it on standard error.
     """
 
     kubeconfig: str = ""
@@ -46,6 +47,7 @@ class Kubernetes:
     everywhere: bool = False
     is_fallback: bool = False
     subjects: tuple[str, ...] = ()
+    warn: "Callable[[str], None] | None" = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +97,7 @@ class Session:
         """Apply --timeout to each message of a stream. `pause`: seconds that the server may wait between two."""
         import grpc  # noqa: PLC0415 - takes 80 ms
 
-        from berth.errors import BerthError  # noqa: PLC0415 - brings gRPC
+        from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
 
         limit = self.timeout
         async with aclosing(stream):
@@ -106,7 +108,7 @@ class Session:
                 except StopAsyncIteration:
                     return
                 except TimeoutError:
-                    raise BerthError(grpc.StatusCode.DEADLINE_EXCEEDED, "the stream fell silent") from None
+                    raise BerthError(grpc.StatusCode.DEADLINE_EXCEEDED, "the stream timed out") from None
                 yield message
                 limit = self.timeout + pause
 
@@ -114,7 +116,7 @@ class Session:
         return Progress(f"reading {self.cluster}" if self.cluster else f"waiting for {self.settings.server}")
 
     def _run(self, ask: "Callable[[Client], Awaitable[T]]", progress: Progress) -> T:
-        from berth.errors import BerthError  # noqa: PLC0415 - brings gRPC
+        from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
 
         try:
             return asyncio.run(self._call(ask, progress))
@@ -125,7 +127,7 @@ class Session:
             raise CliError(printable(str(error))) from None
 
     async def _call(self, ask: "Callable[[Client], Awaitable[T]]", progress: Progress) -> T:
-        from berth.client import Client  # noqa: PLC0415 - brings gRPC
+        from berth.client import Client  # noqa: PLC0415 - imports gRPC
 
         async with AsyncExitStack() as stack:
             target, credentials = self.settings.server, _credentials(self.settings)
@@ -150,21 +152,23 @@ class Session:
         )
         target, warnings = await stack.enter_async_context(opened)
         for line in warnings:
-            progress.warn(printable(line))
+            (source.warn or progress.warn)(printable(line))
         return target
 
     async def explain(self, client: "Client", item: "pb.Item", **options: Any) -> "ExplainResponse":
         """Call Explain. A snapshot does not know the queue of the real scheduler, so that is left out."""
-        told = await client.explain(item, **options)
+        answer = await client.explain(item, **options)
         if self.kubernetes is not None:
-            told.ClearField("queue")
-            if told.reason == "PendingEvaluation":
-                told.message = f"It fits on {told.plan.fits.candidate.name}. If it stays pending, check its scheduler."
-        return told
+            answer.ClearField("queue")
+            if answer.reason == "PendingEvaluation":
+                answer.message = (
+                    f"It fits on {answer.plan.fits.candidate.name}. If it stays Pending, check its scheduler."
+                )
+        return answer
 
     def item(self, kind: str, name: str, uid: str = "") -> "pb.Item":
         """Name an item of the cluster."""
-        from berth.items import pod, run  # noqa: PLC0415 - brings protobuf
+        from berth.items import pod, run  # noqa: PLC0415 - imports protobuf
 
         return (pod if kind == "Pod" else run)(name, namespace=self.settings.namespace, uid=uid)
 
@@ -178,7 +182,7 @@ async def now(client: "Client") -> datetime:
 def _credentials(settings: Settings) -> Any:
     if not settings.ca_file:
         return None
-    from berth.tokens import tls_credentials  # noqa: PLC0415 - brings gRPC
+    from berth.tokens import tls_credentials  # noqa: PLC0415 - imports gRPC
 
     try:
         return tls_credentials(

@@ -51,7 +51,7 @@ def settings_from(environment: Mapping[str, str], given: Mapping[str, str | None
         missing = "key-file" if found.cert_file else "cert-file"
         raise CliError(f"{missing}: a certificate and its key go together; set both or neither")
     if (found.cert_file or found.token_file) and not found.ca_file:
-        raise CliError("ca-file: who calls is told over TLS only; name the authority of the server's certificate")
+        raise CliError("ca-file: client certificates and tokens need TLS; set the CA file of the server")
     return found
 
 
@@ -83,7 +83,7 @@ def config_path(environment: Mapping[str, str]) -> Path:
 def _of_file(path: Path, context: str | None, *, required: bool) -> Settings:
     if not required and not path.is_file():
         if context:
-            raise CliError(f"context {context}: there is no file {path} that could have it")
+            raise CliError(f"context {context}: the configuration file {path} does not exist")
         return Settings()
     content = _read(path)
     contexts = content.get("contexts") or {}
@@ -94,7 +94,7 @@ def _of_file(path: Path, context: str | None, *, required: bool) -> Settings:
         return Settings()
     if name not in contexts:
         there = ", ".join(sorted(map(str, contexts))) or "none"
-        raise CliError(f"{path}: there is no context {name}; there is {there}")
+        raise CliError(f"{path}: there is no context {name}; known contexts: {there}")
     return _context(contexts[name], f"{path}: contexts.{name}", path.parent)
 
 
@@ -106,7 +106,7 @@ def _read(path: Path) -> dict[str, Any]:
     except OSError as error:
         raise CliError(f"{path}: {error.strerror}") from None
     except (yaml.YAMLError, UnicodeDecodeError) as error:
-        raise CliError(f"{path}: is no YAML: {' '.join(str(error).split())}") from None
+        raise CliError(f"{path}: invalid YAML: {' '.join(str(error).split())}") from None
     if content is None:
         return {}
     if not isinstance(content, dict):
@@ -121,7 +121,7 @@ def _context(values: Any, where: str, folder: Path) -> Settings:
     _no_other_keys(values, tuple(_KEYS), where)
     for key, value in values.items():
         if not isinstance(value, str) or not value:
-            raise CliError(f"{where}.{key}: must be a text that is not empty")
+            raise CliError(f"{where}.{key}: must be a non-empty string")
     found = {key: str(folder / value) if key in _FILES else value for key, value in values.items()}
     return Settings(**{_KEYS[key]: value for key, value in found.items()})
 
@@ -129,4 +129,4 @@ def _context(values: Any, where: str, folder: Path) -> Settings:
 def _no_other_keys(values: Mapping[Any, Any], known: tuple[str, ...], where: str) -> None:
     for key in values:
         if key not in known:
-            raise CliError(f"{where}: {key} is no setting; there are {', '.join(known)}")
+            raise CliError(f"{where}: unknown setting {key}; known settings: {', '.join(known)}")

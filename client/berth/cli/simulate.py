@@ -16,9 +16,9 @@ from berth.cli.session import Session
 
 _EXAMPLES = """\b
 Examples:
-  berth simulate -f job.yaml --exit-code         would it fit? 3 if not
-  berth simulate -f run.yaml --count max         how many of these fit?
-  berth simulate train-7 --add pods=2:gpu=8      with two more, larger Runtime Pods
+  berth simulate -f job.yaml --exit-code         exit with 3 if it does not fit
+  berth simulate -f run.yaml --count max         count how many copies fit
+  berth simulate train-7 --add pods=2:gpu=8      add two Runtime Pods with 8 GPUs
   berth simulate -f web.yaml --add node/n1=3 --cordon node/n2 --without group/old
 """
 
@@ -31,18 +31,34 @@ def _count(value: str) -> int | Literal["max"]:
 
 @click.command(epilog=_EXAMPLES)
 @click.argument("names", type=options.item_or_group, nargs=-1, metavar="[[run/|pod/|group/]NAME]...")
-@click.option("-f", "--filename", "files", multiple=True, metavar="FILE|-", help="Manifests, placed after the names.")
+@click.option(
+    "-f", "--filename", "files", multiple=True, metavar="FILE|-", help="Manifests to place after the named items."
+)
 @options.namespaced
-@click.option("--count", type=_count, metavar="N|max", help="New copies of each item or whole group.")
+@click.option("--count", type=_count, metavar="N|max", help="Place this many new copies of each item or group.")
 @click.option(
-    "--add", type=specs.added, multiple=True, metavar="WHAT=N[:CAPACITY]", help="More pods, nodes, or like node/NAME."
+    "--add",
+    type=specs.added,
+    multiple=True,
+    metavar="WHAT=N[:CAPACITY]",
+    help="Add Runtime Pods (pods=N), Nodes (nodes=N) or copies of one (node/NAME=N).",
 )
 @click.option(
-    "--resize", type=specs.resized, multiple=True, metavar="WHAT:CAPACITY", help="As in candidate/gpu-1:gpu=8,runs=4."
+    "--resize",
+    type=specs.resized,
+    multiple=True,
+    metavar="WHAT:CAPACITY",
+    help="Change a capacity, as in candidate/gpu-1:gpu=8,runs=4.",
 )
-@click.option("--cordon", type=specs.candidate, multiple=True, metavar="WHAT", help="node/NAME or candidate/NAME.")
 @click.option(
-    "--without", type=specs.removed, multiple=True, metavar="KIND/NAME", help="A run, pod, group, node or candidate."
+    "--cordon", type=specs.candidate, multiple=True, metavar="WHAT", help="Cordon node/NAME or candidate/NAME."
+)
+@click.option(
+    "--without",
+    type=specs.removed,
+    multiple=True,
+    metavar="KIND/NAME",
+    help="Remove a run, pod, group, node or candidate.",
 )
 @options.profile_option
 @options.output("text", "wide", "json", "yaml", default="text")
@@ -50,8 +66,8 @@ def _count(value: str) -> int | Literal["max"]:
 @options.reads
 def simulate(session: Session, profile: str, form: str, *, exit_code: bool, **given: Any) -> None:
     """Place items and groups one after another on a copy of the cluster."""
-    from berth.cli.scenario import Scenario  # noqa: PLC0415 - brings gRPC
-    from berth.cli.simulation_text import lines  # noqa: PLC0415 - brings protobuf
+    from berth.cli.scenario import Scenario  # noqa: PLC0415 - imports gRPC
+    from berth.cli.simulation_text import lines  # noqa: PLC0415 - imports protobuf
 
     answer = Scenario(session, **given).run(profile)
     if form in ("json", "yaml"):

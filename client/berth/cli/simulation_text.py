@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from berth.cli import group_text
-from berth.cli.item_text import reasons_of
+from berth.cli.item_text import caveat, reasons_of
 from berth.v1 import simulation_pb2 as pb
 
 MOST_CANDIDATES: Final = 8
@@ -36,16 +36,17 @@ def _details(result: pb.SimulationResult, *, wide: bool) -> Iterator[str]:
         hidden = len(result.placements) - len(shown)
         yield f"on {names}" + (f" and {hidden} more; see -o wide" if hidden else "")
     if result.group.HasField("root") and group_text.is_blocked(result.group):
-        needs, *obstacles = group_text.paragraph(result.group, most=None if wide else group_text.MOST_DOMAINS)
+        needs = group_text.needs(result.group.root)
         yield "The next copy does not fit." if result.placed else needs.replace(result.title, "It")
-        yield from obstacles
+        yield from group_text.outcome(result.group, most=None if wide else group_text.MOST_DOMAINS)
+        yield from group_text.caveats(result.group)
         return
     if result.diagnosis.reasons:
-        yield f"No room{' for the next one' if result.placed else ''}: {result.diagnosis.considered} considered"
+        yield f"No candidate fits{' the next copy' if result.placed else ''}: {result.diagnosis.considered} considered"
         yield from reasons_of(result.diagnosis)
     elif result.reason:
         yield f"{result.reason}: {result.message}"
     elif wide and result.requested == 1 and result.group.HasField("root"):
         yield from group_text.members_table(result.group).lines()
     yield from group_text.caveats(result.group)
-    yield from (f"Not judged: {each.removeprefix('not_judged: ')}" for each in result.diagnosis.caveats)
+    yield from map(caveat, result.diagnosis.caveats)

@@ -35,7 +35,9 @@ Examples:
 @click.command(epilog=_EXAMPLES)
 @options.namespaced
 @options.all_namespaces
-@click.option("--interval", type=options.seconds, default="2s", metavar="TIME", help="Between updates.  [default: 2s]")
+@click.option(
+    "--interval", type=options.seconds, default="2s", metavar="TIME", help="Time between updates.  [default: 2s]"
+)
 @click.option("--once", is_flag=True, help="Print one screen and exit; the default in a pipe.")
 @options.reads
 def top(session: Session, interval: float, *, everywhere: bool, once: bool) -> None:
@@ -85,7 +87,7 @@ class _Sampler:
 
 @contextmanager
 def _optional(frame: Frame, what: str) -> Iterator[None]:
-    from berth.errors import BerthError  # noqa: PLC0415 - brings gRPC
+    from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
 
     try:
         yield
@@ -96,7 +98,7 @@ def _optional(frame: Frame, what: str) -> Iterator[None]:
 
 
 async def _live(session: Session, client: "Client", sampler: _Sampler, interval: float) -> None:
-    from berth.errors import BerthError  # noqa: PLC0415 - brings gRPC
+    from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
 
     frame = await sampler.frame(client)
     with _screen() as has_quit:

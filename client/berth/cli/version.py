@@ -15,7 +15,7 @@ Examples:
 
 
 @click.command(epilog=_EXAMPLES)
-@click.option("--client", "alone", is_flag=True, help="Of this program alone; calls no server.")
+@click.option("--client", "alone", is_flag=True, help="Print only the client version; do not call a server.")
 @options.reads
 def version(session: Session, *, alone: bool) -> None:
     """Print the version of this program and of the server."""
@@ -26,7 +26,7 @@ def version(session: Session, *, alone: bool) -> None:
         click.echo("server: none, because --cluster answers in this process")
         return
     info = session.call(lambda client: client.server_info())
-    role = "leads" if info.leader else "does not lead"
+    role = "leader" if info.leader else "not the leader"
     click.echo(f"server: {info.version} (instance {info.instance}, {role})")
     if info.brake:
-        click.echo(f"it tries nothing: {info.brake}")
+        click.echo(f"placement is paused: {info.brake}")

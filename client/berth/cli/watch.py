@@ -28,7 +28,7 @@ Examples:
 
 
 def _outcome(row: "pb.Decision", _now: object) -> str:
-    from berth.v1 import history_pb2 as messages  # noqa: PLC0415 - brings protobuf
+    from berth.v1 import history_pb2 as messages  # noqa: PLC0415 - imports protobuf
 
     return columns.word(messages.DecisionOutcome, row.outcome)
 
@@ -58,7 +58,7 @@ COLUMNS: Final = (
 @click.argument("what", type=click.Choice(["decisions"]), metavar="decisions", expose_value=False)
 @options.namespaced
 @options.all_namespaces
-@click.option("--since", default="", metavar="ID", help="Start after this decision.")
+@click.option("--since", default="", metavar="ID", help="Start after the decision with this ID.")
 @click.option("--once", is_flag=True, help="Print the decisions so far and exit.")
 @options.output("table", "wide", "json", "yaml", default="table")
 @options.no_headers
@@ -69,7 +69,7 @@ def watch(session: Session, since: str, form: str, *, everywhere: bool, once: bo
     namespace, rolling = "" if everywhere else session.settings.namespace, RollingTable(headers=not no_headers)
 
     async def show(client: "Client") -> None:
-        from berth.v1 import history_pb2 as messages  # noqa: PLC0415 - brings protobuf
+        from berth.v1 import history_pb2 as messages  # noqa: PLC0415 - imports protobuf
 
         async for event in _events(session, client, since, namespace, once=once or bool(session.cluster)):
             if event.type == messages.WATCH_EVENT_TYPE_GAP:
@@ -92,7 +92,7 @@ def watch(session: Session, since: str, form: str, *, everywhere: bool, once: bo
 async def _events(
     session: Session, client: "Client", since: str, namespace: str, *, once: bool
 ) -> "AsyncIterator[pb.WatchDecisionsResponse]":
-    from berth.errors import BerthError  # noqa: PLC0415 - brings gRPC
+    from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
 
     has_answered = is_connected = False
     while True:

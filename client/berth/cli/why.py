@@ -14,7 +14,7 @@ Examples:
   berth why pod/web-1                        a Pod
   berth why pod/web-1 --cluster kubernetes   without a server
   berth why group/training                   a PodGroup or a CompositePodGroup
-  berth why -f run.yaml --exit-code          one that does not exist; 3 if nothing fits
+  berth why -f run.yaml --exit-code          a manifest; exit with 3 if nothing fits
 """
 
 
@@ -29,10 +29,13 @@ Examples:
 def why(
     session: Session, item: tuple[str, str] | None, filename: str | None, profile: str, form: str, *, exit_code: bool
 ) -> None:
-    """Say why a Run, a Pod or a group waits, its place in the queue, and what would help."""
+    """Show why a Run, Pod or group is pending, what would help, and its position in the queue.
+
+    Berth does not preempt, so the answer never counts on evicting anything.
+    """
     named = item if item is not None and filename is None and options.is_group(item) else None
     asked = named or one_item_or_tree(session, item, filename)
-    from berth.cli.explanation import explained  # noqa: PLC0415 - brings gRPC
+    from berth.cli.explanation import explained  # noqa: PLC0415 - imports gRPC
 
     answer = session.about(*subjects_of(asked)).call(lambda client: explained(client, session, asked, profile))
     if form == "text":

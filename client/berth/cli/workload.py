@@ -25,8 +25,8 @@ Examples:
   berth workload lint groups.yaml
   helm template chart/ | berth workload lint -
   berth workload lint -o github -R manifests/                           in GitHub Actions
-  berth workload lint --kubernetes-version 1.37 --rules server .        does 1.37 accept these?
-  kubectl get workloads,podgroups -A -o yaml | berth workload lint -    will 1.38 accept them?
+  berth workload lint --kubernetes-version 1.37 --rules server .        check against 1.37 only
+  kubectl get workloads,podgroups -A -o yaml | berth workload lint -    check before an upgrade
 
 Exit codes: 0 no errors, 1 an object was refused, 2 unreadable input or wrong usage.
 """
@@ -70,7 +70,7 @@ def workload() -> None:
     type=click.Choice(["documented", "server"]),
     default="documented",
     show_default=True,
-    help="`server`: only what the target version checks. `documented`: also what 1.38 adds to 1.37.",
+    help="`server` applies only the rules of the target version. `documented` also applies the rules new in 1.38.",
 )
 @click.option(
     "--skip",
@@ -147,7 +147,7 @@ def _show(findings: Iterable[Finding], summary: Summary, output: Format) -> int:
 def _rules(name: str, skip: Iterable[str], release: Release) -> Rules:
     for each in skip:
         if getattr(release.rules, each):
-            raise click.UsageError(f"--skip: servers of Kubernetes {release.name} check {each} themselves")
+            raise click.UsageError(f"--skip: servers of Kubernetes {release.name} always check {each}")
     return replace(rules_of(name), **dict.fromkeys(skip, False))
 
 
@@ -158,7 +158,7 @@ def _gates(names: str | None, release: Release) -> frozenset[Gate] | None:
     try:
         return open_gates(said, release) - release.graduated
     except ValueError as error:
-        raise click.UsageError(f"--gates: {error}; there are {', '.join(sorted(release.gates))}") from None
+        raise click.UsageError(f"--gates: {error}; known gates: {', '.join(sorted(release.gates))}") from None
 
 
 def _documents(sources: Iterable[str], *, recursive: bool) -> Iterator[Document | Fault]:

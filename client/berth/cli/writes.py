@@ -26,13 +26,13 @@ Examples:
 """
 _BIND_EXAMPLES = """\b
 Examples:
-  berth bind train-7 gpu-2 -n team-a                     an item to a candidate
-  berth bind group/training                              all members of a group
+  berth bind train-7 gpu-2 -n team-a                     bind a Run to a Runtime Pod
+  berth bind group/training                              bind all members of a group
   berth bind --reservation 7d2a4e5e-2f5c-4a0e-9b53-1f4f5f0f8a11
 """
 _FORMS: Final = ("text", "json", "yaml", "name")
 _owner_token = click.option(
-    "--owner-token", default="", metavar="WORD", help="Tells apart the callers of one identity."
+    "--owner-token", default="", metavar="WORD", help="Distinguishes callers that share an identity."
 )
 
 
@@ -40,7 +40,7 @@ _owner_token = click.option(
 @click.argument("item", type=options.item_or_group, metavar="[run/|pod/]NAME")
 @click.argument("candidate", metavar="CANDIDATE | group/NAME", default="")
 @options.namespaced
-@click.option("--hold", type=options.seconds, metavar="TIME", help="How long it is held.  [default: 30s]")
+@click.option("--hold", type=options.seconds, metavar="TIME", help="How long the reservation lasts.  [default: 30s]")
 @_owner_token
 @options.profile_option
 @options.output(*_FORMS, default="text")
@@ -58,7 +58,7 @@ def reserve(
     if options.is_group(item) == bool(candidate):
         raise click.UsageError("name an item and a candidate, or a group alone")
     if options.is_group(item):
-        from berth.cli import groups  # noqa: PLC0415 - brings gRPC
+        from berth.cli import groups  # noqa: PLC0415 - imports gRPC
 
         groups.reserve(session, item, hold=hold, owner_token=owner_token, profile=profile, form=form, must_fit=True)
         return
@@ -86,7 +86,7 @@ def reserve(
 def release(session: Session, reservation: str, owner_token: str) -> None:
     """Give the room of a reservation or a group back. That there is nothing any more is no error."""
     if named := options.group_name(reservation):
-        from berth.cli import groups  # noqa: PLC0415 - brings gRPC
+        from berth.cli import groups  # noqa: PLC0415 - imports gRPC
 
         groups.release(session, named, owner_token=owner_token)
         return
@@ -98,7 +98,7 @@ def release(session: Session, reservation: str, owner_token: str) -> None:
 @click.command(epilog=_BIND_EXAMPLES)
 @click.argument("item", type=options.item_or_group, metavar="[[run/|pod/]NAME", required=False)
 @click.argument("candidate", metavar="CANDIDATE | group/NAME]", required=False)
-@click.option("--reservation", metavar="ID", help="Bind what this reservation names.")
+@click.option("--reservation", metavar="ID", help="Bind the item and candidate of this reservation.")
 @options.namespaced
 @_owner_token
 @options.output("text", "json", "yaml", default="text")
@@ -118,7 +118,7 @@ def bind(
     if item is not None and options.is_group(item):
         if candidate is not None or reservation is not None:
             raise click.UsageError("name the group alone: the server chooses its candidates")
-        from berth.cli import groups  # noqa: PLC0415 - brings gRPC
+        from berth.cli import groups  # noqa: PLC0415 - imports gRPC
 
         groups.bind(session, item, owner_token=owner_token, form=form)
         return
@@ -135,7 +135,7 @@ def bind(
     if form != "text":
         print_data(fields_of(answer), form)
         return
-    from berth.v1 import placement_service_pb2 as messages  # noqa: PLC0415 - brings protobuf
+    from berth.v1 import placement_service_pb2 as messages  # noqa: PLC0415 - imports protobuf
 
     what = (
         "/".join(item).lower()

@@ -15,11 +15,11 @@ UNREACHABLE = "127.0.0.1:1"
     [
         pytest.param(["why"], "name one item, or give its manifest with -f", id="nothing-asked"),
         pytest.param(["why", "a", "-f", "x"], "name one item, or give its manifest with -f", id="both"),
-        pytest.param(["why", "job/a"], "'job' is no kind of item; write run/NAME or pod/NAME", id="kind"),
-        pytest.param(["score", "run/"], "'run/' names nothing", id="no-name"),
+        pytest.param(["why", "job/a"], "'job' is not a kind of item; write run/NAME or pod/NAME", id="kind"),
+        pytest.param(["score", "run/"], "'run/' has no name", id="no-name"),
         pytest.param(["get", "jobs"], "is not one of 'runs'", id="no-such-list"),
         pytest.param(["get", "runs", "-o", "xml"], "is not one of 'table'", id="no-such-form"),
-        pytest.param(["get", "runs", "--timeout", "soon"], "'soon' is no span of time such as 90s", id="time"),
+        pytest.param(["get", "runs", "--timeout", "soon"], "'soon' is not a duration such as 90s", id="time"),
         pytest.param(["plan"], "name items, or give manifests with -f", id="plan-nothing"),
         pytest.param(["plan", "-f", "x.yaml"], "-f: a manifest is for --dry-run only", id="plan-a-manifest"),
         pytest.param(
@@ -42,12 +42,15 @@ def test_wrong_command_lines(arguments: list[str], want: str) -> None:
             ["why", "nope"], "", "Error from server (UNKNOWN_ITEM): there is no Run nope in namespace ns.", id="item"
         ),
         pytest.param(["why", "-f", "-"], "a: [", "error: stdin: line 2: broken YAML", id="broken-manifest"),
-        pytest.param(["why", "-f", "-"], "", "error: -: there is no object in it", id="empty-manifest"),
+        pytest.param(["why", "-f", "-"], "", "error: -: the file has no objects", id="empty-manifest"),
         pytest.param(
             ["why", "-f", "-"], "- 1", "error: stdin: document 1: must be an object with kind", id="no-object"
         ),
         pytest.param(
-            ["why", "-f", "-"], "kind: Run\n---\nkind: Run", "error: -: has 2 objects; give one here", id="two-objects"
+            ["why", "-f", "-"],
+            "kind: Run\n---\nkind: Run",
+            "error: -: has 2 objects; give one, or use",
+            id="two-objects",
         ),
         pytest.param(["why", "-f", "none.yaml"], "", "error: none.yaml: No such file or directory", id="no-file"),
         pytest.param(

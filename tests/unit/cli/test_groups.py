@@ -12,18 +12,18 @@ from tests.group_objects import RACK, composite, member_pod, member_run, pod_gro
 from tests.pods import node_json
 from tests.unit.cli.asking import Cluster, berth
 from tests.unit.cli.test_writes import Terminal
-from tests.unit.docs.test_berth_lines import masked
 from tests.unit.rpc.test_groups import connected
 
-HEAD = "Pending 59s, not tried yet, position 1 of 1 in the queue (evaluated now, generation N)"
+STATUS = "Status: Pending, created 59s ago, not tried yet, position 1 of 1 in the queue"
 GANG = [pod_group("train", 16, key=RACK), *(member_run(f"w{n:02}", "train", requests={"gpu": 1}) for n in range(16))]
 NEEDS = "PodGroup ns/train needs 16 members in one rack: 16 members waiting, 0 scheduled"
 TOO_SMALL = [
-    NEEDS,
     "No rack fits: 2 considered",
     "  rack r7 lacks 2 members: gpu 14 of 16 free",
     "  rack r1 lacks 8 members: gpu 8 of 16 free",
-    "Would fit if: rack r7 has room for 2 more members",
+    "It would fit with:",
+    "  - capacity for 2 more members in rack r7",
+    NEEDS,
 ]
 
 
@@ -37,7 +37,7 @@ def racks(**gpus: int) -> list[Json]:
 def test_why_a_gang_with_one_rack_too_small(tmp_path: Path, what: str) -> None:
     """The answer is the same for the group and for each member, although every member would fit alone."""
     result = Cluster(tmp_path, *GANG, *racks(r1=8, r7=14)).ask("why", what, "--exit-code")
-    assert (masked(result.stdout).splitlines(), result.exit_code) == ([HEAD, *TOO_SMALL], 3)
+    assert (result.stdout.splitlines(), result.exit_code) == ([*TOO_SMALL, STATUS], 3)
 
 
 def test_a_gang_that_is_not_submitted_yet(tmp_path: Path) -> None:
@@ -45,7 +45,7 @@ def test_a_gang_that_is_not_submitted_yet(tmp_path: Path) -> None:
     cluster, text = Cluster(tmp_path, *racks(r1=8, r7=14)), "\n".join(map(json.dumps, GANG))
     assert cluster.ask("why", "-f", "-", text=text).stdout.splitlines() == TOO_SMALL
     result = cluster.ask("plan", "-f", "-", "--dry-run", "--exit-code", text=text)
-    assert (result.stdout, result.exit_code) == (f"podgroup/train: does not fit: {TOO_SMALL[2].strip()}\n", 3)
+    assert (result.stdout, result.exit_code) == (f"podgroup/train: does not fit: {TOO_SMALL[1].strip()}\n", 3)
 
 
 @pytest.mark.parametrize(
@@ -70,7 +70,7 @@ def test_a_gang_that_is_not_submitted_yet(tmp_path: Path) -> None:
         pytest.param(
             [composite("c", 1), pod_group("g", 1, parent="c"), member_pod("a", cpu="2"), node_json("n", cpu="1")],
             "group/c",
-            "It does not fit: g: lacks 1 member: cpu 1 of 2 free",
+            "The group does not fit: g: lacks 1 member: cpu 1 of 2 free",
             3,
             id="a composite",
         ),
@@ -84,7 +84,7 @@ def test_a_gang_that_is_not_submitted_yet(tmp_path: Path) -> None:
         pytest.param(
             [pod_group("g", 1), member_pod("a", schedulerName="other"), node_json("n")],
             "group/g",
-            "OtherScheduler: Pod ns/a",
+            "Scheduled by other.",
             0,
             id="another scheduler",
         ),
@@ -93,7 +93,7 @@ def test_a_gang_that_is_not_submitted_yet(tmp_path: Path) -> None:
 def test_why(tmp_path: Path, objects: list[Json], what: str, want_line: str, want_code: int) -> None:
     """One line names the cause."""
     result = Cluster(tmp_path, *objects).ask("why", what, "--exit-code")
-    assert f"\n{want_line}" in result.stdout
+    assert f"\n{want_line}" in f"\n{result.stdout}"
     assert result.exit_code == want_code
 
 
@@ -119,7 +119,7 @@ async def test_placing_by_hand(tmp_path: Path) -> None:
     """Every verb can be repeated."""
     async with serving(str(Cluster(tmp_path, *GANG, *racks(r1=16)).path)) as target:
         for verb, want in (
-            ("plan", "reserved room for 16 members in rack r1"),
+            ("plan", "reserved capacity for 16 members in rack r1"),
             ("reserve", "renewed the hold for 16 members"),
             ("release", "released 16 members"),
             ("release", "there was nothing to release"),
@@ -156,7 +156,7 @@ async def test_errors_are_one_line() -> None:
         for verb in ("reserve", "bind"):
             result = await terminal(verb, "group/train")
             assert (result.output, result.exit_code) == (
-                f"error: group/train: does not fit: {TOO_SMALL[2].strip()}\n",
+                f"error: group/train: does not fit: {TOO_SMALL[1].strip()}\n",
                 1,
             )
         for verb in ("why", "describe", "plan", "reserve", "bind", "release"):
@@ -170,7 +170,7 @@ async def test_errors_are_one_line() -> None:
 async def test_a_member_on_a_server_without_groups() -> None:
     """It is explained alone."""
     async with connected(await stage(member_run("a"), pod(), followed=False)) as client:
-        assert "\nMemberOfGroup: " in (await Terminal(client.target)("why", "a")).stdout
+        assert (await Terminal(client.target)("why", "a")).stdout.startswith("MemberOfGroup: ")
 
 
 @pytest.mark.parametrize(

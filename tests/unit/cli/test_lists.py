@@ -133,7 +133,7 @@ def test_what_is_not_there(cluster: Cluster, arguments: list[str], want: tuple[i
 def test_names_that_can_not_be_asked_for(cluster: Cluster) -> None:
     """The queue and reservations are lists alone."""
     result = cluster.ask("get", "pending", "idle")
-    assert (result.exit_code, "pending can't be asked for by name" in result.stderr) == (2, True)
+    assert (result.exit_code, "pending cannot be selected by name" in result.stderr) == (2, True)
 
 
 def test_control_characters_do_not_reach_the_terminal(tmp_path: Path) -> None:
@@ -148,7 +148,7 @@ def test_describes_an_item(cluster: Cluster) -> None:
     """What it is, and then why it is where it is."""
     lines = cluster.ask("describe", "run/idle").stdout.splitlines()
     assert lines[:4] == ["Name:       idle", "Namespace:  ns", "UID:        ns/idle", "Runtime:    py"]
-    assert lines[-1] == "PendingEvaluation: Run ns/idle fits on p1, and is placed when its turn comes."
+    assert lines[-2] == "PendingEvaluation: Run ns/idle fits on p1, and is waiting in the queue."
 
 
 def test_describes_a_candidate(cluster: Cluster) -> None:

@@ -67,6 +67,20 @@ async def test_doctor_notices_clock_skew() -> None:
         assert "warning  clock" in (await Terminal(str(rig.server.addresses[0]))("doctor")).stdout
 
 
+def test_doctor_on_files_checks_only_the_cluster(tmp_path: Path) -> None:
+    """It has no lines about the in-process server."""
+    small = pod("p1", capacity={"runs": 1})
+    cluster = Cluster(tmp_path, small, run("a", on=small), run("b", on=small))
+    result = cluster.ask("doctor")
+    assert (result.exit_code, result.stdout.splitlines()[:-1]) == (
+        0,
+        [
+            f"ok       source       read {cluster.path}; no Berth server was checked",
+            "warning  capacity     overcommitted candidates: 1",
+        ],
+    )
+
+
 def test_doctor_without_a_server() -> None:
     """One failure with its remedy."""
     result = berth("doctor", "-s", "unix:///nowhere", "--timeout", "0.2s")

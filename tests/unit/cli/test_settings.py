@@ -65,22 +65,25 @@ def test_the_file_of_the_home_directory(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("content", "context", "want"),
     [
-        pytest.param("a: [", None, "is no YAML: ", id="broken"),
+        pytest.param("a: [", None, "invalid YAML: ", id="broken"),
         pytest.param("[]", None, "must be a mapping with contexts and current-context", id="a-list"),
-        pytest.param("server: x", None, "server is no setting; there are contexts, current-context", id="unknown-key"),
+        pytest.param(
+            "server: x", None, "unknown setting server; known settings: contexts, current-context", id="unknown-key"
+        ),
         pytest.param("contexts: []", None, "", id="no-contexts"),
         pytest.param("contexts: [a]", None, "contexts must be a mapping of names to settings", id="contexts-a-list"),
-        pytest.param(FILE, "nope", "there is no context nope; there is lab, prod", id="unknown-context"),
-        pytest.param("{}", "nope", "there is no context nope; there is none", id="no-context"),
+        pytest.param(FILE, "nope", "there is no context nope; known contexts: lab, prod", id="unknown-context"),
+        pytest.param("{}", "nope", "there is no context nope; known contexts: none", id="no-context"),
         pytest.param(
             "contexts: {a: {sever: x}}",
             "a",
-            "contexts.a: sever is no setting; there are server, namespace, ca-file, cert-file, key-file, token-file",
+            (
+                "contexts.a: unknown setting sever; known settings: "
+                "server, namespace, ca-file, cert-file, key-file, token-file"
+            ),
             id="typo",
         ),
-        pytest.param(
-            "contexts: {a: {server: 1}}", "a", "contexts.a.server: must be a text that is not empty", id="type"
-        ),
+        pytest.param("contexts: {a: {server: 1}}", "a", "contexts.a.server: must be a non-empty string", id="type"),
         pytest.param("contexts: {a: x}", "a", "contexts.a: must be a mapping with server, namespace", id="no-mapping"),
         pytest.param(
             "contexts: {a: {ca-file: x, cert-file: y}}",
@@ -91,7 +94,7 @@ def test_the_file_of_the_home_directory(tmp_path: Path) -> None:
         pytest.param(
             "contexts: {a: {cert-file: x, key-file: y}}",
             "a",
-            "ca-file: who calls is told over TLS only",
+            "ca-file: client certificates and tokens need TLS",
             id="no-ca",
         ),
     ],
@@ -115,5 +118,5 @@ def test_files_that_are_not_there(tmp_path: Path) -> None:
     missing = tmp_path / "none.yaml"
     with pytest.raises(CliError, match=f"^{missing}: No such file or directory$"):
         settings_from({"BERTH_CONFIG": str(missing)}, {}, None)
-    with pytest.raises(CliError, match=r"^context lab: there is no file .*/berth/config\.yaml that could have it$"):
+    with pytest.raises(CliError, match=r"^context lab: the configuration file .*/berth/config\.yaml does not exist$"):
         settings_from({"HOME": str(tmp_path)}, {}, "lab")

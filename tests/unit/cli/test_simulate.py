@@ -48,7 +48,7 @@ def test_a_file_with_several_trees_and_items(cluster: Cluster) -> None:
         "PodGroup ns/runs: fits, 1 of 1 member",
         "  on p1",
         "Pod ns/big: does not fit",
-        "  No room: 1 considered",
+        "  No candidate fits: 1 considered",
         "    1  InsufficientCPU  cpu: needs 3, free 2 (n1)",
     ]
     assert result.exit_code == 3

@@ -81,6 +81,7 @@ CHOICES = {
     "plugin-bind": (f"{PLUGIN} bind a b", {}, ("default server", "default")),
     "plugin-reserving-plan": (f"{PLUGIN} plan a", {}, ("default server", "of-dev")),
     "plugin-dry-run": (f"{PLUGIN} plan a --dry-run", {}, ("kube", "of-dev")),
+    "doctor": ("berth doctor --kubeconfig {kube}", {}, ("kube", "of-dev")),
     "plugin-watch": (f"{PLUGIN} get pods -w", {}, ("default server", "of-dev")),
 }
 

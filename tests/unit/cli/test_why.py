@@ -1,7 +1,6 @@
 """`berth why`: exactly what it prints, for everything that an item can wait for."""
 
 import json
-import re
 from pathlib import Path
 from typing import Any
 
@@ -35,12 +34,11 @@ INVALID = (
     'InvalidResources: Run ns/train can\'t be placed: spec.resources.requests.gpu: "1.5" is not a whole number; '
     "Run resources are counted in whole units."
 )
-NOT_DONE = "Preemption: not done by this server"
 
 
 def waiting(place: str = "position 1 of 1 in the queue") -> str:
-    """Build the first line of one that was created a minute before the newest heartbeat."""
-    return f"Pending 59s, not tried yet, {place} (evaluated now, generation N)"
+    """Build the status line of an item that was created a minute before the newest heartbeat."""
+    return f"Status: Pending, created 59s ago, not tried yet, {place}"
 
 
 @pytest.mark.parametrize(
@@ -50,11 +48,12 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             [TRAIN, FULL, BUSY],
             "train",
             [
-                waiting(),
                 "No runtime pod fits: 1 considered",
                 "  1  InsufficientCapacity  gpu: needs 2, free 1 (p1)",
-                "Would fit if: one Run with gpu>=1 on p1 ends | there is 1 more Runtime Pod of runtime py like p1",
-                NOT_DONE,
+                "It would fit with any one of:",
+                "  - 1 more gpu free on p1 (one Run there uses that much)",
+                "  - another Runtime Pod like p1",
+                waiting(),
             ],
             id="capacity",
         ),
@@ -62,11 +61,11 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             [run("train", requests={"gpu": 9}), FREE],
             "train",
             [
-                waiting(),
                 "No runtime pod fits: 1 considered",
                 "  1  InsufficientCapacity  gpu: needs 9, free 4 (p2)",
-                "Would fit if: there is 1 more Runtime Pod of runtime py with gpu=9",
-                NOT_DONE,
+                "It would fit with:",
+                "  - another Runtime Pod of runtime py with gpu=9",
+                waiting(),
             ],
             id="more-than-any-has",
         ),
@@ -74,11 +73,11 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             [run("train", affinity=FAR), FREE, FULL],
             "run/train",
             [
-                waiting(),
                 "No runtime pod fits: 2 considered",
                 "  2  UnsatisfiedRunAffinity  target app=loader is on none of the runtime pods",
-                "Would fit if: a Run that it must be with runs on a Runtime Pod that can take it",
-                NOT_DONE,
+                "It would fit with:",
+                "  - a Run that matches its affinity, on a Runtime Pod where it fits",
+                waiting(),
             ],
             id="affinity",
         ),
@@ -92,22 +91,20 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             ],
             "train",
             [
-                waiting(),
                 "No runtime pod fits: 2 considered",
                 "  1  InsufficientCapacity    gpu: needs 2, free 1 (p1)",
                 "  1  UnsatisfiedRunAffinity  target app=loader is on p1 only",
-                (
-                    "Would fit if: one Run with gpu>=1 on p1 ends"
-                    " | a Run that it must be with runs on a Runtime Pod that can take it"
-                ),
-                NOT_DONE,
+                "It would fit with any one of:",
+                "  - 1 more gpu free on p1 (one Run there uses that much)",
+                "  - a Run that matches its affinity, on a Runtime Pod where it fits",
+                waiting(),
             ],
             id="affinity-to-a-full-pod",
         ),
         pytest.param(
             [run("train", affinity=FAR), pod("p1", ready="False", capacity={"runs": 0})],
             "train",
-            [waiting(), "No runtime pod fits: 1 considered", "  1  RuntimePodNotReady"],
+            ["No runtime pod fits: 1 considered", "  1  RuntimePodNotReady", waiting()],
             id="no-remedy-is-enough",
         ),
         pytest.param(
@@ -121,15 +118,16 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             ],
             "train",
             [
-                waiting("position 2 of 2 in the queue"),
                 "No runtime pod fits: 2 considered",
                 "  2  InsufficientCapacity  gpu: needs 2, free 1 on 2 runtime pods (p1)",
-                "Would fit if: one Run with gpu>=1 on p1 ends | there is 1 more Runtime Pod of runtime py like p1",
-                NOT_DONE,
+                "It would fit with any one of:",
+                "  - 1 more gpu free on p1 (one Run there uses that much)",
+                "  - another Runtime Pod like p1",
                 (
                     "Expected start: in 10m to 1h10m, if every Run runs once, for its declared maximum time,"
-                    " and nothing else changes"
+                    " and nothing else changes."
                 ),
+                waiting("position 2 of 2 in the queue"),
             ],
             id="expected-start",
         ),
@@ -137,11 +135,11 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             [run("train"), pod("p1", stamp=ago(60), capacity=ROOM), pod("other", runtime="js")],
             "train",
             [
-                waiting(),
                 "No runtime pod fits: 1 considered",
                 "  1  StaleHeartbeat  oldest 59 s (p1)",
-                "Would fit if: a Runtime Pod that is silent sends a heartbeat (look at its runtimed)",
-                NOT_DONE,
+                "It would fit with:",
+                "  - a fresh heartbeat from a stale Runtime Pod (check its runtimed)",
+                waiting(),
             ],
             id="stale-heartbeat",
         ),
@@ -149,10 +147,10 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             [run("train", runtime="rust"), FREE],
             "train",
             [
+                "NoRuntimePods: Run ns/train needs a Runtime Pod of runtime rust, and there is none.",
+                "It would fit with:",
+                "  - a Runtime Pod of runtime rust",
                 waiting(),
-                "NoRuntimePods: Run ns/train waits for a Runtime Pod of runtime rust: there is none.",
-                "Would fit if: a Runtime Pod of runtime rust joins",
-                NOT_DONE,
             ],
             id="no-runtime-pod",
         ),
@@ -160,8 +158,8 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             [run("train", requests={"gpu": "1.5"}), FREE],
             "train",
             [
-                waiting(),
                 INVALID,
+                waiting(),
             ],
             id="invalid",
         ),
@@ -169,32 +167,32 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             [pod_json("web", cpu="9"), node_json("n1"), FREE],
             "pod/web",
             [
-                waiting(),
                 "No node fits: 1 considered",
                 "  1  InsufficientCPU  cpu: needs 9, free 2 (n1)",
-                "Would fit if: there is 1 more Node with cpu=9",
-                NOT_DONE,
+                "It would fit with:",
+                "  - another Node with cpu=9",
+                waiting(),
             ],
             id="pod-that-no-node-takes",
         ),
         pytest.param(
             [TRAIN, FREE],
             "train",
-            [waiting(), "PendingEvaluation: Run ns/train fits on p2, and is placed when its turn comes."],
+            ["PendingEvaluation: Run ns/train fits on p2, and is waiting in the queue.", waiting()],
             id="fits",
         ),
         pytest.param(
             [BUSY, FULL],
             "busy",
-            ["Running 59s (evaluated now, generation N)", "Assigned: Run ns/busy is on p1."],
+            ["Assigned: Run ns/busy is on p1.", "Status: Running, created 59s ago"],
             id="assigned",
         ),
         pytest.param(
             [run("over", phase="Succeeded"), FREE],
             "over",
             [
-                "Succeeded 59s (evaluated now, generation N)",
-                "Terminal: Run ns/over takes part in no cycle: status.phase is Succeeded.",
+                "Terminal: Run ns/over can't be placed: status.phase is Succeeded.",
+                "Status: Succeeded, created 59s ago",
             ],
             id="over",
         ),
@@ -202,8 +200,8 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             [run("two", annotations={"berth.dev/pod-group-name": "g"}), FREE],
             "two",
             [
-                waiting(),
                 "GroupNotFound: Run ns/two names PodGroup ns/g, which is not there",
+                waiting(),
             ],
             id="member-of-a-group",
         ),
@@ -211,18 +209,37 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             [pod_json("gated", gates=["example.com/g"]), node_json("n1"), FREE],
             "pod/gated",
             [
-                "Pending 59s (evaluated now, generation N)",
-                "SchedulingGated: Pod ns/gated takes part in no cycle: spec.schedulingGates: example.com/g.",
-                "It would fit on n1",
+                "SchedulingGated: Pod ns/gated can't be placed: spec.schedulingGates has example.com/g.",
+                "It would fit on n1.",
+                "Status: Pending, created 59s ago",
             ],
             id="gated-pod",
+        ),
+        pytest.param(
+            [pod_json("web", scheduler="default-scheduler"), node_json("default"), FREE],
+            "pod/web",
+            ["Scheduled by default-scheduler.", "It would fit on default.", "Status: Pending, created 59s ago"],
+            id="other-scheduler-fits",
+        ),
+        pytest.param(
+            [pod_json("web", cpu="9", scheduler="default-scheduler"), node_json("n1"), FREE],
+            "pod/web",
+            [
+                "Scheduled by default-scheduler.",
+                "No node fits: 1 considered",
+                "  1  InsufficientCPU  cpu: needs 9, free 2 (n1)",
+                "It would fit with:",
+                "  - another Node with cpu=9",
+                "Status: Pending, created 59s ago",
+            ],
+            id="other-scheduler-does-not-fit",
         ),
     ],
 )
 def test_says_why(tmp_path: Path, objects: list[dict[str, Any]], item: str, want: list[str]) -> None:
-    """One paragraph: state, verdict, each reason with its count and nearest miss, what would help."""
+    """The verdict, each reason with its count and nearest miss, the remedies, and the status."""
     result = Cluster(tmp_path, *objects).ask("why", item)
-    assert (_masked(result.stdout), result.stderr, result.exit_code) == (want, "", 0)
+    assert (result.stdout.splitlines(), result.stderr, result.exit_code) == (want, "", 0)
 
 
 def test_a_manifest_that_does_not_exist(tmp_path: Path) -> None:
@@ -230,9 +247,11 @@ def test_a_manifest_that_does_not_exist(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, FREE)
     text = json.dumps({"kind": "Run", "spec": {"runtime": "py", "resources": {"requests": {"gpu": 8}}}})
     result = cluster.ask("why", "-f", "-", "--exit-code", text=text)
-    assert _masked(result.stdout)[:2] == [
-        "Hypothetical (evaluated now, generation N)",
+    assert result.stdout.splitlines() == [
         "No runtime pod fits: 1 considered",
+        "  1  InsufficientCapacity  gpu: needs 8, free 4 (p2)",
+        "It would fit with:",
+        "  - another Runtime Pod of runtime py with gpu=8",
     ]
     assert result.exit_code == 3
     assert cluster.ask("why", "-f", "-", text=text).exit_code == 0
@@ -243,9 +262,9 @@ def test_as_data(tmp_path: Path) -> None:
     result = Cluster(tmp_path, TRAIN, FULL, BUSY).ask("why", "train", "-o", "json")
     told = json.loads(result.stdout)
     assert told["reason"] == "InsufficientCapacity"
-    assert told["message"] == "None of 1 runtime pods takes Run ns/train: 1 InsufficientCapacity."
+    assert told["message"] == "Run ns/train fits on 0 of 1 runtime pods: 1 InsufficientCapacity."
     assert (told["queue"]["item"]["position"], told["queue"]["of"], told["queue"]["poolOf"]) == (1, 1, 1)
-    assert told["wouldFitIf"][0] == "one Run with gpu>=1 on p1 ends"
+    assert told["wouldFitIf"][0] == "1 more gpu free on p1 (one Run there uses that much)"
 
 
 @pytest.mark.parametrize(
@@ -262,7 +281,7 @@ def test_as_data(tmp_path: Path) -> None:
                 "of": 41,
                 "poolOf": 5,
             },
-            "attempt 9, position 3 of 41 that wait, 1 of 5 for runtime gpu",
+            "attempt 9, position 3 of 41 waiting (1 of 5 for runtime gpu)",
             id="unschedulable",
         ),
         pytest.param(
@@ -270,20 +289,20 @@ def test_as_data(tmp_path: Path) -> None:
         ),
         pytest.param(
             {"item": {"state": "PENDING_STATE_BACKOFF", "attempts": 5, "backoffLeft": "12.5s"}},
-            "attempt 5, backs off for 12s more",
+            "attempt 5, in backoff for another 12s",
             id="backoff",
         ),
         pytest.param(
-            {"item": {"state": "PENDING_STATE_BACKOFF", "attempts": 5}}, "attempt 5, backs off", id="backoff-that-ends"
+            {"item": {"state": "PENDING_STATE_BACKOFF", "attempts": 5}}, "attempt 5, in backoff", id="backoff-that-ends"
         ),
         pytest.param(
             {"item": {"state": "PENDING_STATE_RETRY_DELAY", "backoffLeft": "120s"}},
-            "not tried yet, retry delay for 2m more",
+            "not tried yet, in retry delay for another 2m",
             id="retry-delay",
         ),
         pytest.param(
             {"item": {"state": 99, "position": 1, "attempts": 3}, "of": 1, "poolOf": 1},
-            "attempt 3, position 1 of 1 that wait",
+            "attempt 3, position 1 of 1 waiting",
             id="of-a-newer-server",
         ),
     ],
@@ -291,7 +310,7 @@ def test_as_data(tmp_path: Path) -> None:
 def test_says_where_it_stands_in_the_queue(queue: dict[str, Any], want: str) -> None:
     """In each state, with what is left of a backoff."""
     told = explained(queue=queue)
-    assert next(paragraph(told)) == f"Pending 4m12s, {want} (evaluated now, generation 0)"
+    assert list(paragraph(told))[-1] == f"Status: Pending, created 4m12s ago, {want}"
 
 
 @pytest.mark.parametrize(
@@ -301,7 +320,7 @@ def test_says_where_it_stands_in_the_queue(queue: dict[str, Any], want: str) -> 
         pytest.param({}, ["NewWord: In one sentence."], id="an-outcome-of-a-newer-server"),
         pytest.param(
             {"diagnosis": {"caveats": ["not_judged: VolumeBinding (1 unbound claim)"]}},
-            ["NewWord: In one sentence.", "Not judged: VolumeBinding (1 unbound claim)"],
+            ["NewWord: In one sentence.", "Not evaluated: VolumeBinding (1 unbound claim)"],
             id="caveat",
         ),
         pytest.param(
@@ -309,14 +328,24 @@ def test_says_where_it_stands_in_the_queue(queue: dict[str, Any], want: str) -> 
                 "unschedulable": {"group": "g"},
                 "diagnosis": {"considered": 2, "reasons": [{"reason": "NewWord", "count": 2}]},
             },
-            ["No runtime pod fits: 2 considered", "  2  NewWord", "It is a member of group g, and placed with it only"],
+            [
+                "No runtime pod fits: 2 considered",
+                "  2  NewWord",
+                "It is a member of group g, and is placed only with that group.",
+            ],
             id="member",
         ),
     ],
 )
 def test_says_what_stands_in_the_way(plan: dict[str, Any], want: list[str]) -> None:
     """What a dry run can come to otherwise; a newer server has words for what this program does not know."""
-    assert list(paragraph(explained(plan=plan)))[1:] == want
+    assert list(paragraph(explained(plan=plan)))[:-1] == want
+
+
+def test_an_old_view_is_mentioned() -> None:
+    """Other answers have no such line."""
+    lines = list(paragraph(explained(plan={"snapshot": {"viewAge": "90s"}})))
+    assert lines[-1] == "The server's view of the cluster is 1m30s old."
 
 
 async def test_of_a_run_in_backoff() -> None:
@@ -326,9 +355,9 @@ async def test_of_a_run_in_backoff() -> None:
     harness.put(FREE)
     harness.pump()
     told = explain_response(await harness.inspector.explain(ExplainRequest(harness.run("train"))))
-    assert _masked("\n".join(paragraph(told))) == [
-        "Pending 1m, attempt 1, backs off for 1s more (evaluated now, generation N)",
-        "BackingOff: Run ns/train fits on p2, and backs off for 1 s more after 1 attempt.",
+    assert list(paragraph(told)) == [
+        "BackingOff: Run ns/train fits on p2, but is in backoff for another 1 s after 1 attempt.",
+        "Status: Pending, created 1m ago, attempt 1, in backoff for another 1s",
     ]
 
 
@@ -347,7 +376,3 @@ def explained(**fields: Any) -> ExplainResponse:
     times = {"createdAt": "2026-01-01T00:00:00Z", "now": "2026-01-01T00:04:12Z"}
     fields["plan"] = {"pool": {"runtime": "gpu"}, **fields.get("plan", {})}
     return ParseDict({**told, **times, **fields}, ExplainResponse())
-
-
-def _masked(text: str) -> list[str]:
-    return re.sub(r"generation \d+", "generation N", text).splitlines()

@@ -45,8 +45,8 @@ async def test_reserve_bind_release(terminal: Terminal) -> None:
     assert (await terminal("get", "reservations", "-o", "name")).stdout == f"{name}\n"
     assert "run/a  p2  HELD" in re.sub(" +", "  ", (await terminal("get", "reservations")).stdout)
     why = (await terminal("why", "a")).stdout
-    assert why.splitlines()[1:] == [
-        "Reserved: Run ns/a has room on p2, reserved by unix.",
+    assert why.splitlines()[:-1] == [
+        "Reserved: Run ns/a is reserved on p2 by unix.",
         f"Reservation: {name.removeprefix('reservation/')}",
     ]
     assert (await terminal("release", name)).stdout == f"{name}: released\n"
@@ -130,5 +130,5 @@ async def test_filter_and_score(terminal: Terminal) -> None:
 async def test_version_of_the_server(terminal: Terminal) -> None:
     """Who answers."""
     assert re.search(
-        r"^server: 0\.1\.0 \(instance [0-9a-f-]+, leads\)$", (await terminal("version")).stdout, re.MULTILINE
+        r"^server: 0\.1\.0 \(instance [0-9a-f-]+, leader\)$", (await terminal("version")).stdout, re.MULTILINE
     )

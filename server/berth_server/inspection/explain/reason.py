@@ -54,47 +54,50 @@ def reason_of(
     why = ineligibility if isinstance(ineligibility, Ineligible | Invalid) else result
     match why:
         case AlreadyAssigned(candidate=candidate):
-            return WaitReason.ASSIGNED.value, f"{item.title} is on {candidate.name or candidate.uid or '(nobody)'}."
+            return WaitReason.ASSIGNED.value, f"{item.title} is on {candidate.name or candidate.uid or '(unknown)'}."
+        case Ineligible(why=IneligibleReason.OTHER_SCHEDULER as word, detail=detail):
+            return word.value, f"{detail[:1].upper()}{detail[1:]}."
         case Ineligible(why=word):
             return word.value, not_eligible(item, why).message
         case Invalid(violations=violations):
             return violations[0].reason, not_eligible(item, why).message
         case Unschedulable(reservation=None):
-            return _nowhere(kind, item, plan.diagnosis)
+            return _no_fit(kind, item, plan.diagnosis)
     assert isinstance(result, Fits | Unschedulable)
     if (held := result.reservation) is not None:
-        return WaitReason.RESERVED.value, f"{item.title} has room on {held.candidate.name}, reserved by {held.owner}."
+        return WaitReason.RESERVED.value, f"{item.title} is reserved on {held.candidate.name} by {held.owner}."
     assert isinstance(result, Fits)
     if brake is None:
         return WaitReason.FITS.value, f"{item.title} would go to {result.candidate.name}."
     fits = f"{item.title} fits on {result.candidate.name}"
     if blocked:
-        return IneligibleReason.NOT_JUDGED.value, f"{fits} as far as it is judged, and is not placed for what is not."
+        unsupported = "has unsupported constraints, so Berth will not place it"
+        return IneligibleReason.NOT_JUDGED.value, f"{fits}, but {unsupported}."
     if isinstance(ineligibility, Member):
-        return WaitReason.MEMBER_OF_GROUP.value, f"{fits}, and waits to be placed with its group {ineligibility.group}."
+        return WaitReason.MEMBER_OF_GROUP.value, f"{fits}, and will be placed with its group {ineligibility.group}."
     if brake:
-        return WaitReason.BRAKE.value, f"{fits}, but nothing is placed at present: {brake}."
-    return _in_turn(fits, place)
+        return WaitReason.BRAKE.value, f"{fits}, but placement is paused: {brake}."
+    return _queue_reason(fits, place)
 
 
-def _nowhere(kind: Kind, item: Item, diagnosis: Diagnosis) -> tuple[str, str]:
+def _no_fit(kind: Kind, item: Item, diagnosis: Diagnosis) -> tuple[str, str]:
     words = kind.MESSAGES
     if not diagnosis.reasons:
-        return words.none, f"{item.title} waits for {kind.describe_member(item.pool)}: there is none."
+        return words.none, f"{item.title} needs {kind.describe_member(item.pool)}, and there is none."
     listed = ", ".join(f"{each.count} {each.reason}" for each in diagnosis.reasons)
-    sentence = f"None of {diagnosis.considered} {words.candidates} takes {item.title}: {listed}."
+    sentence = f"{item.title} fits on 0 of {diagnosis.considered} {words.candidates}: {listed}."
     return diagnosis.reasons[0].reason, sentence
 
 
-def _in_turn(fits: str, place: QueuePlace | None) -> tuple[str, str]:
+def _queue_reason(fits: str, place: QueuePlace | None) -> tuple[str, str]:
     if place is not None and place.item.state is PendingState.IN_FLIGHT:
         return WaitReason.IN_FLIGHT.value, f"{fits}, and is being placed."
     if place is not None and place.item.state is PendingState.BACKOFF:
-        left = f"{place.item.backoff_left:.0f} s more"
-        return WaitReason.BACKING_OFF.value, f"{fits}, and backs off for {left} after {_tries(place)}."
-    return WaitReason.PENDING_EVALUATION.value, f"{fits}, and is placed when its turn comes."
+        left = f"{place.item.backoff_left:.0f} s"
+        return WaitReason.BACKING_OFF.value, f"{fits}, but is in backoff for another {left} after {_attempts(place)}."
+    return WaitReason.PENDING_EVALUATION.value, f"{fits}, and is waiting in the queue."
 
 
-def _tries(place: QueuePlace) -> str:
+def _attempts(place: QueuePlace) -> str:
     failed = place.item.attempts + place.item.errors
     return "1 attempt" if failed == 1 else f"{failed} attempts"

@@ -21,37 +21,39 @@ MOST: Final = 3
 def remedies(state: ClusterState, kind: Kind, cycle: Cycle) -> list[str]:
     """Return what would help, that of the most candidates first, each once, at most 3. No candidate is feasible."""
     if not len(cycle.view.columns):
-        return [f"{kind.describe_member(cycle.item.pool)} joins"]
+        return [kind.describe_member(cycle.item.pool)]
     verdicts = cycle.verdicts()
     against = np.count_nonzero(verdicts, axis=0)
     if against.min() > 1:
         # What is in the way of the candidate that has the fewest reasons must go together.
         row = int(against.argmin())
-        found = [next(_of(state, kind, cycle, np.array([row]), int(code)), "") for code in verdicts[:, row] if code]
+        found = [
+            next(_for_reason(state, kind, cycle, np.array([row]), int(code)), "") for code in verdicts[:, row] if code
+        ]
         return [" and ".join(dict.fromkeys(found))] if all(found) else []
     alone = np.flatnonzero(against == 1)
     codes = verdicts[:, alone].max(axis=0)
     counts = np.bincount(codes)
     order = sorted(np.flatnonzero(counts).tolist(), key=lambda code: (-counts[code], code))
-    every = (each for code in order for each in _of(state, kind, cycle, alone[codes == code], code))
+    every = (each for code in order for each in _for_reason(state, kind, cycle, alone[codes == code], code))
     return list(dict.fromkeys(every))[:MOST]
 
 
-def _of(state: ClusterState, kind: Kind, cycle: Cycle, rows: Rows, code: int) -> Iterator[str]:
+def _for_reason(state: ClusterState, kind: Kind, cycle: Cycle, rows: Rows, code: int) -> Iterator[str]:
     """Yield what would help against one reason of some rows."""
-    rows = _with_room(cycle, rows)
+    rows = _with_capacity(cycle, rows)
     if not len(rows):
         return
     nearest = cycle.nearest(rows, code)
     if nearest is not None and nearest.lacks:
-        yield from _of_lacks(state, kind, cycle, nearest.row, nearest.lacks)
+        yield from _for_lacks(state, kind, cycle, nearest.row, nearest.lacks)
         return
     words = kind.MESSAGES.remedies.get(cycle.profile.reasons[code - 1][1])
     if words:
         yield words
 
 
-def _with_room(cycle: Cycle, rows: Rows) -> Rows:
+def _with_capacity(cycle: Cycle, rows: Rows) -> Rows:
     """Leave out what takes nobody at present and would not have the room: nobody asks such a candidate about that."""
     view = cycle.view
     lacks = np.zeros(len(rows), np.bool_)
@@ -62,24 +64,23 @@ def _with_room(cycle: Cycle, rows: Rows) -> Rows:
     return kept
 
 
-def _of_lacks(state: ClusterState, kind: Kind, cycle: Cycle, row: int, lacks: Sequence[Lack]) -> Iterator[str]:
+def _for_lacks(state: ClusterState, kind: Kind, cycle: Cycle, row: int, lacks: Sequence[Lack]) -> Iterator[str]:
     columns = cycle.view.columns
     name, uid = columns.names[row], columns.uids[row]
     capacity = state.candidates[uid].capacity or {}
-    # What is larger than the whole of it never fits there, whatever ends.
+    another = kind.describe_member(cycle.item.pool).replace("a ", "another ", 1)
+    # Freeing resources helps only if the request is within the candidate's total capacity.
     if all(lack.needs <= capacity.get(lack.resource, 0) for lack in lacks):
         missing = [(lack.resource, lack.needs - lack.free) for lack in lacks]
-        if any(_frees(dict(requests), missing) for requests in state.occupancy.ledger.charges(uid)):
-            wanted = ", ".join(f"{resource}>={kind.format_quantity(resource, units)}" for resource, units in missing)
-            yield f"one {cycle.item.kind} with {wanted} on {name} ends"
-        else:
-            yield f"{_listed(kind, missing)} more gets free on {name}"
-        more = f"like {name}"
+        more = " and ".join(f"{kind.format_quantity(resource, units)} more {resource}" for resource, units in missing)
+        one_is_enough = any(_frees(dict(requests), missing) for requests in state.occupancy.ledger.charges(uid))
+        yield f"{more} free on {name}" + (f" (one {cycle.item.kind} there uses that much)" if one_is_enough else "")
+        another = f"{another.partition(' of ')[0]} like {name}"  # the name implies the pool
     else:
-        more = f"with {_listed(kind, [(lack.resource, lack.needs) for lack in lacks])}"
-    # A new one is empty: whoever must be with others is not helped by it.
+        another += f" with {_listed(kind, [(lack.resource, lack.needs) for lack in lacks])}"
+    # A new candidate is empty, so it may not satisfy rules that depend on other items.
     if cycle.cycle_state.row_local:
-        yield f"there is {kind.describe_member(cycle.item.pool).replace('a ', '1 more ', 1)} {more}"
+        yield another
 
 
 def _frees(requests: dict[str, int], missing: Sequence[tuple[str, int]]) -> bool:

@@ -76,13 +76,14 @@ def is_ours(item: Item, claims: Ownership) -> bool:
 
 
 def _not_ours(item: Item, claims: Ownership) -> Ineligible | None:
-    ways = routing_of(item)
-    if not claims.schedulers:
-        detail = "this server reads Pods and schedules none: see kinds.pod in its configuration"
-    elif ways.scheduler not in claims.schedulers:
-        detail = f"spec.schedulerName is {ways.scheduler}, not {' or '.join(sorted(claims.schedulers))}"
-    elif ways.is_runtime and not claims.runtime_pods:
-        detail = "it has the label runtime: Runtime Pods are not scheduled here, see kinds.pod in the configuration"
+    routing = routing_of(item)
+    # A server that only reads Pods has no scheduler name, so any name but the default may be meant for it.
+    if not claims.schedulers and routing.scheduler != "default-scheduler":
+        detail = f"it names scheduler {routing.scheduler}, and this server only reads Pods (see kinds.pod)"
+    elif routing.scheduler not in claims.schedulers:
+        detail = f"scheduled by {routing.scheduler}"
+    elif routing.is_runtime and not claims.runtime_pods:
+        detail = "this server does not schedule Pods with the label runtime (see kinds.pod in its configuration)"
     else:
         return None
     return Ineligible(IneligibleReason.OTHER_SCHEDULER, detail=detail)
@@ -92,7 +93,7 @@ def _gated(item: Item) -> Ineligible | None:
     gates = routing_of(item).gates
     if not gates:
         return None
-    return Ineligible(IneligibleReason.SCHEDULING_GATED, detail=f"spec.schedulingGates: {', '.join(gates)}")
+    return Ineligible(IneligibleReason.SCHEDULING_GATED, detail=f"spec.schedulingGates has {', '.join(gates)}")
 
 
 def _member(item: Item) -> Member | None:

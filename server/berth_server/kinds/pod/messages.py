@@ -12,35 +12,36 @@ def _phrases_of(plugin: object) -> dict[str, str]:
 
 
 INVALID_NODE: Final = "InvalidNode"
-_OF_ROOM: Final = {
+_RESOURCE_PHRASES: Final = {
     "TooManyPods": "Too many pods",
     "InsufficientCPU": "Insufficient cpu",
     "InsufficientMemory": "Insufficient memory",
     "InsufficientEphemeralStorage": "Insufficient ephemeral-storage",
     "InsufficientResource": "Insufficient extended resources",
 }
-PHRASES: Final[dict[str, str]] = _OF_ROOM | {
+PHRASES: Final[dict[str, str]] = _RESOURCE_PHRASES | {
     reason: phrase for plugin in PLUGINS for reason, phrase in _phrases_of(plugin).items()
 }
 """What kube-scheduler writes for each reason: people search for these words."""
 
 REMEDIES: Final = {
-    "OtherNode": "the Node that it names is there and takes it",
-    INVALID_NODE: "a Node that can't be read is mended",
-    "NodeUnschedulable": "a cordoned Node is uncordoned",
-    "UntoleratedTaint": "it tolerates a taint, or the taint is taken off",
-    "NodeAffinity": "a Node has the labels that it asks for",
-    "PortsTaken": "a Pod with the same host port ends",
-    "TooManyVolumes": "a Pod with volumes ends",
-    "ClaimNotFound": "its PersistentVolumeClaim is created",
-    "VolumeNodeAffinity": "a Node that its volume can be used on takes it",
-    "VolumeZone": "a Node in the zone of its volume takes it",
-    "MissingTopologyLabel": "a Node has the topology label that it spreads over",
-    "TopologySpread": "Pods are spread more evenly",
-    "PodAffinity": "a Pod that it must be with runs on a Node that can take it",
-    "PodAntiAffinity": "a Pod that it keeps away from ends",
-    "ExistingPodAntiAffinity": "a Pod that keeps it away ends",
+    "OtherNode": "the Node that it names, once that Node exists and accepts it",
+    INVALID_NODE: "a fix to the Node object that Berth cannot read",
+    "NodeUnschedulable": "a cordoned Node uncordoned",
+    "UntoleratedTaint": "a toleration for a Node's taint, or that taint removed",
+    "NodeAffinity": "a Node that matches its node selector and node affinity",
+    "PortsTaken": "its host port free on a Node",
+    "TooManyVolumes": "fewer volumes attached to a Node",
+    "ClaimNotFound": "its PersistentVolumeClaim created",
+    "VolumeNodeAffinity": "a usable Node that matches the node affinity of its volume",
+    "VolumeZone": "a usable Node in the zone of its volume",
+    "MissingTopologyLabel": "a Node that has the topology key of its spread constraint",
+    "TopologySpread": "a more even spread of the Pods that its spread constraint selects",
+    "PodAffinity": "a Pod that matches its affinity, on a Node where it fits",
+    "PodAntiAffinity": "a Node away from the Pods that match its anti-affinity",
+    "ExistingPodAntiAffinity": "a Node away from the Pods whose anti-affinity excludes it",
 }
+"""The remedy for each reason, worded to follow "It would fit with"."""
 
 MESSAGES: Final = Messages(
     items="pods",

@@ -65,7 +65,8 @@ def delayed(item: Item, *, wall: int, monotonic: float) -> Ineligible | None:
     if ends is None or ends <= monotonic:
         return None
     until = instant(wall + round((ends - monotonic) * SECOND))
-    return Ineligible(IneligibleReason.RETRY_DELAY, until=until, detail=f"attempt {item.attempt} waits", retry_at=ends)
+    detail = f"attempt {item.attempt} is in its retry delay"
+    return Ineligible(IneligibleReason.RETRY_DELAY, until=until, detail=detail, retry_at=ends)
 
 
 def retry_ends(item: Item, *, wall: int, monotonic: float) -> float | None:

@@ -30,23 +30,23 @@ UNAVAILABLE: Final = (
 )
 """The reasons, in the order of `Availability`."""
 
-_ENDS: Final = "a Run that keeps it away ends"
 REMEDIES: Final = {
-    "RuntimePodTerminating": "another Runtime Pod takes the place of one that terminates",
-    "RuntimePodNotReady": "a Runtime Pod that is not ready becomes ready",
-    "StaleHeartbeat": "a Runtime Pod that is silent sends a heartbeat (look at its runtimed)",
-    "SkewedClock": "the clock of a Runtime Pod is set right",
-    "InvalidCapacity": "a capacity annotation is mended",
-    "ResourceNotAdvertised": "a Runtime Pod advertises what it asks for",
-    "WorkspaceMismatch": "it names a workspace of its own runtime",
-    "WorkspaceLost": "it names a workspace that is there",
-    "WorkspacePinned": "the Runtime Pod of its workspace takes it",
-    "WorkspaceNotFound": "its workspace is created",
-    "WorkspacePending": "its workspace is bound",
-    "UnsatisfiedRunAffinity": "a Run that it must be with runs on a Runtime Pod that can take it",
-    "UnsatisfiedRunAntiAffinity": _ENDS,
-    "ExistingRunAntiAffinity": _ENDS,
+    "RuntimePodTerminating": "a replacement for a terminating Runtime Pod",
+    "RuntimePodNotReady": "an unready Runtime Pod becoming ready",
+    "StaleHeartbeat": "a fresh heartbeat from a stale Runtime Pod (check its runtimed)",
+    "SkewedClock": "a corrected clock on a Runtime Pod whose clock is skewed",
+    "InvalidCapacity": "a fix to a Runtime Pod's invalid capacity annotation",
+    "ResourceNotAdvertised": "a Runtime Pod that advertises every requested resource",
+    "WorkspaceMismatch": "a workspace of the Run's own runtime",
+    "WorkspaceLost": "another workspace in place of the lost one",
+    "WorkspacePinned": "the Runtime Pod of its workspace able to accept it",
+    "WorkspaceNotFound": "its workspace created",
+    "WorkspacePending": "its workspace bound to a Runtime Pod",
+    "UnsatisfiedRunAffinity": "a Run that matches its affinity, on a Runtime Pod where it fits",
+    "UnsatisfiedRunAntiAffinity": "a Runtime Pod without the Runs that match its anti-affinity",
+    "ExistingRunAntiAffinity": "a Runtime Pod without the Runs whose anti-affinity excludes it",
 }
+"""The remedy for each reason, worded to follow "It would fit with"."""
 
 MESSAGES: Final = Messages(
     items="runs",

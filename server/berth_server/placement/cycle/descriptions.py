@@ -67,7 +67,7 @@ def not_eligible(item: Item, why: Ineligibility) -> PlacementError:
         case AlreadyAssigned(candidate=candidate):
             return PlacementError(
                 Reason.NOT_ELIGIBLE,
-                f"{title} is assigned to {candidate.name or candidate.uid or '(nobody)'} already.",
+                f"{title} is already assigned to {candidate.name or candidate.uid or '(unknown)'}.",
                 metadata={"why": "AlreadyAssigned", "candidate": candidate.name, "candidate_uid": candidate.uid},
             )
         case Invalid(violations=violations):
@@ -78,7 +78,7 @@ def not_eligible(item: Item, why: Ineligibility) -> PlacementError:
             )
         case Ineligible(why=word, detail=detail):
             return PlacementError(
-                Reason.NOT_ELIGIBLE, f"{title} takes part in no cycle: {detail}.", metadata={"why": word.value}
+                Reason.NOT_ELIGIBLE, f"{title} can't be placed: {detail}.", metadata={"why": word.value}
             )
 
 

@@ -26,7 +26,7 @@ async def explain(harness: Harness, name: str = "r", **more: Any) -> ExplainResu
         pytest.param(
             [run("r", phase="Failed", requests={"gpu": "x"})],
             "Terminal",
-            "Run ns/r takes part in no cycle: status.phase is Failed.",
+            "Run ns/r can't be placed: status.phase is Failed.",
             id="over-before-invalid",
         ),
         pytest.param(
@@ -38,37 +38,37 @@ async def explain(harness: Harness, name: str = "r", **more: Any) -> ExplainResu
         pytest.param(
             [run("r", requests={"gpu": 9}), FREE, pod("p2", stamp=ago(60)), pod("p3", stamp=ago(60))],
             "StaleHeartbeat",
-            "None of 3 runtime pods takes Run ns/r: 2 StaleHeartbeat, 1 InsufficientCapacity.",
+            "Run ns/r fits on 0 of 3 runtime pods: 2 StaleHeartbeat, 1 InsufficientCapacity.",
             id="the-most-frequent",
         ),
         pytest.param(
             [run("r", requests={"gpu": 9}), FREE, pod("p2", stamp=ago(60))],
             "StaleHeartbeat",
-            "None of 2 runtime pods takes Run ns/r: 1 StaleHeartbeat, 1 InsufficientCapacity.",
+            "Run ns/r fits on 0 of 2 runtime pods: 1 StaleHeartbeat, 1 InsufficientCapacity.",
             id="of-equals-the-first-that-is-asked",
         ),
         pytest.param(
             [run("r")],
             "NoRuntimePods",
-            "Run ns/r waits for a Runtime Pod of runtime py: there is none.",
+            "Run ns/r needs a Runtime Pod of runtime py, and there is none.",
             id="no-candidates",
         ),
         pytest.param(
             [run("r", annotations=GROUP), FREE],
             "MemberOfGroup",
-            "Run ns/r fits on p1, and waits to be placed with its group g.",
+            "Run ns/r fits on p1, and will be placed with its group g.",
             id="member",
         ),
         pytest.param(
             [run("r", requests={"gpu": 9}, annotations=GROUP), FREE],
             "InsufficientCapacity",
-            "None of 1 runtime pods takes Run ns/r: 1 InsufficientCapacity.",
+            "Run ns/r fits on 0 of 1 runtime pods: 1 InsufficientCapacity.",
             id="room-before-membership",
         ),
         pytest.param(
             [run("r"), FREE],
             "PendingEvaluation",
-            "Run ns/r fits on p1, and is placed when its turn comes.",
+            "Run ns/r fits on p1, and is waiting in the queue.",
             id="its-turn",
         ),
     ],
@@ -85,7 +85,7 @@ async def test_what_is_reserved() -> None:
     harness = await Harness(run("r"), FREE).start()
     await harness.reserve("r")
     told = await explain(harness)
-    assert (told.reason, told.message) == ("Reserved", "Run ns/r has room on p1, reserved by driver.")
+    assert (told.reason, told.message) == ("Reserved", "Run ns/r is reserved on p1 by driver.")
 
 
 async def test_what_backs_off_though_it_fits_now() -> None:
@@ -101,7 +101,7 @@ async def test_what_backs_off_though_it_fits_now() -> None:
     await harness.service.done(popped.attempt_id)
     told = await explain(harness)
     assert told.reason == "BackingOff"
-    assert told.message == "Run ns/r fits on p1, and backs off for 1 s more after 1 attempt."
+    assert told.message == "Run ns/r fits on p1, but is in backoff for another 1 s after 1 attempt."
 
 
 async def test_its_place_in_the_queue() -> None:

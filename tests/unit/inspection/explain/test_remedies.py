@@ -36,10 +36,10 @@ def test_every_reason_has_a_remedy(kind: type[RunKind | PodKind]) -> None:
 @pytest.mark.parametrize(
     ("objects", "want"),
     [
-        pytest.param([], ["a Runtime Pod of runtime py joins"], id="nobody"),
+        pytest.param([], ["a Runtime Pod of runtime py"], id="nobody"),
         pytest.param(
             [pod("p1", capacity=LARGE), run("a", on=pod("p1"), requests={"gpu": 5})],
-            ["one Run with gpu>=1 on p1 ends", "there is 1 more Runtime Pod of runtime py like p1"],
+            ["1 more gpu free on p1 (one Run there uses that much)", "another Runtime Pod like p1"],
             id="one-that-ends",
         ),
         pytest.param(
@@ -47,22 +47,22 @@ def test_every_reason_has_a_remedy(kind: type[RunKind | PodKind]) -> None:
                 pod("p1", capacity=LARGE),
                 *(run(name, on=pod("p1"), requests={"gpu": 2}) for name in "abcd"),
             ],
-            ["gpu=4 more gets free on p1", "there is 1 more Runtime Pod of runtime py like p1"],
+            ["4 more gpu free on p1", "another Runtime Pod like p1"],
             id="several-that-end",
         ),
         pytest.param(
             [pod("p1", capacity=SMALL)],
-            ["there is 1 more Runtime Pod of runtime py with gpu=4"],
+            ["another Runtime Pod of runtime py with gpu=4"],
             id="larger-than-any",
         ),
         pytest.param(
             [pod("p1", capacity=LARGE, stamp=ago(60)), pod("p2", capacity=SMALL, stamp=ago(60))],
-            ["a Runtime Pod that is silent sends a heartbeat (look at its runtimed)"],
+            ["a fresh heartbeat from a stale Runtime Pod (check its runtimed)"],
             id="silent",
         ),
         pytest.param(
             [pod("p1", capacity=SMALL, stamp=ago(60)), pod("p2", capacity=SMALL)],
-            ["there is 1 more Runtime Pod of runtime py with gpu=4"],
+            ["another Runtime Pod of runtime py with gpu=4"],
             id="silent-and-too-small",
         ),
     ],
@@ -79,4 +79,9 @@ async def test_what_must_go_together() -> None:
     other = run("other", on=there, labels={"app": "loud"}, requests={"gpu": 1})
     asks = run("r", requests={"gpu": 2}, affinity=avoids(term(app="loud")))
     told = await explain(await Harness(asks, there, other).start())
-    assert list(told.would_fit_if) == ["one Run with gpu>=1 on p1 ends and a Run that keeps it away ends"]
+    assert list(told.would_fit_if) == [
+        (
+            "1 more gpu free on p1 (one Run there uses that much)"
+            " and a Runtime Pod without the Runs that match its anti-affinity"
+        )
+    ]
