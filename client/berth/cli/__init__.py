@@ -1,13 +1,13 @@
-"""The `berth` command: one verb a module. It talks to a server through the SDK.
+"""The `berth` command. Its verbs call a server through the SDK.
 
-A verb's module is imported when the verb is run, and gRPC when a server is called: help, completion and the linter need
-neither.
+A verb's module is imported only when the verb runs, and gRPC only when a server is called. This keeps help, completion
+and the linter fast.
 """
 
 try:
     from berth.cli.lazy import LazyGroup
 except ModuleNotFoundError:
-    # pip installs the command with the SDK, whatever the extras are.
+    # pip installs the `berth` script even without the `cli` extra.
     raise SystemExit("error: the berth command needs the cli extra: pip install 'berth-scheduler[cli]'") from None
 
 VERBS = {

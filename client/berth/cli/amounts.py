@@ -1,4 +1,4 @@
-"""Amounts of resources as people write them: memory in Gi, everything else in plain numbers."""
+"""Formats resource amounts, with binary suffixes such as Gi where they apply."""
 
 from collections.abc import Mapping
 from typing import Final
@@ -8,7 +8,7 @@ _GIB: Final = 2**30
 
 
 def amount(value: int) -> str:
-    """Write whole units, exactly: 16Gi for 17179869184, 12 for 12."""
+    """Format an amount without rounding: 16Gi for 17179869184, 12 for 12."""
     for suffix, unit in _BINARY:
         if value and not value % unit:
             return f"{value // unit}{suffix}"
@@ -16,7 +16,7 @@ def amount(value: int) -> str:
 
 
 def of_item(kind: str, resource: str, value: int) -> str:
-    """Write an amount of a resource; the cpu of Pods comes in thousandths."""
+    """Format an amount of a resource. A Pod's cpu is given in millicores."""
     if kind == "Pod" and resource == "cpu":
         return f"{value // 1000}" if not value % 1000 else f"{value}m"
     return amount(value)
@@ -28,5 +28,5 @@ def rounded(kind: str, resource: str, value: int) -> str:
 
 
 def listed(amounts: Mapping[str, int], kind: str = "Run") -> str:
-    """Write several, by name: `gpu=2, memory=16Gi`."""
+    """Format several amounts, sorted by name: `gpu=2, memory=16Gi`."""
     return ", ".join(f"{name}={of_item(kind, name, amounts[name])}" for name in sorted(amounts))

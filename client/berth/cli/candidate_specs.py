@@ -1,4 +1,7 @@
-"""Reads how `berth simulate` names candidates: `node/n1=2:cpu=8`. Raises BadParameter; the server checks quantities."""
+"""Parses the candidate arguments of `berth simulate`, such as `node/n1=2:cpu=8`.
+
+Bad syntax raises BadParameter. The server validates the quantities.
+"""
 
 import re
 from dataclasses import dataclass
@@ -17,7 +20,7 @@ _ONE: Final = "node/NAME or candidate/NAME"
 
 @dataclass(frozen=True, slots=True)
 class CandidateSpec:
-    """A Node or a Runtime Pod; without a name, a typical one."""
+    """A Node or a Runtime Pod. An empty name means a typical candidate of the pool."""
 
     is_node: bool
     name: str
@@ -34,21 +37,21 @@ def _parsed(value: str, syntax: str, *, needs: tuple[str, ...] = (), refuses: tu
 
 
 def added(value: str) -> CandidateSpec:
-    """Read a value of --add."""
+    """Parse a value of --add."""
     return _parsed(value, "pods=N, nodes=N, node/NAME=N or candidate/NAME=N; a capacity may follow, as in :gpu=8")
 
 
 def resized(value: str) -> CandidateSpec:
-    """Read a value of --resize."""
+    """Parse a value of --resize."""
     syntax = f"{_ONE} and its capacity, as in node/n1:cpu=8,memory=64Gi"
     return _parsed(value, syntax, needs=("name", "capacity"), refuses=("count",))
 
 
 def candidate(value: str) -> CandidateSpec:
-    """Read a value of --cordon."""
+    """Parse a value of --cordon."""
     return _parsed(value, _ONE, needs=("name",), refuses=("count", "capacity"))
 
 
 def removed(value: str) -> CandidateSpec | tuple[str, str]:
-    """Read a value of --without."""
+    """Parse a value of --without."""
     return candidate(value) if value.startswith(("node/", "candidate/")) else options.item_or_group(value)

@@ -15,7 +15,11 @@ INTERVAL_SECONDS: Final = 2.0
 
 
 class Changes:
-    """Remembers the previous list. A row is modified if a cell of its wide form differs, other than by time passing."""
+    """Compares each list with the previous one.
+
+    A row is modified if any of its columns changed, including wide ones. Columns with `ticks`, such as AGE, are
+    ignored.
+    """
 
     def __init__(
         self, columns: Sequence[Column], name: Callable[[Any], str], form: str, *, namespaces: bool, headers: bool

@@ -1,4 +1,4 @@
-"""What `berth get` shows of each thing, cell by cell. Knows messages, prints nothing."""
+"""The table columns of `berth get`. This module formats API messages and prints nothing."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -20,7 +20,14 @@ Cell = Callable[[Any, datetime], str]
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """A head, and the cell of a row at a moment. `wide`: with -o wide only. `ticks`: a watch ignores it."""
+    """One column of a table.
+
+    Attributes:
+        head: The header text.
+        cell: Returns the text of a cell, given the row and the current time.
+        wide: The column is shown only with -o wide.
+        ticks: The value changes by itself, like an age, so a watch ignores it.
+    """
 
     head: str
     cell: Cell
@@ -29,17 +36,17 @@ class Column:
 
 
 def age(stamp: "Timestamp", now: datetime) -> str:
-    """Write how long ago that was; nothing for a stamp that is not set."""
+    """Format the time since `stamp`, or return an empty string if it is unset."""
     return span((now - stamp.ToDatetime(UTC)).total_seconds()) if stamp.seconds else ""
 
 
 def left(stamp: "Timestamp", now: datetime) -> str:
-    """Write how long it is until then; nothing for a stamp that is not set."""
+    """Format the time until `stamp`, or return an empty string if it is unset."""
     return span((stamp.ToDatetime(UTC) - now).total_seconds()) if stamp.seconds else ""
 
 
 def word(enum: Any, value: int) -> str:
-    """Return an enum's word without the prefix of its type; a number that this version does not know as it is."""
+    """Return the name of an enum value without its type prefix, or the number if the value is unknown."""
     prefix = "".join(f"_{char}" if char.isupper() else char for char in enum.DESCRIPTOR.name).strip("_").upper()
     return enum.Name(value).removeprefix(f"{prefix}_") if value in enum.values() else str(value)
 
@@ -57,14 +64,14 @@ def _reservation_state(row: "pb.Reservation", _now: datetime) -> str:
 
 
 def group_state(row: "inspection_pb.GroupSummary") -> str:
-    """Write the state of a group as its conditions spell it: `PartiallyBound`."""
+    """Format a group's state in CamelCase, as in its conditions: `PartiallyBound`."""
     from berth.v1 import inspection_service_pb2 as messages  # noqa: PLC0415 - imports protobuf
 
     return word(messages.GroupState, row.state).title().replace("_", "")
 
 
 def use(row: "inspection_pb.CandidateSummary") -> str:
-    """Write use and capacity of every resource: `gpu 3/4, memory 24Gi/64Gi`."""
+    """Format the use and capacity of every resource: `gpu 3/4, memory 24Gi/64Gi`."""
     return ", ".join(
         f"{name} {of_item(row.kind, name, each.used)}/{of_item(row.kind, name, each.capacity)}"
         for name, each in sorted(row.resources.items())
@@ -158,7 +165,7 @@ PENDING: Final = (
 
 
 def table_of(columns: Sequence[Column], rows: Sequence[Any], now: datetime, *, wide: bool, namespaces: bool) -> Table:
-    """Build the table; `namespaces`: with the column that tells them apart."""
+    """Build a table of `rows`. `wide` adds the wide columns, and `namespaces` adds the NAMESPACE column."""
     shown = [each for each in columns if (wide or not each.wide) and (namespaces or each.head != "NAMESPACE")]
     return Table([each.head for each in shown], [[each.cell(row, now) for each in shown] for row in rows])
 
@@ -172,4 +179,4 @@ NAMES: Final[Mapping[str, Callable[[Any], str]]] = {
     "reservations": lambda row: f"reservation/{row.id}",
     "pending": lambda row: f"{row.kind.lower()}/{row.item.name}",
 }
-"""What -o name prints."""
+"""For each list, the function that formats a row for `-o name`."""

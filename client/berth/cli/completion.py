@@ -1,4 +1,4 @@
-"""`berth completion`: what a shell sources. click writes it; nothing of it is ours."""
+"""`berth completion`: prints the shell completion script that click generates."""
 
 import click
 from click.shell_completion import get_completion_class
@@ -15,7 +15,7 @@ Examples:
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
 @click.pass_context
 def completion(context: click.Context, shell: str) -> None:
-    """Print what makes a shell complete commands and options."""
+    """Print a script that completes commands and options in bash, zsh or fish."""
     kind = get_completion_class(shell)
     assert kind is not None, "click knows the three"
     root = context.find_root()

@@ -20,7 +20,7 @@ _BAR: Final = 20
 
 @dataclass(slots=True)
 class Frame:
-    """The answers behind one screen. `namespace`: empty for all. `decisions`: newest first."""
+    """The data for one screen. An empty `namespace` means all namespaces. `decisions` has the newest first."""
 
     info: "pb.GetServerInfoResponse"
     namespace: str
@@ -53,7 +53,7 @@ def lines_of(frame: Frame, height: int | None = None) -> list[str]:
 
 
 def _pools(candidates: "Sequence[pb.CandidateSummary]") -> Iterator[list[str]]:
-    """Yield a row for each resource of each pool. Candidates that take no items add neither capacity nor use."""
+    """Yield a row for each resource of each pool. Unavailable candidates count toward neither capacity nor use."""
     pools: defaultdict[str, list[pb.CandidateSummary]] = defaultdict(list)
     for each in candidates:
         pools["nodes" if each.kind == "Pod" else f"{each.namespace}/{each.runtime}"].append(each)

@@ -1,4 +1,4 @@
-"""`berth describe`: everything about one thing, for people."""
+"""`berth describe`: prints the details of one object as text."""
 
 import asyncio
 from collections.abc import Iterator
@@ -36,7 +36,7 @@ _KINDS: Final = ("run", "pod", "group", "candidate", "node")
 @options.namespaced
 @options.reads
 def describe(session: Session, what: str) -> None:
-    """Show everything about a Run, a Pod, a group, a candidate (Runtime Pod) or a node."""
+    """Show the details of a Run, Pod, group, candidate (Runtime Pod) or Node."""
     if named := options.group_name(what):
         print_lines(session.about("groups", "members").call(lambda client: _group(client, session, named)))
         return

@@ -90,7 +90,7 @@ async def _examine(session: Session, client: "Client") -> AsyncIterator[Finding]
 
 
 def health(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
-    """Judge what a server reports about itself."""
+    """Yield findings about the version and health that a server reports."""
     ours = version_of("berth-scheduler")
     versions = f"client {ours}, server {info.version}"
     if ours.split(".")[:2] == info.version.split(".")[:2]:
@@ -124,7 +124,7 @@ def _capacity(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
 
 
 async def _probe(session: Session, client: "Client", kind: str) -> AsyncIterator[Finding]:
-    """Make one small call for each right to read. Some of them reach only the leader, and so test the way to it."""
+    """Test each read right with one small call. Only the leader answers some calls, so this tests the leader too."""
     from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
 
     namespace = session.settings.namespace

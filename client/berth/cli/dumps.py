@@ -1,4 +1,4 @@
-"""`berth dump` saves the state of a server, and `berth replay` makes the decisions in it again, offline."""
+"""`berth dump` saves the state of a server, and `berth replay` replays the decisions in a dump offline."""
 
 import asyncio
 import sys
@@ -82,7 +82,7 @@ def _output(path: str) -> Iterator[IO[bytes]]:
 @click.option("--config", default="", metavar="FILE", help="Use the profiles of this server configuration.")
 @options.output("text", "json", "yaml", default="text")
 def replay(path: str, config: str, form: str) -> None:
-    """Make each decision of a dump again on the state of its moment, and show the differences.
+    """Replay each decision in a dump against the state at its time, and show any differences.
 
     Calls no server. Exits with 1 if any decision differs.
     """

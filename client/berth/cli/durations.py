@@ -1,4 +1,4 @@
-"""Spans of time as people write and read them: `90s`, `4m12s`, `3d`."""
+"""Parses and formats durations such as `90s`, `4m12s` and `3d`."""
 
 import re
 from typing import Final
@@ -8,7 +8,7 @@ _WRITTEN: Final = re.compile(r"(?:(\d+)d)?(?:(\d+)h)?(?:(\d+)m)?(?:(\d+(?:\.\d+)
 
 
 def seconds_of(text: str) -> float:
-    """Read a span; a bare number is seconds. Raises ValueError."""
+    """Parse a duration into seconds. A bare number means seconds. Raises ValueError."""
     match = _WRITTEN.fullmatch(text.strip())
     if match is None or not any(match.groups()):
         raise ValueError(f"{text!r} is not a duration such as 90s, 2m or 1h30m")
@@ -16,7 +16,7 @@ def seconds_of(text: str) -> float:
 
 
 def span(seconds: float) -> str:
-    """Write a span with its two largest units, as kubectl does with ages."""
+    """Format a duration with its two largest units, as kubectl formats ages."""
     left = max(int(seconds), 0)
     parts: list[str] = []
     for name, unit in _UNITS:

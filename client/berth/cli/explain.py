@@ -1,4 +1,4 @@
-"""`berth explain`: the paragraph of `berth why`, and what every plugin says about every candidate."""
+"""`berth explain`: the output of `berth why`, followed by each plugin's result for each candidate."""
 
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
@@ -54,7 +54,7 @@ def explain(
     html: bool,
     exit_code: bool,
 ) -> None:
-    """Show what every plugin says about every candidate, the best candidates first."""
+    """Show each plugin's result for each candidate (Node or Runtime Pod), best candidate first."""
     if html and form != "table":
         raise click.UsageError("--html cannot be used with -o")
     asked = one_item(session, item, filename)

@@ -1,4 +1,4 @@
-"""An Explain as one HTML file. The page loads nothing and runs nothing; all text from the cluster is escaped."""
+"""Renders an Explain response as one HTML file, without scripts or external resources. Cluster text is escaped."""
 
 import re
 from collections.abc import Iterable
@@ -76,5 +76,5 @@ def _cell(cell: Cell) -> str:
 
 
 def _breakable(name: str) -> str:
-    """Let a CamelCase name wrap, so that ten plugins fit side by side."""
+    """Insert line-break hints into a CamelCase name, so that ten plugin columns fit side by side."""
     return re.sub(r"(?<=[a-z])(?=[A-Z])", "<wbr>", escape(name))

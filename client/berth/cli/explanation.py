@@ -1,6 +1,6 @@
-"""Gathers what `berth why` says. A member waits for its group, so its answer is the group's.
+"""Makes the calls behind `berth why`. A group member is explained by the result of its group.
 
-It imports gRPC, so verbs must import it only once they are about to call a server.
+This module imports gRPC, so verbs import it only when they are about to call a server.
 """
 
 from collections.abc import Sequence
@@ -20,7 +20,7 @@ from berth.v1.inspection_service_pb2 import ExplainResponse
 
 @dataclass(frozen=True, slots=True)
 class Explanation:
-    """The answer as text and as JSON. `blocked`: it would not be placed now."""
+    """The answer as text and as JSON. `blocked` is true if the item or group would not be placed now."""
 
     lines: Sequence[str]
     data: dict[str, Any]
@@ -40,7 +40,7 @@ async def explained(
         try:
             return await _of_member(client, what, answer, profile)
         except BerthError as error:
-            if error.reason != "INVALID_FIELD":  # that of a server which follows no groups
+            if error.reason != "INVALID_FIELD":  # returned by a server that does not watch groups
                 raise
     return Explanation(list(paragraph(answer)), fields_of(answer), blocked)
 
@@ -64,7 +64,7 @@ async def _of_group(
     lines = list(group_text.paragraph(plan))
     first = next((each for each in group_text.members_of(plan) if not each.scheduled), None)
     if first is not None and isinstance(what, tuple):
-        # All members wait under one key, so any of them tells the group's place in the queue.
+        # All members share one queue entry, so any member has the group's queue position.
         member = await session.explain(client, session.item(first.kind, first.item.name), profile=profile)
         lines = _framed(lines, member)
     return Explanation(lines, fields_of(plan), group_text.is_blocked(plan))

@@ -1,6 +1,6 @@
-"""How a command ends that did not come to its answer: one line on standard error, and an exit code.
+"""The errors of the CLI. Each prints one line on standard error and sets the exit code.
 
-0: done. 1: failed. 2: the command line is wrong. 3: nothing fits, if --exit-code asks for that.
+The exit codes are 0 for success, 1 for failure, 2 for a usage error, and 3 if nothing fits and --exit-code is set.
 """
 
 from typing import TYPE_CHECKING, Final
@@ -14,12 +14,12 @@ UNSCHEDULABLE: Final = 3
 
 
 class CliError(click.ClickException):
-    """Something that the caller can mend, in one line."""
+    """An error that the user can fix, with a one-line message."""
 
     exit_code = 1
 
     def show(self, file: object = None) -> None:  # noqa: ARG002 - click's signature
-        """Print it."""
+        """Print the error on standard error."""
         click.echo(f"error: {self.message}", err=True)
 
 
@@ -30,19 +30,19 @@ class CommandLineError(CliError):
 
 
 class ServerError(CliError):
-    """What the server said. `reason`: its own word, empty if the call did not get as far."""
+    """An error that the server returned. `reason` is its reason word, or else the name of the gRPC code."""
 
     def __init__(self, reason: str, message: str) -> None:
         super().__init__(message)
         self.reason = reason
 
     def show(self, file: object = None) -> None:  # noqa: ARG002 - click's signature
-        """Print it as kubectl does."""
+        """Print the error in kubectl's format."""
         click.echo(f"Error from server ({self.reason}): {self.message}", err=True)
 
 
 def failure_of(error: "BerthError", server: str, *, embedded: bool = False) -> CliError:
-    """Translate the error of a call; what did not get to the server says how to name another."""
+    """Convert an SDK error to a CLI error. Connection errors get a hint about the flags that may help."""
     message = " ".join(error.message.split())
     if error.reason:
         return ServerError(error.reason, message)

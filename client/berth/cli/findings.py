@@ -11,7 +11,7 @@ from berth.cli.terminal import coloured
 
 
 class State(Enum):
-    """How a check went. A warning is not a failure."""
+    """The outcome of a check. A warning does not fail the command."""
 
     OK = "ok"
     WARNING = "warning"
@@ -23,7 +23,7 @@ _COLOURS: Final = {State.OK: "green", State.WARNING: "yellow", State.FAILED: "re
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One line. `remedy`: what to do about a warning or a failure."""
+    """The result of one check. `says` is the message, and `remedy` is the fix for a warning or failure."""
 
     check: str
     state: State

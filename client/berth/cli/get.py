@@ -1,4 +1,4 @@
-"""`berth get`: lists, as tables or data."""
+"""`berth get`: prints lists as tables, JSON, YAML or names."""
 
 import asyncio
 from collections.abc import Mapping, Sequence
@@ -27,7 +27,15 @@ Examples:
 
 @dataclass(frozen=True, slots=True)
 class _Thing:
-    """A list: its columns, its field in JSON, its function in `berth.listing`, and the selections that that takes."""
+    """A resource that `berth get` can list.
+
+    Attributes:
+        columns: The columns of its table.
+        field: The key of the list in JSON and YAML output.
+        listing: The name of the function in `berth.listing` that lists it.
+        takes: The selection arguments that the function accepts.
+        fixed: Arguments that are always passed to the function.
+    """
 
     columns: Sequence[columns.Column]
     field: str
@@ -80,7 +88,7 @@ def get(
     watch: bool,
     no_headers: bool,
 ) -> None:
-    """List Runs, Pods, groups, candidates (Runtime Pods), nodes, reservations, or what waits in the queue."""
+    """List Runs, Pods, groups, candidates (Runtime Pods), Nodes, reservations, or the pending queue."""
     what = _ALIASES.get(what, what)
     thing = _THINGS[what]
     if names and "names" not in thing.takes:
@@ -101,7 +109,7 @@ def get(
     rows, moment = session.call(lambda client: _ask(client, thing, selection))
     if what in _SERVER_ONLY:
         session.note_server_only(_SERVER_ONLY[what])
-    if names:  # a server that is older than the field answers with all
+    if names:  # an older server ignores `names` and returns all rows
         rows = [row for row in rows if columns.NAMES[what](row).partition("/")[2] in names]
     found = {columns.NAMES[what](row).partition("/")[2] for row in rows}
     if form in ("json", "yaml"):

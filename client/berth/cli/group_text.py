@@ -1,4 +1,4 @@
-"""The decision on a tree of groups as text for a terminal. It must not call a server or print."""
+"""Formats the plan of a group tree as text. It must not call a server or print."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -8,9 +8,9 @@ from berth.cli.table import Table
 from berth.v1 import group_service_pb2 as pb
 
 MOST_DOMAINS: Final = 5
-"""Shown by `why`; `describe` shows all."""
+"""The number of topology domains that `why` shows. `describe` shows all."""
 _NO_DOMAIN: Final = "no feasible placements found"
-"""The words of kube-scheduler, which the server uses too."""
+"""The server's message for a group without any topology domain. It is copied from kube-scheduler."""
 
 
 def is_blocked(plan: pb.PlanGroupResponse) -> bool:
@@ -19,7 +19,7 @@ def is_blocked(plan: pb.PlanGroupResponse) -> bool:
 
 
 def groups_of(group: pb.GroupResult) -> Iterator[pb.GroupResult]:
-    """Yield a group and all below it."""
+    """Yield a group and all its descendants."""
     yield group
     for child in group.children:
         yield from groups_of(child)
@@ -31,12 +31,12 @@ def members_of(plan: pb.PlanGroupResponse) -> Iterator[pb.MemberResult]:
 
 
 def counted(number: int, noun: str = "member") -> str:
-    """Write `1 member`, `2 members`."""
+    """Format a count with its noun: `1 member`, `2 members`."""
     return f"{number} {noun}{'' if number == 1 else 's'}"
 
 
 def verdict(plan: pb.PlanGroupResponse) -> str:
-    """Say in one line what becomes of the tree."""
+    """Summarize the plan in one line."""
     root = plan.root
     if plan.outcome == pb.GROUP_OUTCOME_FITS:
         return f"fits, {root.placed} of {counted(root.pending)}{where(root)}"
@@ -48,7 +48,7 @@ def verdict(plan: pb.PlanGroupResponse) -> str:
 
 
 def where(group: pb.GroupResult) -> str:
-    """Write ` in rack r1`; nothing for a group without a domain."""
+    """Return a suffix such as ` in rack r1`, or an empty string if the group has no domain."""
     return f" in {_domain(group, group.domain)}" if group.domain else ""
 
 
@@ -90,7 +90,7 @@ def caveats(plan: pb.PlanGroupResponse) -> Iterator[str]:
 
 
 def members_table(plan: pb.PlanGroupResponse) -> Table:
-    """Build a row for each member: where it is or would go, or why it goes nowhere."""
+    """Build a table with each member's candidate, or the reason why it has none."""
     rows = [
         [
             f"{member.kind.lower()}/{member.item.name}",
@@ -116,19 +116,19 @@ def _misses(root: pb.GroupResult, most: int | None) -> Iterator[str]:
             yield f"  and {len(ranked) - most} more"
     else:
         yield f"The group does not fit: {nearest.message}"
-    # Below a composite the next child may fail once this one fits, so no promise is made there.
+    # No remedy for a composite: once this child fits, the next one may still fail.
     if root.kind == "PodGroup":
         place = f" in {_domain(root, nearest.domain)}" if nearest.domain else ""
         yield from remedies([f"capacity for {counted(nearest.members, 'more member')}{place}"])
 
 
 def _obstacle(plan: pb.PlanGroupResponse) -> Iterator[str]:
-    """Yield what can be told without a nearest miss: the first member that is refused, or that can't take part."""
+    """Yield the cause of a failure without a nearest miss: a missing label, or a rejected or ineligible member."""
     for group in groups_of(plan.root):
         if group.message == _NO_DOMAIN:
             yield f"  no candidate that {group.name} may use has the label {group.topology_key}"
             return
-        # Members that can't take part are listed last, and are in neither count.
+        # Ineligible members are listed last, and count as neither scheduled nor pending.
         aside = group.members[group.scheduled + group.pending :]
         first = next((each for each in group.members if each.HasField("diagnosis")), next(iter(aside), None))
         if first is not None:
@@ -137,7 +137,7 @@ def _obstacle(plan: pb.PlanGroupResponse) -> Iterator[str]:
 
 
 def _domain(group: pb.GroupResult, value: str) -> str:
-    """Write `rack r7`, or `rack-7` by itself."""
+    """Format a domain as `rack r7`, or as `rack-7` if its value already starts with the level's name."""
     return value if value.startswith(_level(group)) else f"{_level(group)} {value}"
 
 

@@ -1,6 +1,6 @@
-"""What `plan`, `reserve`, `bind` and `release` do for a group, and how every verb finds the group that is meant.
+"""Looks up groups by name, and implements `plan`, `reserve`, `bind` and `release` for them.
 
-It imports gRPC, so verbs must import it only once they are about to call a server.
+This module imports gRPC, so verbs import it only when they are about to call a server.
 """
 
 from collections.abc import Callable, Sequence
@@ -22,7 +22,7 @@ from berth.v1 import placement_service_pb2 as placement_pb
 from berth.v1.inspection_service_pb2 import GroupSummary
 
 Named = tuple[str, str]
-"""Kind and name as on the command line. `group/NAME` is the PodGroup of that name, else the CompositePodGroup."""
+"""A kind and name from the command line. `group/NAME` means a PodGroup if one exists, else a CompositePodGroup."""
 _REQUESTS: Final[dict[str, Callable[..., pb.PlanGroupRequest]]] = {
     "PodGroup": pod_group,
     "CompositePodGroup": composite_pod_group,
@@ -32,7 +32,7 @@ _REQUESTS: Final[dict[str, Callable[..., pb.PlanGroupRequest]]] = {
 async def planned(
     client: Client, session: Session, what: Named | pb.PlanGroupRequest, profile: str
 ) -> pb.PlanGroupResponse:
-    """Return the dry run of a tree; it needs no right to list. Raises ServerError UNKNOWN_ITEM."""
+    """Return the dry run of a tree, without needing the right to list groups. Raises ServerError UNKNOWN_ITEM."""
     if not isinstance(what, tuple):
         return await client.plan_group(what, profile=profile)
     for kind in _kinds(what):
@@ -67,7 +67,7 @@ def dry_run(session: Session, what: Named | pb.PlanGroupRequest, *, profile: str
 def reserve(
     session: Session, named: Named, *, hold: float | None, owner_token: str, profile: str, form: str, must_fit: bool
 ) -> bool:
-    """Hold room for the tree, and return whether it fits. Raises CliError instead if it `must_fit`."""
+    """Reserve capacity for the tree, and return whether it fits. With `must_fit`, raise CliError if it does not."""
 
     async def ask(client: Client) -> pb.ReserveGroupResponse:
         group = await listed(client, session, named)
@@ -99,7 +99,7 @@ def bind(session: Session, named: Named, *, owner_token: str, form: str) -> None
 
 
 def release(session: Session, named: Named, *, owner_token: str) -> None:
-    """Give the hold of the tree back."""
+    """Release the reservations of the tree."""
 
     async def ask(client: Client) -> int:
         return await client.release_group(await listed(client, session, named), owner_token=owner_token)

@@ -1,4 +1,4 @@
-"""What the server says about one item, as text for a terminal. It must not call a server or print."""
+"""Formats the Explain response for one item as text. It must not call a server or print."""
 
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
@@ -96,7 +96,7 @@ def _queued(queue: "inspection_pb.QueuePlace", pool: "pb.Pool") -> Iterator[str]
 
 
 def reasons_of(diagnosis: "pb.Diagnosis") -> Iterator[str]:
-    """Yield a line for each reason: how many, the word, what comes nearest."""
+    """Yield a line for each rejection reason: the number of candidates, the reason, and the nearest miss."""
     counts = max((len(str(each.count)) for each in diagnosis.reasons), default=0)
     words = max((len(each.reason) for each in diagnosis.reasons), default=0)
     for each in diagnosis.reasons:
@@ -105,5 +105,5 @@ def reasons_of(diagnosis: "pb.Diagnosis") -> Iterator[str]:
 
 
 def violation(fault: "placement_pb.Violation") -> str:
-    """Write a fault of a spec: its field once, and what is wrong there."""
+    """Format a spec violation as `field: message`, without repeating the field."""
     return fault.message if fault.message.startswith(fault.field) else f"{fault.field}: {fault.message}"

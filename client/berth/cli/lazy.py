@@ -1,4 +1,4 @@
-"""A group of commands that imports one when it is run. Its listing is written down beside, and imports none."""
+"""A click group that imports a command only when it runs. Listing the commands imports none of them."""
 
 import gc
 from collections.abc import Mapping
@@ -10,11 +10,11 @@ import click
 from berth.cli.failures import CommandLineError
 
 _YOUNG: Final = 100_000
-"""Containers created between two garbage collections: more than all imports create."""
+"""The allocation threshold of the garbage collector. It is high enough that imports trigger no collection."""
 
 
 class LazyGroup(click.Group):
-    """`verbs`: by name, `module:attribute` and one line of help."""
+    """A group of lazy commands. `verbs` maps each name to its `module:attribute` and its one-line help."""
 
     def __init__(self, *, verbs: Mapping[str, tuple[str, str]], **settings: Any) -> None:
         super().__init__(**settings)
@@ -29,7 +29,7 @@ class LazyGroup(click.Group):
             gc.freeze()
 
     def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002 - click's signature
-        """In the order in which they are written down."""
+        """Return the command names in declaration order."""
         return list(self._verbs)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:  # noqa: ARG002 - click's signature
@@ -51,6 +51,6 @@ class LazyGroup(click.Group):
             raise CommandLineError(f"{message} (see '{(error.ctx or ctx).command_path} --help')") from None
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002 - click's signature
-        """List names and their lines."""
+        """Write the name and one-line help of each command."""
         with formatter.section("Commands"):
             formatter.write_dl([(name, line) for name, (_, line) in self._verbs.items()])

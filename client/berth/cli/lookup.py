@@ -1,4 +1,4 @@
-"""Uids for calls that change something: of the item as it is now, and of a candidate of its pool."""
+"""Looks up the UIDs of items and candidates, which the calls that reserve or bind require."""
 
 from typing import TYPE_CHECKING
 
@@ -10,9 +10,9 @@ if TYPE_CHECKING:
 
 
 async def with_uid(client: "Client", item: "pb.Item") -> "pb.Item":
-    """Return the item with its uid, unless it has one. Raises ServerError UNKNOWN_ITEM.
+    """Fill in the item's UID if it is missing, and return the item. Raises ServerError UNKNOWN_ITEM.
 
-    A uid that is looked up just before pins what is there now, which is what a person at a terminal means.
+    The UID is that of the object that has the name now, which is the object that a CLI user means.
     """
     kind = item.WhichOneof("item") or ""
     key = getattr(item, kind)
@@ -29,7 +29,7 @@ async def with_uid(client: "Client", item: "pb.Item") -> "pb.Item":
 
 
 async def candidate_for(client: "Client", item: "pb.Item", name: str) -> "pb.CandidateRef":
-    """Return the candidate of that name, of the item's pool, with its uid. Raises ServerError UNKNOWN_CANDIDATE."""
+    """Return the name and UID of a candidate in the item's pool. Raises ServerError UNKNOWN_CANDIDATE."""
     answer = await client.score(item, candidates=[name])
     for row in answer.rows:
         if row.candidate.name == name:

@@ -1,4 +1,4 @@
-"""What a command is about: a name of the cluster, or manifests from a file. Says what is wrong with either."""
+"""Turns a command's arguments into items: existing objects by name, or manifests from a file."""
 
 import sys
 from collections.abc import Mapping
@@ -18,20 +18,20 @@ _ITEMS: Final = ("Run", "Pod")
 
 
 def one_item(session: Session, item: tuple[str, str] | None, filename: str | None) -> "pb.Item":
-    """Return the item named, or the only object of the file. Raises UsageError and CliError."""
+    """Return the named item, or the only object in the file. Raises UsageError and CliError."""
     return _only(_given(session, item, filename), filename)
 
 
 def one_item_or_tree(
     session: Session, item: tuple[str, str] | None, filename: str | None
 ) -> "pb.Item | PlanGroupRequest":
-    """Do as `one_item`, but return a file that defines a group as an inline group."""
+    """Like `one_item`, but return an inline group if the file defines a group."""
     found = _given(session, item, filename)
     return tree_of(found) or _only(found, filename)
 
 
 def subjects_of(*asked: "pb.Item | PlanGroupRequest | tuple[str, str] | Mapping[str, Any]") -> list[str]:
-    """Return the subjects for `Session.about` of items, manifests, and kinds with names."""
+    """Return the subjects to pass to `Session.about` for the given items, groups, manifests or (kind, name) pairs."""
     from berth.v1.resources_pb2 import Item  # noqa: PLC0415 - imports protobuf
 
     found = []
@@ -39,7 +39,7 @@ def subjects_of(*asked: "pb.Item | PlanGroupRequest | tuple[str, str] | Mapping[
         if isinstance(each, tuple):
             found += [each[0]] if each[0] in _ITEMS else ["groups", "members"]
         elif isinstance(each, Mapping):
-            # Jobs, Deployments and the like stand for their Pods.
+            # Workloads such as Jobs and Deployments count as Pods.
             found.append("members" if _defines_group(each) else "Run" if each.get("kind") == "Run" else "Pod")
         elif not isinstance(each, Item):
             found.append("members")
@@ -51,7 +51,7 @@ def subjects_of(*asked: "pb.Item | PlanGroupRequest | tuple[str, str] | Mapping[
 
 
 def tree_of(items: "list[pb.Item]") -> "PlanGroupRequest | None":
-    """Return manifests as an inline group if one of them is a group, or a Job that brings its own."""
+    """Return the manifests as an inline group, or None unless one is a group or a Job with spec.scheduling."""
     from berth.items import inline_group  # noqa: PLC0415 - imports protobuf
 
     bodies = [fields_of(each.manifest) for each in items]
@@ -80,9 +80,9 @@ def _only(found: "list[pb.Item]", filename: str | None) -> "pb.Item":
 
 
 def items_of(session: Session, filename: str) -> "list[pb.Item]":
-    """Return the objects of a file (`-`: standard input) as hypothetical items. Raises CliError for what is broken.
+    """Return the objects in a file (`-` for standard input) as hypothetical items. Raises CliError for bad input.
 
-    One that names no namespace is in that of the session.
+    An object without a namespace gets the session's namespace.
     """
     from berth.items import manifest  # noqa: PLC0415 - imports protobuf
     from berth.manifests.faults import Fault  # noqa: PLC0415 - imports yaml

@@ -1,4 +1,4 @@
-"""The three matrices of an Explain, plugins by candidates, as cells for a table or a page. It prints nothing."""
+"""Builds the three matrices of `berth explain` (filters, raw scores, weighted scores). It prints nothing."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -13,7 +13,7 @@ TOTAL: Final = "TOTAL"
 
 @dataclass(frozen=True, slots=True)
 class Cell:
-    """`share`: a score as a part of the largest that it is compared with, 0 to 1; None for a filter's verdict."""
+    """One cell. `share` is the length of a score's bar, from 0 to 1, and None for a filter result."""
 
     text: str
     detail: str = ""
@@ -22,7 +22,14 @@ class Cell:
 
 @dataclass(frozen=True, slots=True)
 class Matrix:
-    """`columns`: by plugin, a cell for each candidate. `neutral`: a sentence on the plugins that have no column."""
+    """The results of several plugins for several candidates.
+
+    Attributes:
+        title: The heading.
+        candidates: The candidate names, one for each row.
+        columns: For each plugin, one cell per candidate.
+        neutral: A note that names the plugins that are hidden because they had no effect.
+    """
 
     title: str
     candidates: Sequence[str]
@@ -36,7 +43,7 @@ class Matrix:
 
 
 def matrices(matrix: "inspection_pb.Matrix", *, wide: bool) -> Iterator[Matrix]:
-    """Yield verdicts, raw scores and weighted scores. Unless `wide`, a plugin with nothing to say has no column."""
+    """Yield the filter, raw score and weighted score matrices. Plugins without effect are hidden unless `wide`."""
 
     def built(
         title: str, rows: "Sequence[inspection_pb.MatrixRow]", columns: dict[str, list[Cell]], idle: str
@@ -53,7 +60,7 @@ def matrices(matrix: "inspection_pb.Matrix", *, wide: bool) -> Iterator[Matrix]:
     if not feasible:
         return
     scores = {plugin: [row.scores[number] for row in feasible] for number, plugin in enumerate(matrix.scores)}
-    # Raw scores have no common unit or direction: the normalized score tells how good one is.
+    # Raw scores have no common unit or direction, so the bar shows the normalized score.
     raw = {plugin: [Cell(str(each.raw), share=each.normalized / 100) for each in of] for plugin, of in scores.items()}
     yield built("Raw scores", feasible, raw, "0")
     best = max(row.total for row in feasible) or 1
@@ -66,7 +73,7 @@ def matrices(matrix: "inspection_pb.Matrix", *, wide: bool) -> Iterator[Matrix]:
 
 
 def left_out(matrix: "inspection_pb.Matrix") -> str:
-    """Return a sentence on the candidates beyond the limit; empty if there are none."""
+    """Return a note on the candidates that --limit hides, or an empty string if all are shown."""
     shown = len(matrix.rows)
     return f"Showing {shown} of {shown + matrix.left_out} candidates; see --limit." if matrix.left_out else ""
 

@@ -1,4 +1,4 @@
-"""Options that verbs share, and what they come to: settings, items, forms of output."""
+"""The options and argument parsers that several verbs share."""
 
 import os
 from collections.abc import Callable
@@ -27,7 +27,7 @@ GROUP_KINDS: Final = {
 
 
 def seconds(value: str) -> float:
-    """Read a span of time. Raises BadParameter."""
+    """Parse a duration into seconds. Raises BadParameter."""
     try:
         return seconds_of(value)
     except ValueError as error:
@@ -35,7 +35,7 @@ def seconds(value: str) -> float:
 
 
 def item_name(value: str) -> tuple[str, str]:
-    """Read `run/NAME`, `pod/NAME`, or `NAME` for a Run, as kind and name. Raises BadParameter."""
+    """Parse `run/NAME`, `pod/NAME` or `NAME` (a Run) into kind and name. Raises BadParameter."""
     prefix, slash, name = value.rpartition("/")
     kind = KINDS.get(prefix.lower()) if slash else "Run"
     if kind is None:
@@ -46,7 +46,7 @@ def item_name(value: str) -> tuple[str, str]:
 
 
 def group_name(value: str) -> tuple[str, str] | None:
-    """Read `group/NAME`, `podgroup/NAME` or `compositepodgroup/NAME`; None for anything else. Raises BadParameter."""
+    """Parse `group/NAME`, `podgroup/NAME` or `compositepodgroup/NAME`, or return None. Raises BadParameter."""
     prefix, _, name = value.rpartition("/")
     kind = GROUP_KINDS.get(prefix.lower())
     if kind is not None and not name:
@@ -55,22 +55,22 @@ def group_name(value: str) -> tuple[str, str] | None:
 
 
 def item_or_group(value: str) -> tuple[str, str]:
-    """Read what `group_name` or `item_name` reads."""
+    """Parse the name of an item or a group into kind and name."""
     return group_name(value) or item_name(value)
 
 
 def is_group(named: tuple[str, str]) -> bool:
-    """Whether a kind and name are those of a group."""
+    """Return whether a (kind, name) pair refers to a group."""
     return named[0] in GROUP_KINDS.values()
 
 
 def connected(command: F) -> F:
-    """Add the options that choose a server, and pass the command a `session` instead. --cluster is refused."""
+    """Add the connection options, and pass them to the command as one `session`. --cluster is refused."""
     return _with_session(command, is_read=False)
 
 
 def reads(command: F) -> F:
-    """Do as `connected`, for a read-only command: it may also read files or a real cluster without a server."""
+    """Like `connected`, for a read-only command, which also accepts --cluster and --kubeconfig."""
     return _with_session(command, is_read=True)
 
 
@@ -104,7 +104,7 @@ def _with_session(command: F, *, is_read: bool) -> F:
         if not is_read and (cluster or kubeconfig):
             flag = "--cluster" if cluster else "--kubeconfig"
             raise click.UsageError(f"{invoked.info_name} needs a Berth server, and {flag} only reads: use --server")
-        # The verbs without a namespace, dump and version, are about the server unless --cluster is given.
+        # `dump` and `version`, the verbs without a namespace, are about the server, so they never fall back.
         is_plugin = (invoked.find_root().info_name or "").startswith(_PLUGIN)
         may_fall_back = is_read and is_plugin and "namespace" in kwargs
         target = Target(cluster, kubeconfig, server, context, kwargs.pop("namespace", None))
@@ -117,12 +117,12 @@ def _with_session(command: F, *, is_read: bool) -> F:
 
 
 def namespaced(command: F) -> F:
-    """Add -n. Goes outside of `connected`, which takes it."""
+    """Add -n. Put it above `connected` or `reads`, which consume its value."""
     return click.option("-n", "--namespace", metavar="NAME", help="Namespace to use.  [default: default]")(command)
 
 
 def output(*forms: str, default: str) -> Callable[[F], F]:
-    """Add -o with these forms."""
+    """Add -o with the given output formats."""
     return click.option(
         "-o", "--output", "form", type=click.Choice(forms), default=default, show_default=True, help="Output format."
     )

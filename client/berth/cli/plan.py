@@ -1,4 +1,4 @@
-"""`berth plan`: decide, and reserve the room; or with --dry-run only say so, for manifests too."""
+"""`berth plan`: chooses candidates and reserves them. With --dry-run it reserves nothing and accepts manifests."""
 
 from typing import TYPE_CHECKING, Final
 
@@ -50,7 +50,7 @@ def plan(
     dry_run: bool,
     exit_code: bool,
 ) -> None:
-    """Decide where items go, one after another, and reserve the room for each; or for a whole group."""
+    """Choose a candidate for each Run or Pod in turn, or for a whole group, and reserve the capacity."""
     if bool(items) == (filename is not None):
         raise click.UsageError("name items, or give manifests with -f")
     if filename is not None and not dry_run:

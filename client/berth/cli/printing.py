@@ -1,4 +1,4 @@
-"""Answers as JSON, YAML or names. The fields are those of the API, named as JSON names them."""
+"""Prints responses as JSON, YAML, lines or tables. Field names follow the API's JSON mapping."""
 
 import json
 from collections.abc import Iterable, Mapping
@@ -22,7 +22,7 @@ def fields_of(message: "Message") -> dict[str, Any]:
 
 
 def _sort_maps(content: dict[str, Any], descriptor: Any) -> None:
-    """Order the keys of every map in place: protobuf's own order differs from one message to the next."""
+    """Sort the keys of every map in place, because protobuf's map order varies between messages."""
     if descriptor.file.package == "google.protobuf":
         return  # Struct, Timestamp and the like have JSON forms of their own
     for name, value in content.items():
@@ -62,7 +62,7 @@ def print_lines(lines: Iterable[str]) -> None:
 
 
 def print_table(table: Table, nothing: str, *, headers: bool = True) -> None:
-    """Print a table; of one without rows say so on standard error, as kubectl does."""
+    """Print a table. If it has no rows, print `nothing` on standard error instead, as kubectl does."""
     if table.rows:
         print_lines(table.lines(headers=headers))
     else:

@@ -1,4 +1,4 @@
-"""`berth filter` and `berth score`: what could take an item, and what would be taken."""
+"""`berth filter` shows the candidates that an item fits on, and `berth score` ranks them."""
 
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final
@@ -52,7 +52,7 @@ def filter_(
     all_plugins: bool,
     exit_code: bool,
 ) -> None:
-    """Say for every candidate whether it could take the item, and if not, why. Changes nothing."""
+    """Show whether a Run or Pod fits on each candidate, and if not, why. Changes nothing."""
     asked = one_item(session, item, filename)
     session = session.about(*subjects_of(asked))
     answer = session.call(lambda client: _all_verdicts(client, asked, profile, all_plugins=all_plugins))
@@ -69,7 +69,7 @@ def filter_(
 async def _all_verdicts(
     client: "Client", asked: "pb.Item", profile: str, *, all_plugins: bool
 ) -> "placement_pb.FilterResponse":
-    """Return the answer to a Filter with the rows of all its pages."""
+    """Call Filter, and return one response with the rows of all pages."""
     answer = await client.filter(asked, all_plugins=all_plugins, profile=profile, page_size=PAGE)
     while token := answer.next_page_token:
         page = await client.filter(asked, all_plugins=all_plugins, profile=profile, page_size=PAGE, page_token=token)
@@ -104,9 +104,9 @@ def score(
     *,
     exit_code: bool,
 ) -> None:
-    """Rank the candidates that fit, or those that are named, plugin by plugin. Changes nothing.
+    """Rank the candidates that fit, or the named ones, with each plugin's score. Changes nothing.
 
-    The first row is what would be taken; -o wide adds raw scores.
+    Berth would choose the first row. -o wide adds the raw scores.
     """
     item = None
     if filename is None and words:
@@ -126,7 +126,7 @@ def score(
 
 
 def ranking(rows: Any, *, raw: bool = False) -> Table:
-    """Build the table of scored candidates: a column for each plugin, weighted; with `raw` also what it measured."""
+    """Build a table with each plugin's weighted score for each candidate. `raw` adds the raw scores."""
     plugins = list(dict.fromkeys(each.plugin for row in rows for each in row.scores))
 
     def cell(row: "pb.ScoredCandidate", plugin: str) -> str:

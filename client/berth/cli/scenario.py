@@ -1,4 +1,4 @@
-"""The arguments of `berth simulate` as a request: which manifests form one step, and in which order changes apply."""
+"""Builds the request of `berth simulate`: groups manifests into steps, and orders the cluster changes."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -28,12 +28,12 @@ _SKIPPED_KINDS: Final = (
     *("ServiceAccount", "Role", "RoleBinding", "ClusterRole", "ClusterRoleBinding", "PriorityClass"),
     *("PodDisruptionBudget", "HorizontalPodAutoscaler", "ServiceMonitor", "CustomResourceDefinition"),
 )
-"""Skipped, and never sent. Any other kind may create Pods, so the server refuses what it does not know."""
+"""Kinds that create no Pods and are never sent. The server refuses any other kind that it does not know."""
 
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """What the command line says."""
+    """The parsed arguments of `berth simulate`."""
 
     session: Session
     names: Sequence[Named]
@@ -51,7 +51,7 @@ class Scenario:
         given = list(_steps([fields_of(each.manifest) for name in self.files for each in items_of(self.session, name)]))
         if not self.names and not given:
             raise CliError(f"{', '.join(self.files)}: found no objects to place")
-        # Manifests may bring a namespace of their own, and then `--add pods=2` is meant for that one.
+        # If only manifests are given, `--add pods=2` applies to the namespace of the first one.
         namespace = self.session.settings.namespace if self.names else given[0][0]
 
         async def ask(client: Client) -> pb.SimulateResponse:
@@ -86,7 +86,7 @@ class Scenario:
 
 
 def _steps(manifests: Sequence[Manifest]) -> Iterator[tuple[str, Manifest | PlanGroupRequest]]:
-    """Yield namespace and subject of each step. The objects of one tree are one step, at the place of the first."""
+    """Yield each step's namespace and subject. A group tree is one step, at the position of its first object."""
     manifests = [each for each in manifests if each.get("kind") not in _SKIPPED_KINDS]
     parents = {own: _parent(each) for each in manifests if (own := _own(each))}
     steps: dict[_Group | int, list[Manifest]] = {}
@@ -108,7 +108,7 @@ def _own(manifest: Manifest) -> _Group | None:
 
 
 def _parent(manifest: Manifest) -> _Group | None:
-    """Return the group that a group, an item or the Pods of a template belong to."""
+    """Return the group that a manifest belongs to, looking inside Pod and Job templates, or None."""
     part: Any = manifest
     while True:
         match part:

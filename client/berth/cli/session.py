@@ -1,6 +1,6 @@
-"""One command's connection: opens the client, awaits what the command asks, turns errors into lines.
+"""The connection of one command: opens the client, runs the calls, and converts errors to CliError.
 
-gRPC is imported here, inside of functions, so that commands that fail before they call don't wait for it.
+gRPC is imported inside functions, so a command that fails before its first call does not pay for the import.
 """
 
 import asyncio
@@ -52,7 +52,14 @@ class Kubernetes:
 
 @dataclass(frozen=True, slots=True)
 class Session:
-    """Where to call, and for how many seconds. `cluster`: files, or `kubernetes`, to read instead of a server."""
+    """The target of a command.
+
+    Attributes:
+        settings: The server address, namespace and credentials.
+        timeout: The timeout of each call, in seconds.
+        cluster: The value of --cluster: a path, or `kubernetes`. Empty if a server is called.
+        kubernetes: The real cluster to read, if `cluster` is `kubernetes`.
+    """
 
     settings: Settings
     timeout: float
@@ -60,18 +67,18 @@ class Session:
     kubernetes: Kubernetes | None = None
 
     def about(self, *subjects: str) -> Self:
-        """Declare what the command asks about; see `berth.embedded.snapshot`. It decides which rights are needed."""
+        """Return a session for these subjects, which decide the rights needed. See `berth.embedded.snapshot`."""
         if self.kubernetes is None:
             return self
         return replace(self, kubernetes=replace(self.kubernetes, subjects=subjects))
 
     def without_fallback(self) -> Self:
-        """Return the session for a command that needs a server: only an explicit --cluster stays."""
+        """Return the session without the kubectl plugin's fallback to the cluster. An explicit --cluster is kept."""
         is_fallback = self.kubernetes is not None and self.kubernetes.is_fallback
         return replace(self, cluster="", kubernetes=None) if is_fallback else self
 
     def note_server_only(self, what: str) -> None:
-        """Tell the user of `--cluster kubernetes` that the answer lacks something that the cluster does not store."""
+        """With `--cluster kubernetes`, print a note that `what` is missing because only a server has it."""
         if self.kubernetes is not None:
             click.echo(f"note: {what} exist only in a Berth server; see them with --server", err=True)
 
@@ -81,7 +88,7 @@ class Session:
             return self._run(ask, shown)
 
     def follow(self, show: "Callable[[Client], Awaitable[T]]") -> T | None:
-        """Run a command that prints as it goes; None if Ctrl-C ended it. Raises CliError."""
+        """Run a command that streams its output. Return its result, or None after Ctrl-C. Raises CliError."""
         with self._progress() as progress:
 
             async def connected(client: "Client") -> T:
@@ -94,7 +101,7 @@ class Session:
                 return None
 
     async def in_time(self, stream: "AsyncGenerator[T, None]", pause: float = 0.0) -> "AsyncIterator[T]":
-        """Apply --timeout to each message of a stream. `pause`: seconds that the server may wait between two."""
+        """Apply --timeout to each message of a stream, plus `pause` seconds for each message after the first."""
         import grpc  # noqa: PLC0415 - takes 80 ms
 
         from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
@@ -156,7 +163,7 @@ class Session:
         return target
 
     async def explain(self, client: "Client", item: "pb.Item", **options: Any) -> "ExplainResponse":
-        """Call Explain. A snapshot does not know the queue of the real scheduler, so that is left out."""
+        """Call Explain. For a snapshot, drop the queue position, because the real scheduler's queue is unknown."""
         answer = await client.explain(item, **options)
         if self.kubernetes is not None:
             answer.ClearField("queue")
@@ -167,14 +174,14 @@ class Session:
         return answer
 
     def item(self, kind: str, name: str, uid: str = "") -> "pb.Item":
-        """Name an item of the cluster."""
+        """Return a reference to a Run or Pod in the session's namespace."""
         from berth.items import pod, run  # noqa: PLC0415 - imports protobuf
 
         return (pod if kind == "Pod" else run)(name, namespace=self.settings.namespace, uid=uid)
 
 
 async def now(client: "Client") -> datetime:
-    """Return the moment that ages count to: a cluster from files stands still at its own."""
+    """Return the current time for computing ages, or the frozen time of a cluster from files."""
     info = await client.server_info()
     return info.as_of.ToDatetime(UTC) if info.HasField("as_of") else datetime.now(UTC)
 

@@ -1,14 +1,14 @@
-"""Which server is called, and how: options, then the environment, then a context of the file, then the default.
+"""Resolves connection settings. Options override the environment, then the file's context, then the defaults.
 
-The file has contexts as kubectl's has them. It is YAML at BERTH_CONFIG, or `berth/config.yaml` below XDG_CONFIG_HOME
-(`~/.config`):
+The configuration file has contexts, like a kubeconfig. It is YAML at BERTH_CONFIG, or at `berth/config.yaml` in
+XDG_CONFIG_HOME (`~/.config`):
 
     current-context: lab
     contexts:
       lab: {server: 127.0.0.1:50051, namespace: data}
       prod: {server: berth.example.com:50051, ca-file: /etc/berth/ca.crt, cert-file: me.crt, key-file: me.key}
 
-Paths in it are relative to it. Certificates are read when a server is called, not here.
+Paths are relative to the file. Certificates are read only when a server is called.
 """
 
 from collections.abc import Mapping
@@ -25,7 +25,7 @@ _FILES: Final = ("ca-file", "cert-file", "key-file", "token-file")
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """Where to call, and in which namespace. `ca_file`: TLS, by this authority; the other files: who calls."""
+    """Connection settings. `ca_file` enables TLS, and the other files hold the client's credentials."""
 
     server: str = DEFAULT_SERVER
     namespace: str = DEFAULT_NAMESPACE
@@ -39,7 +39,10 @@ _KEYS: Final = {field.name.replace("_", "-"): field.name for field in fields(Set
 
 
 def settings_from(environment: Mapping[str, str], given: Mapping[str, str | None], context: str | None) -> Settings:
-    """Return the settings. `given`: what options say, by field; None or empty: nothing. Raises CliError."""
+    """Return the resolved settings. Raises CliError.
+
+    `given` has the option values by field name. None and empty values count as unset.
+    """
     path = config_path(environment)
     context = context or environment.get("BERTH_CONTEXT")
     found = _of_file(path, context, required="BERTH_CONFIG" in environment)
@@ -56,7 +59,7 @@ def settings_from(environment: Mapping[str, str], given: Mapping[str, str | None
 
 
 def names_server(environment: Mapping[str, str], context: str | None) -> bool:
-    """Whether the environment or the file chooses a server, or the file has `context`. Raises CliError."""
+    """Return whether the environment or the file selects a server, or the file defines `context`. Raises CliError."""
     if environment.get("BERTH_SERVER") or environment.get("BERTH_CONTEXT"):
         return True
     path = config_path(environment)
@@ -73,7 +76,7 @@ def names_server(environment: Mapping[str, str], context: str | None) -> bool:
 
 
 def config_path(environment: Mapping[str, str]) -> Path:
-    """Return where the file of contexts is, if there is one."""
+    """Return the path of the configuration file, which need not exist."""
     if named := environment.get("BERTH_CONFIG"):
         return Path(named)
     home = Path(environment.get("XDG_CONFIG_HOME") or Path(environment.get("HOME", ""), ".config"))
@@ -99,7 +102,7 @@ def _of_file(path: Path, context: str | None, *, required: bool) -> Settings:
 
 
 def _read(path: Path) -> dict[str, Any]:
-    import yaml  # noqa: PLC0415 - takes 15 ms, and most have no such file
+    import yaml  # noqa: PLC0415 - takes 15 ms, and most users have no such file
 
     try:
         content = yaml.safe_load(path.read_bytes())

@@ -1,6 +1,6 @@
-"""`berth simulate`: what would happen if this were submitted, to the cluster as it is or to a changed one.
+"""`berth simulate`: tests placements on a copy of the cluster, with optional changes.
 
-This module reads the command line. `scenario` turns it into a request, and `simulation_text` the answer into lines.
+This module parses the command line. `scenario` builds the request, and `simulation_text` formats the response.
 """
 
 import re

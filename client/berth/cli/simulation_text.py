@@ -12,7 +12,7 @@ _LIMIT_REACHED: Final = "LimitReached"
 
 
 def lines(result: pb.SimulationResult, *, wide: bool) -> Iterator[str]:
-    """Yield the verdict, where the copies go, and what stops the next one. `wide`: leave nothing out."""
+    """Yield the verdict, where the copies go, and why the next copy does not fit. `wide` disables truncation."""
     yield f"{result.title}: {_verdict(result)}"
     yield from (f"  {line}" for line in _details(result, wide=wide))
 

@@ -1,4 +1,4 @@
-"""Rows as columns of text, as kubectl prints them. Knows no object."""
+"""Lays out rows of text in aligned columns, as kubectl does."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -9,13 +9,13 @@ GAP = "   "
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """`rows` have a cell for each word of `head`."""
+    """A table. Each row has one cell for each header in `head`."""
 
     head: Sequence[str]
     rows: Sequence[Sequence[str]]
 
     def lines(self, *, headers: bool = True) -> Iterator[str]:
-        """Yield the lines. The last column is as wide as it is; an empty cell is `-`, so that columns can be cut."""
+        """Yield the lines. An empty cell is shown as `-`, so that tools such as awk can split the columns."""
         return RollingTable(headers=headers).lines(self)
 
 
@@ -38,7 +38,7 @@ class RollingTable:
 
 
 def printable(text: str) -> str:
-    """Replace line breaks and control characters: text from a cluster may have them, and a terminal would obey them."""
+    """Replace line breaks and control characters with spaces, so that cluster text cannot control the terminal."""
     return text if text.isprintable() else "".join(char if char.isprintable() else " " for char in text)
 
 

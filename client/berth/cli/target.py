@@ -19,7 +19,7 @@ _PROBE_SECONDS: Final = 0.5
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """The values of the options of the same names."""
+    """The command-line options that select the target."""
 
     cluster: str
     kubeconfig: str
@@ -51,7 +51,7 @@ class Target:
     def _has_no_server(self, environment: Mapping[str, str]) -> bool:
         if self.cluster or self.server or settings.names_server(environment, self.context):
             return False
-        # A context that is not Berth's is kubectl's, and a local server may serve another cluster.
+        # A --context that Berth does not define is kubectl's. Skip the local server, which may serve another cluster.
         return bool(self.context) or not _accepts(settings.DEFAULT_SERVER)
 
 
@@ -65,7 +65,7 @@ def _context_namespace(source: Kubernetes) -> str:
 
 
 def _accepts(address: str) -> bool:
-    """Whether something listens there. gRPC would take most of a second to give up."""
+    """Return whether `address` accepts TCP connections. gRPC would take most of a second to give up."""
     host, _, port = address.rpartition(":")
     try:
         socket.create_connection((host, int(port)), _PROBE_SECONDS).close()

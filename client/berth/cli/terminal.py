@@ -1,4 +1,4 @@
-"""What only a terminal gets: colours, and a progress line on standard error. Pipes and files get neither."""
+"""Colours, and a progress line on standard error. Both are shown only on a terminal."""
 
 import os
 import sys
@@ -20,9 +20,10 @@ def coloured(text: str, colour: str) -> str:
 
 
 class Progress:
-    """Shows `text` and the elapsed time inside `with`, and erases the line afterwards. `text` may be changed.
+    """A context manager that shows `text` and the elapsed time, and erases the line on exit.
 
-    An empty text leaves the terminal alone. A thread draws it, because reading a large file blocks the event loop.
+    The caller may change `text`; an empty text draws nothing. A thread draws the line, because reading a large file
+    blocks the event loop.
     """
 
     def __init__(self, text: str, delay: float = DELAY_SECONDS) -> None:

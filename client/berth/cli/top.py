@@ -1,4 +1,4 @@
-"""`berth top`: asks for what `dashboard` shows, and redraws it on the terminal's alternate screen."""
+"""`berth top`: fetches the data for `dashboard`, and redraws it on the terminal's alternate screen."""
 
 import asyncio
 import os
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 _DECISIONS: Final = 10
 _SHORTEST_INTERVAL: Final = 0.1
 _ENTER, _LEAVE = "\x1b[?1049h\x1b[?25l\x1b[?7l", "\x1b[?7h\x1b[?25h\x1b[?1049l"
-"""The alternate screen, without a cursor and without line wrapping."""
+"""Escape sequences that enter and leave the alternate screen, with the cursor and line wrapping off."""
 _EXAMPLES = """\b
 Examples:
   berth top -A
@@ -53,7 +53,7 @@ def top(session: Session, interval: float, *, everywhere: bool, once: bool) -> N
 
 
 class _Sampler:
-    """Asks for one frame after another. Only new decisions are transferred."""
+    """Fetches successive frames. Each call transfers only the new decisions."""
 
     def __init__(self, session: Session, namespace: str) -> None:
         self._session = session
@@ -62,7 +62,7 @@ class _Sampler:
         self._decisions: deque[history_pb.Decision] = deque(maxlen=_DECISIONS)
 
     async def frame(self, client: "Client") -> Frame:
-        """Return what the caller may see; the rest is named in `Frame.notes`."""
+        """Fetch a frame. Parts that the user may not read, or that need a leader, are named in `Frame.notes`."""
         from berth import listing  # noqa: PLC0415 - used when a server is called
 
         frame, namespace = Frame(await client.server_info(), self._namespace), self._namespace

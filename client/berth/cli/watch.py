@@ -1,4 +1,4 @@
-"""`berth watch decisions`: the recent decisions, then each new one. It resumes where a broken connection left off."""
+"""`berth watch decisions`: prints recent decisions, then new ones. It resumes after a lost connection."""
 
 import asyncio
 from datetime import UTC

@@ -1,4 +1,4 @@
-"""`berth why`: one paragraph about an item or a group that waits. The facts come from the server."""
+"""`berth why`: prints the server's explanation of a pending item or group."""
 
 import click
 

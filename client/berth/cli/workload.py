@@ -1,4 +1,4 @@
-"""`berth workload`: check group manifests without a cluster. Reads files, prints findings; needs no server."""
+"""`berth workload`: checks group manifests in files, without a cluster or a server."""
 
 import os
 import sys
@@ -91,7 +91,7 @@ def lint(
     recursive: bool,
     strict: bool,
 ) -> None:
-    """Report what an API server would refuse, each with file and line, object and field.
+    """Report the errors that an API server would return, each with its file, line, object and field.
 
     Checks Workload, PodGroup, CompositePodGroup, PriorityClass and a Pod's link to its group; other kinds are skipped
     and counted. A PriorityClass that is not in the input is assumed to exist. Errors go to stdout, one per line;
@@ -110,7 +110,7 @@ def lint(
 
 
 def _unread(sources: Iterable[str]) -> Iterator[Finding]:
-    """Warn of subdirectories: as with kubectl they need -R, but a linter must not pass them over in silence."""
+    """Warn about subdirectories that were skipped without -R. Unlike kubectl, a linter must not skip them silently."""
     for source in dict.fromkeys(sources):
         _, below, _ = next(os.walk(source), (source, [], []))
         if any(not name.startswith(".") for name in below):
@@ -118,7 +118,7 @@ def _unread(sources: Iterable[str]) -> Iterator[Finding]:
 
 
 def _show(findings: Iterable[Finding], summary: Summary, output: Format) -> int:
-    """Print everything, and return the exit code."""
+    """Print the findings and the summary, and return the exit code."""
     code = 0
 
     def noted() -> Iterator[Finding]:
@@ -167,5 +167,5 @@ def _documents(sources: Iterable[str], *, recursive: bool) -> Iterator[Document 
 
 
 def _stdin() -> BinaryIO | None:
-    """Return standard input, None if it is closed: Python has none then."""
+    """Return standard input, or None if it is closed (Python then sets `sys.stdin` to None)."""
     return getattr(sys.stdin, "buffer", None)

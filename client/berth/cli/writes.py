@@ -1,4 +1,4 @@
-"""`berth reserve`, `berth release`, `berth bind`: an item and a candidate, or a group, by name. Uids are looked up."""
+"""`berth reserve`, `berth release` and `berth bind`. They take names, and look up the UIDs."""
 
 from typing import TYPE_CHECKING, Final
 
@@ -54,7 +54,7 @@ def reserve(
     profile: str,
     form: str,
 ) -> None:
-    """Take room for an item on a candidate that you name, or for a group. The same again holds it for longer."""
+    """Reserve capacity for a Run or Pod on the named candidate, or for a group. Repeat it to extend the hold."""
     if options.is_group(item) == bool(candidate):
         raise click.UsageError("name an item and a candidate, or a group alone")
     if options.is_group(item):
@@ -84,7 +84,7 @@ def reserve(
 @_owner_token
 @options.connected
 def release(session: Session, reservation: str, owner_token: str) -> None:
-    """Give the room of a reservation or a group back. That there is nothing any more is no error."""
+    """Release a reservation, or all reservations of a group. Succeeds even if there is nothing to release."""
     if named := options.group_name(reservation):
         from berth.cli import groups  # noqa: PLC0415 - imports gRPC
 
@@ -111,9 +111,9 @@ def bind(
     owner_token: str,
     form: str,
 ) -> None:
-    """Assign an item to a candidate, what a reservation names, or the members of a group.
+    """Assign a Run or Pod to a candidate, or bind a reservation or all members of a group.
 
-    Looks again before it writes, and answers when the outcome is known. The same again is no error.
+    Checks the placement again before writing, and returns once the outcome is known. It is safe to repeat.
     """
     if item is not None and options.is_group(item):
         if candidate is not None or reservation is not None:

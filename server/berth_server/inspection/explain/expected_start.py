@@ -1,8 +1,9 @@
-"""When an item that waits for capacity can expect to start, from declared maximum run times. It never guesses one.
+"""Estimates when an item that waits for capacity will start, using only declared maximum run times.
 
-The range begins when those limits first free enough room on one candidate. From then on the item waits only while
-rivals, the other waiting items, fill every such candidate. That uses up their run time, so the range ends when all of
-it is spent. The end is a bound for any order of the rivals, and needs no simulation of the queue.
+The range begins when running items, at their limits, have freed enough capacity on one candidate. After that, the item
+waits only while rivals (the other waiting items) fill every such candidate. This consumes the rivals' run time, so the
+range ends when their total run time is spent. That end is an upper bound for any order of the rivals, so the queue need
+not be simulated.
 """
 
 from collections.abc import Iterator, Sequence
@@ -21,16 +22,18 @@ from berth_server.placement.context.steps import ShortSteps
 from berth_server.state.view import Rows
 
 HORIZON_SECONDS: Final = 366 * 86400.0
-"""A limit beyond this stands for "unlimited"."""
+"""A run time above this is treated as unlimited."""
 
 
 async def expected_start(reader: Reader, cycle: Cycle, now: int, *, queued: bool) -> ExpectedStart | None:
-    """Return the range for an item that fits nowhere, or None if declared limits do not bound its wait.
+    """Return the expected start of an item that does not fit, or None if declared limits do not bound its wait.
 
-    `now`: wall microseconds. An item that is not `queued` arrives last. The cycle is read before the first await.
+    `now` is wall time in microseconds. An item that is not `queued` is treated as the last to arrive. The cycle is read
+    before the first await.
     """
     item = cycle.item
-    # The end of another item can also break a required affinity, and a member needs room for its whole group.
+    # No estimate for group members, which need capacity for the whole group, or for items whose affinity can break when
+    # another item ends.
     rows = _short_of_room_only(cycle) if item.group is None and cycle.cycle_state.row_local else None
     if rows is None or not len(rows):
         return None
@@ -56,7 +59,10 @@ async def expected_start(reader: Reader, cycle: Cycle, now: int, *, queued: bool
 
 
 class _Forecast:
-    """What frees and what takes room on some candidates. Amounts are listed in the order of the item's requests."""
+    """Tracks when capacity is freed on some candidates, and which waiting items compete for it.
+
+    Lists of amounts follow the order of the item's requests.
+    """
 
     def __init__(self, cycle: Cycle, rows: Rows, now: int, *, queued: bool) -> None:
         view, columns, item = cycle.view, cycle.view.columns, cycle.item
@@ -77,13 +83,16 @@ class _Forecast:
         self._ends: dict[str, list[tuple[float, list[int]]]] = {}
 
     def add_occupant(self, other: Item, candidate: str) -> None:
-        """Note when an assigned or reserved item ends at the latest. One that has not started starts now."""
+        """Record the latest end time of an assigned or reserved item. If it has not started, assume it starts now."""
         if other.max_run_time is not None and candidate in self._free:
             ran = 0 if other.started is None else max(self._now - other.started, 0) / SECOND
             self._ends.setdefault(candidate, []).append((max(other.max_run_time - ran, 0.0), self._amounts(other)))
 
     def add_waiting(self, other: Item) -> None:
-        """Count a waiting item as a rival unless it must follow: one of another class can fit first."""
+        """Count a waiting item as a rival, unless it has the same class and is later in the queue.
+
+        An item of another class can fit first, whatever its position.
+        """
         amounts = self._amounts(other)
         follows = other.group is None and _turn(other) > self._turn and self._is_alike(other)
         if not follows and _covers(self._largest_capacity, amounts):
@@ -92,7 +101,7 @@ class _Forecast:
             self._rivals_repel |= bool(other.terms)
 
     def openings(self) -> Iterator[tuple[float, int]]:
-        """Yield (seconds from now, how many more rivals it takes from then on to keep the item waiting)."""
+        """Yield (seconds from now, slots that open then). Each slot needs one more rival to keep the item waiting."""
         for uid, ends in self._ends.items():
             free, before = self._free[uid], 0
             for end, amounts in sorted(ends):
@@ -117,7 +126,7 @@ class _Forecast:
 
 
 async def _spent(seconds: float, openings: list[tuple[float, int]], pause: ShortSteps) -> float:
-    """Return when `seconds` of run time are used up on the slots that open. It consumes the heap."""
+    """Return the time at which the opening slots have run `seconds` of work in total. Consumes the heap."""
     at, slots = openings[0][0], 0
     while openings and (openings[0][0] - at) * slots <= seconds:
         then, more = heappop(openings)
@@ -128,7 +137,7 @@ async def _spent(seconds: float, openings: list[tuple[float, int]], pause: Short
 
 
 def _short_of_room_only(cycle: Cycle) -> Rows | None:
-    """Return the rows that would take the item if they had the room; None if nobody offers a resource that it needs."""
+    """Return the rows that are rejected only for capacity, or None if no candidate has a requested resource."""
     if any(resource not in cycle.view.columns.resources for resource, _ in cycle.item.requests):
         return None
     verdicts = cycle.verdicts()

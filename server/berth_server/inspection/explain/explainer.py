@@ -1,6 +1,6 @@
-"""Explain: the verdict on an item, its turn, and what would help, all of one moment. Changes nothing.
+"""Implements Explain: an item's verdict, queue position and remedies. It changes nothing.
 
-What is said of where it would go is the dry run of Plan itself, so the two never disagree.
+The placement in the answer is a dry run of Plan, so Explain and Plan always agree.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ from berth_server.state.reservations import Reservations
 
 
 class Explainer:
-    """Answers on the state as of now. Finding the place in a long queue lets others have their turn."""
+    """Answers Explain from the current state. It yields to the event loop while it searches a long queue."""
 
     def __init__(
         self,
@@ -38,7 +38,7 @@ class Explainer:
         breaker: CircuitBreaker,
         as_of: datetime | None,
     ) -> None:
-        """`as_of`: where the clock of a cluster from files stands still."""
+        """`as_of` is the frozen time of a cluster that was loaded from files."""
         self._reader = reader
         self._reservations = reservations
         self._queue = queue
@@ -52,7 +52,7 @@ class Explainer:
         is_known = isinstance(request.item, ExistingItem)
         if isinstance(request.item, ExistingItem):
             place = await self._place(item)
-            # That took its time: from here on everything is of one moment.
+            # The state may have changed during the await, so look the item up again.
             item = self._reader.find(request.item)
         cycle, kind = self._reader.new_cycle(item, read.profile), self._reader.kind(item)
         now = self._as_of or self._reader.clock.wall()
@@ -79,7 +79,7 @@ class Explainer:
         return replace(answer, expected_start=await expected_start(self._reader, cycle, now, queued=is_known))
 
     async def _place(self, item: Item) -> QueuePlace | None:
-        """Return its place in the queue, or that of its tree of groups, as far as this replica has one."""
+        """Return the queue position of the item or its group tree, or None if this replica has not queued it."""
         uid = self._key(item)
         if not self._reader.replica.leader or uid not in self._queue:
             return None
@@ -101,7 +101,7 @@ class Explainer:
         return QueuePlace(shown_row(self._reader, self._queue.row(*mine)), of, pool_of)
 
     def _key(self, item: Item) -> str:
-        """Return the UID under which an item waits: that of its tree's root if it waits as a member."""
+        """Return the item's queue key: the UID of its tree's root if it waits as a member, else its own UID."""
         group = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
         waits = isinstance(self._reader.ineligibility(item), Member) and item.uid not in self._reader.state.holds
         root = root_of(self._reader.state, group) if group is not None and waits else None

@@ -1,4 +1,4 @@
-"""What every plugin says of every candidate: the look behind a diagnosis. Costs a pass of each filter over the pool."""
+"""Builds the matrix of every plugin's result for every candidate. Each filter runs over the whole pool."""
 
 from collections.abc import Iterator, Sequence
 

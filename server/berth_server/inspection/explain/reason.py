@@ -1,8 +1,7 @@
-"""The one reason why an item is where it is, as a word and as a sentence. Pure.
+"""Chooses the one reason that Explain reports for an item, as a word and as a sentence. Pure.
 
-Precedence: what keeps it from being tried at all; then what keeps it from fitting, the most frequent reason first; then
-what it still waits for though it fits. Names of candidates other than its own are never told: they may be another
-tenant's.
+The order of precedence is: why the item is ineligible; why it does not fit (the most frequent rejection); what it waits
+for although it fits. The sentence names only the item's own candidate, because others may belong to another tenant.
 """
 
 from enum import Enum
@@ -23,7 +22,7 @@ from berth_server.placement.cycle.descriptions import not_eligible
 
 
 class WaitReason(Enum):
-    """What an item that fits waits for, and what there is to say of one that waits for nothing."""
+    """The reasons for an item that fits, is reserved or is assigned."""
 
     ASSIGNED = "Assigned"
     RESERVED = "Reserved"
@@ -45,10 +44,16 @@ def reason_of(
     *,
     blocked: bool,
 ) -> tuple[str, str]:
-    """Return the word and the sentence.
+    """Return the reason word and its sentence.
 
-    `ineligibility`: the kind's. `brake`: why the queue is paused; empty: it is not; None: the item is not in
-    the cluster. `blocked`: the item has a caveat that keeps Berth from placing it.
+    Args:
+        kind: The item's kind.
+        item: The item to explain.
+        plan: Its dry run.
+        ineligibility: Why the kind does not schedule it now, if so.
+        place: Its queue position, if it is queued.
+        brake: Why the queue is paused. Empty if it is not paused; None for a hypothetical item.
+        blocked: Whether the item has an unsupported constraint that keeps Berth from placing it.
     """
     result = plan.result
     why = ineligibility if isinstance(ineligibility, Ineligible | Invalid) else result

@@ -1,7 +1,7 @@
-"""What would help an item that nothing takes: each remedy is enough by itself.
+"""Suggests changes that would let an unschedulable item fit. Each remedy is sufficient by itself.
 
-Candidates that a single reason keeps from taking it are looked at, and others only if there is none of these. Names of
-items are never told: they may be another tenant's.
+Remedies come from the candidates that are rejected for exactly one reason, if there are any. They are worded to follow
+"It would fit with". They never name other items, which may belong to another tenant.
 """
 
 from collections.abc import Iterator, Sequence
@@ -19,13 +19,13 @@ MOST: Final = 3
 
 
 def remedies(state: ClusterState, kind: Kind, cycle: Cycle) -> list[str]:
-    """Return what would help, that of the most candidates first, each once, at most 3. No candidate is feasible."""
+    """Return up to `MOST` distinct remedies for an item that fits nowhere, for the most frequent reason first."""
     if not len(cycle.view.columns):
         return [kind.describe_member(cycle.item.pool)]
     verdicts = cycle.verdicts()
     against = np.count_nonzero(verdicts, axis=0)
     if against.min() > 1:
-        # What is in the way of the candidate that has the fewest reasons must go together.
+        # Take the candidate with the fewest rejections, and combine the remedies for all of them.
         row = int(against.argmin())
         found = [
             next(_for_reason(state, kind, cycle, np.array([row]), int(code)), "") for code in verdicts[:, row] if code
@@ -40,7 +40,7 @@ def remedies(state: ClusterState, kind: Kind, cycle: Cycle) -> list[str]:
 
 
 def _for_reason(state: ClusterState, kind: Kind, cycle: Cycle, rows: Rows, code: int) -> Iterator[str]:
-    """Yield what would help against one reason of some rows."""
+    """Yield the remedies for `rows`, which share the rejection `code`."""
     rows = _with_capacity(cycle, rows)
     if not len(rows):
         return
@@ -54,7 +54,7 @@ def _for_reason(state: ClusterState, kind: Kind, cycle: Cycle, rows: Rows, code:
 
 
 def _with_capacity(cycle: Cycle, rows: Rows) -> Rows:
-    """Leave out what takes nobody at present and would not have the room: nobody asks such a candidate about that."""
+    """Drop unavailable rows that also lack capacity. The filters report only that they are unavailable."""
     view = cycle.view
     lacks = np.zeros(len(rows), np.bool_)
     for resource, amount in cycle.item.requests:

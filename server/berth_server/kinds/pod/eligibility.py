@@ -1,6 +1,6 @@
-"""Whether a Pod takes part in a cycle now, and if not, what it is told. Pure.
+"""Decides whether a Pod is eligible for scheduling, and returns the reason if it is not. Pure.
 
-What ends the matter for good comes first, then whose Pod it is, then what passes.
+The checks run in this order: permanent conditions, the Pod's scheduler, temporary conditions.
 """
 
 from dataclasses import dataclass
@@ -24,10 +24,12 @@ from berth_server.objects.item import Item, Stage
 
 @dataclass(frozen=True, slots=True)
 class Ownership:
-    """Which Pods this server schedules: those that name one of `schedulers`; none: Pods are only read.
+    """Selects the Pods that this server schedules.
 
-    `runtime_pods`: also those with label `runtime`, which kruntimes brings up.
-    `extended`: other schedulers that have rules of their own, so that answers about their Pods get a caveat.
+    Attributes:
+        schedulers: The values of spec.schedulerName that it serves. If empty, it only reads Pods.
+        runtime_pods: Whether it also schedules kruntimes' Runtime Pods, which have the label `runtime`.
+        extended: Other schedulers that have extra rules. Answers about their Pods get a caveat.
     """
 
     schedulers: frozenset[str] = frozenset()
@@ -41,7 +43,7 @@ def ineligibility(item: Item, claims: Ownership) -> Ineligibility | None:
 
 
 def settled(item: Item) -> Settled | None:
-    """See Kind. Whose Pod it is does not matter to whoever asks where it would go."""
+    """See Kind. The Pod's scheduler is ignored, so that a dry run works for any Pod."""
     fault = needs_of(item).fault
     if item.stage is Stage.TERMINAL:
         return Ineligible(IneligibleReason.TERMINAL, detail=f"status.phase is {item.phase}")
@@ -60,7 +62,7 @@ def settled(item: Item) -> Settled | None:
 
 
 def is_queued(item: Item, claims: Ownership) -> bool:
-    """See Kind. A gated Pod is not: the change that takes its last gate away brings it in."""
+    """See Kind. A gated Pod is queued only when its last gate is removed."""
     return (
         item.stage is Stage.PENDING
         and not item.assigned

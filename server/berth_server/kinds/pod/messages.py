@@ -1,4 +1,4 @@
-"""What things of this kind are called, for people and in closed lists."""
+"""The nouns, rejection phrases, remedies and wake-up labels that Berth uses for Pods."""
 
 from typing import Final
 
@@ -22,7 +22,7 @@ _RESOURCE_PHRASES: Final = {
 PHRASES: Final[dict[str, str]] = _RESOURCE_PHRASES | {
     reason: phrase for plugin in PLUGINS for reason, phrase in _phrases_of(plugin).items()
 }
-"""What kube-scheduler writes for each reason: people search for these words."""
+"""kube-scheduler's message for each reason, word for word, because users search for these."""
 
 REMEDIES: Final = {
     "OtherNode": "the Node that it names, once that Node exists and accepts it",

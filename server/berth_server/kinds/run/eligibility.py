@@ -1,6 +1,6 @@
-"""Whether a Run takes part in a cycle now, and if not, what it is told. Pure.
+"""Decides whether a Run is eligible for scheduling, and returns the reason if it is not. Pure.
 
-The order of the checks is the order of Plan's outcomes: what ends the matter for good comes before what passes.
+The checks follow the order of Plan's outcomes: permanent conditions come before temporary ones.
 """
 
 from typing import Final
@@ -60,7 +60,7 @@ def settled(item: Item) -> Settled | None:
 
 
 def delayed(item: Item, *, wall: int, monotonic: float) -> Ineligible | None:
-    """Return until when the item waits to be retried; None: it does not."""
+    """Return a RETRY_DELAY result with the end of the delay, or None if the item is not in a retry delay."""
     ends = retry_ends(item, wall=wall, monotonic=monotonic)
     if ends is None or ends <= monotonic:
         return None
@@ -70,10 +70,10 @@ def delayed(item: Item, *, wall: int, monotonic: float) -> Ineligible | None:
 
 
 def retry_ends(item: Item, *, wall: int, monotonic: float) -> float | None:
-    """Return the monotonic time at which the item's retry delay is over; None: it has none.
+    """Return the monotonic time at which the item's retry delay ends, or None if it has no delay.
 
-    backoff * 2^(attempt-2), at most 60 s, from the transition of condition Running=False or from when it was first seen
-    here, whichever ends first.
+    The delay is backoff * 2^(attempt-2), at most 60 s. It starts when the condition Running became False, or when this
+    server first saw the retry, whichever is earlier.
     """
     retry = retry_of(item)
     if retry is None:
@@ -91,5 +91,5 @@ def is_queued(item: Item) -> bool:
 
 
 def _names_a_runtime(spec: ParsedSpec) -> bool:
-    """Whether it does, or tries to in a way that this version does not know."""
+    """Return whether spec.runtime is set, even to a value that this version cannot read."""
     return bool(spec.runtime) or (spec.fault is not None and spec.fault.path == "spec.runtime")

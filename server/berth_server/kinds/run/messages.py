@@ -1,4 +1,4 @@
-"""What things of this kind are called: reasons of faults, and names of facts, in closed lists."""
+"""The nouns, reason words, remedies and wake-up labels that Berth uses for Runs."""
 
 from enum import IntEnum
 from typing import Final
@@ -11,7 +11,7 @@ INVALID_WORKSPACE_REFERENCE: Final = "InvalidWorkspaceReference"
 
 
 class Availability(IntEnum):
-    """Why a Runtime Pod takes nothing at all, in the order in which it is asked; 0: it does take Runs."""
+    """Whether a Runtime Pod accepts Runs (0), or why it does not. The checks run in this order."""
 
     AVAILABLE = 0
     TERMINATING = 1

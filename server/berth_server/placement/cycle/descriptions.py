@@ -1,4 +1,4 @@
-"""Reservations and refusals in the words of an answer."""
+"""Converts reservations and refusals to the results and errors that callers see."""
 
 from typing import Final
 
@@ -37,7 +37,7 @@ def reservation_info(clock: Clock, reservation: Reservation) -> results.Reservat
 
 
 def check_owner(reservation: Reservation, owner: str) -> None:
-    """Raise PlacementError RESERVED_BY_OTHER unless the reservation is the owner's."""
+    """Raise PlacementError RESERVED_BY_OTHER unless the reservation belongs to `owner`."""
     if reservation.owner != owner:
         item = reservation.item
         raise PlacementError(
@@ -55,7 +55,7 @@ def check_single(reservation: Reservation) -> None:
 
 
 def not_eligible(item: Item, why: Ineligibility) -> PlacementError:
-    """Return the error of a caller that wants to reserve or bind an item which takes part in no cycle."""
+    """Return the error for an attempt to reserve or bind an ineligible item."""
     title = item.title
     match why:
         case Member(group=group):
@@ -83,7 +83,7 @@ def not_eligible(item: Item, why: Ineligibility) -> PlacementError:
 
 
 def conflict(item: Item, candidate: str, rejection: results.Rejection) -> PlacementError:
-    """Return the error RESERVATION_CONFLICT with the rejection."""
+    """Return the RESERVATION_CONFLICT error for an item that a filter rejects on `candidate`."""
     detail = f" ({rejection.detail})" if rejection.detail else ""
     return PlacementError(
         Reason.RESERVATION_CONFLICT,
