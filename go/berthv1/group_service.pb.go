@@ -4,7 +4,7 @@
 // 	protoc        v6.31.1
 // source: berth/v1/group_service.proto
 
-// Asks where whole groups go: gangs, groups in one topology domain, groups of groups.
+// Scheduling of whole groups: gangs, groups in one topology domain, and groups of groups.
 
 package berthv1
 
@@ -25,26 +25,26 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// What becomes of a group.
+// The result of scheduling a group.
 type GroupOutcome int32
 
 const (
 	GroupOutcome_GROUP_OUTCOME_UNSPECIFIED GroupOutcome = 0
-	// All that it needs has a place.
+	// The group can be placed with at least its minimum.
 	GroupOutcome_GROUP_OUTCOME_FITS GroupOutcome = 1
-	// There is no room for enough of it.
+	// Too few members fit for the group to reach its minimum.
 	GroupOutcome_GROUP_OUTCOME_UNSCHEDULABLE GroupOutcome = 2
-	// It has too few members, or children, that can be placed, whatever the room.
+	// The group has too few schedulable members or children, so more capacity would not help.
 	GroupOutcome_GROUP_OUTCOME_UNRESOLVABLE GroupOutcome = 3
-	// Members are where the topology constraint can't hold, or a plugin failed.
+	// Members that are already placed violate the topology constraint, or a plugin failed.
 	GroupOutcome_GROUP_OUTCOME_SCHEDULER_ERROR GroupOutcome = 4
-	// The groups make no valid tree; every group of it has this error.
+	// The groups do not form a valid tree. Every group of the tree gets this outcome.
 	GroupOutcome_GROUP_OUTCOME_POD_GROUP_ERROR GroupOutcome = 5
-	// It is not decided yet: a group of the tree is not there, members are missing, or one has scheduling gates.
+	// The tree is not evaluated yet: a group or members are missing, or a member has scheduling gates.
 	GroupOutcome_GROUP_OUTCOME_HELD GroupOutcome = 6
-	// The decision did not come to it: its parent can't be placed whatever becomes of it.
+	// The group was not evaluated, because its parent cannot be placed in any case.
 	GroupOutcome_GROUP_OUTCOME_NOT_TRIED GroupOutcome = 7
-	// Nothing is left to decide: it has its minimum, and every member is assigned or reserved.
+	// The group has its minimum, and every member is already assigned or reserved.
 	GroupOutcome_GROUP_OUTCOME_SCHEDULED GroupOutcome = 8
 )
 
@@ -101,10 +101,10 @@ func (GroupOutcome) EnumDescriptor() ([]byte, []int) {
 	return file_berth_v1_group_service_proto_rawDescGZIP(), []int{0}
 }
 
-// Asks about a tree of groups.
+// Names the tree of groups to evaluate.
 type PlanGroupRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Exactly one. The whole tree that it belongs to is decided, from its root.
+	// Set exactly one. The server evaluates the whole tree that contains it, from the root.
 	//
 	// Types that are valid to be assigned to What:
 	//
@@ -227,11 +227,11 @@ func (*PlanGroupRequest_Member) isPlanGroupRequest_What() {}
 
 func (*PlanGroupRequest_InlineGroup) isPlanGroupRequest_What() {}
 
-// A tree of groups as it would be once these manifests were applied. They may form a new tree, add members to one that
-// exists, or replace a group or a waiting member of the same name.
+// A tree of groups as it would be after applying these manifests. The manifests may form a new tree, add members to an
+// existing tree, or replace a group or a pending member of the same name.
 type InlineGroup struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Of one tree, in one namespace. At most 1000 objects and 5000 members.
+	// The objects must belong to one tree in one namespace. At most 1000 objects and 5000 members.
 	Objects       []*InlineObject `protobuf:"bytes,1,rep,name=objects,proto3" json:"objects,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -277,10 +277,11 @@ func (x *InlineGroup) GetObjects() []*InlineObject {
 // One manifest of an InlineGroup.
 type InlineObject struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A PodGroup, a CompositePodGroup, or anything that Item.manifest takes and that names its PodGroup. A Job with
-	// spec.scheduling brings its own PodGroup. A Workload is skipped.
+	// A PodGroup, a CompositePodGroup, or a member: any object that Item.manifest accepts and that names its PodGroup. A
+	// Job with spec.scheduling implies its own PodGroup. A Workload is skipped.
 	Manifest *structpb.Struct `protobuf:"bytes,1,opt,name=manifest,proto3" json:"manifest,omitempty"`
-	// Copies of a member, named NAME-0, NAME-1 and so on. 0: the replicas or parallelism of the manifest, else one.
+	// The number of copies of a member, named NAME-0, NAME-1 and so on. Defaults to the manifest's replicas or
+	// parallelism, or else to 1.
 	Count         int32 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -330,18 +331,18 @@ func (x *InlineObject) GetCount() int32 {
 	return 0
 }
 
-// The decision.
+// The decision for a tree of groups.
 type PlanGroupResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Snapshot *Snapshot              `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
-	// Of the root.
+	// The outcome of the root group.
 	Outcome GroupOutcome `protobuf:"varint,2,opt,name=outcome,proto3,enum=berth.v1.GroupOutcome" json:"outcome,omitempty"`
-	// A word of a closed list, empty if it fits or is scheduled: Unschedulable, Unresolvable, SchedulerError,
-	// PodGroupError, GroupNotFound, WaitingForGroupMembers, Gated.
+	// One of Unschedulable, Unresolvable, SchedulerError, PodGroupError, GroupNotFound, WaitingForGroupMembers and Gated.
+	// Empty if the tree fits or is scheduled.
 	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
-	// Why, for people.
+	// A human-readable explanation.
 	Message string `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
-	// The tree. Unset when the outcome is HELD or POD_GROUP_ERROR.
+	// The results for the root group and its descendants. Unset when the outcome is HELD or POD_GROUP_ERROR.
 	Root          *GroupResult `protobuf:"bytes,5,opt,name=root,proto3" json:"root,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -412,7 +413,7 @@ func (x *PlanGroupResponse) GetRoot() *GroupResult {
 	return nil
 }
 
-// One group of the tree.
+// The result for one group of the tree.
 type GroupResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// PodGroup or CompositePodGroup.
@@ -422,25 +423,27 @@ type GroupResult struct {
 	// Empty for an inline group that does not exist.
 	Uid     string       `protobuf:"bytes,4,opt,name=uid,proto3" json:"uid,omitempty"`
 	Outcome GroupOutcome `protobuf:"varint,5,opt,name=outcome,proto3,enum=berth.v1.GroupOutcome" json:"outcome,omitempty"`
-	// In the words of the condition that the group would get.
+	// The message of the condition that the group would get.
 	Message string `protobuf:"bytes,6,opt,name=message,proto3" json:"message,omitempty"`
 	// minCount or minGroupCount; 1 for the basic policy.
 	Minimum int32 `protobuf:"varint,7,opt,name=minimum,proto3" json:"minimum,omitempty"`
-	// Members of the whole subtree that are somewhere already, those that are to be placed, and those that would be.
+	// The members of the subtree that are already assigned or reserved. `pending` counts the members that wait, and
+	// `placed` counts the waiting members that this decision places.
 	Scheduled int32 `protobuf:"varint,8,opt,name=scheduled,proto3" json:"scheduled,omitempty"`
 	Pending   int32 `protobuf:"varint,9,opt,name=pending,proto3" json:"pending,omitempty"`
 	Placed    int32 `protobuf:"varint,10,opt,name=placed,proto3" json:"placed,omitempty"`
-	// The label key of its topology constraint, if it has one, and the domain that it would get.
+	// The label key of the group's topology constraint, if any. `domain` is the label value that was chosen.
 	TopologyKey string `protobuf:"bytes,11,opt,name=topology_key,json=topologyKey,proto3" json:"topology_key,omitempty"`
 	Domain      string `protobuf:"bytes,12,opt,name=domain,proto3" json:"domain,omitempty"`
-	// All domains that were tried, in name order. Empty without a topology constraint, and once the groups before this
-	// one have listed 5,000.
+	// The domains that were tried, in name order. Empty if the group has no topology constraint, or if earlier groups in
+	// the response already list 5,000 domains.
 	Domains []*DomainResult `protobuf:"bytes,13,rep,name=domains,proto3" json:"domains,omitempty"`
-	// Of a PodGroup: those that are somewhere, then the others in the order in which they are tried.
+	// The members of a PodGroup: first those already assigned or reserved, then the others in scheduling order.
 	Members []*MemberResult `protobuf:"bytes,14,rep,name=members,proto3" json:"members,omitempty"`
-	// Of a CompositePodGroup, in the order in which they are tried: in the domain that it got, else in the first.
+	// The children of a CompositePodGroup, in scheduling order. Their results are for the chosen domain, or for the first
+	// domain if none was chosen.
 	Children []*GroupResult `protobuf:"bytes,15,rep,name=children,proto3" json:"children,omitempty"`
-	// If it lacks room: that of the domain which lacks the fewest members.
+	// Set if the group lacks capacity: the nearest miss of the domain that is short of the fewest members.
 	NearestMiss   *NearestMiss `protobuf:"bytes,16,opt,name=nearest_miss,json=nearestMiss,proto3" json:"nearest_miss,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -588,22 +591,22 @@ func (x *GroupResult) GetNearestMiss() *NearestMiss {
 	return nil
 }
 
-// One topology domain that was tried.
+// The result of trying a group in one topology domain.
 type DomainResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The value of the label.
+	// The value of the topology label.
 	Value   string       `protobuf:"bytes,1,opt,name=value,proto3" json:"value,omitempty"`
 	Outcome GroupOutcome `protobuf:"varint,2,opt,name=outcome,proto3,enum=berth.v1.GroupOutcome" json:"outcome,omitempty"`
-	// How many members found a place there.
+	// How many members fit in this domain.
 	Placed  int32  `protobuf:"varint,3,opt,name=placed,proto3" json:"placed,omitempty"`
 	Message string `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
-	// Of several domains in which the group fits, the one of the highest score is taken: 0..200. Unset else.
+	// From 0 to 200; the domain with the highest score is chosen. Set only if the group fits in several domains.
 	Score *int64 `protobuf:"varint,5,opt,name=score,proto3,oneof" json:"score,omitempty"`
-	// Of the first member that found no place there, with what the nearest candidates lack.
+	// Why the first unplaced member does not fit in this domain, with what the nearest candidates lack.
 	Diagnosis *Diagnosis `protobuf:"bytes,6,opt,name=diagnosis,proto3" json:"diagnosis,omitempty"`
-	// Below a CompositePodGroup: the group for which it fails there, and whose member `diagnosis` is of.
+	// For a CompositePodGroup: the descendant that does not fit in this domain. `diagnosis` describes one of its members.
 	BlockingGroup string `protobuf:"bytes,7,opt,name=blocking_group,json=blockingGroup,proto3" json:"blocking_group,omitempty"`
-	// Set if the group lacks room there.
+	// Set if the group lacks capacity in this domain.
 	NearestMiss   *NearestMiss `protobuf:"bytes,8,opt,name=nearest_miss,json=nearestMiss,proto3" json:"nearest_miss,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -698,15 +701,16 @@ func (x *DomainResult) GetNearestMiss() *NearestMiss {
 // How close a group came to fitting.
 type NearestMiss struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// For people: `rack r7 lacks 2 members: gpu 14 of 16 free`.
+	// A human-readable summary, such as `rack r7 lacks 2 members: gpu 14 of 16 free`.
 	Message string `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
-	// The domain of the group's own topology key; empty if it has none.
+	// The domain, as a value of the group's own topology key. Empty if the group has no topology constraint.
 	Domain string `protobuf:"bytes,2,opt,name=domain,proto3" json:"domain,omitempty"`
-	// The PodGroup that lacks room: the group itself, or one below it.
+	// The PodGroup that lacks capacity: the group itself or a descendant.
 	PodGroup string `protobuf:"bytes,3,opt,name=pod_group,json=podGroup,proto3" json:"pod_group,omitempty"`
-	// How many members that PodGroup is short of its minimum. An upper bound if its members differ.
+	// How many more members that PodGroup needs to reach its minimum. This is an upper bound if its members differ.
 	Members int32 `protobuf:"varint,4,opt,name=members,proto3" json:"members,omitempty"`
-	// What these members need together, and what is free in the domain. Empty if the total would suffice.
+	// The total requests of the missing members, and the free resources of the domain. Empty if the domain has enough in
+	// total.
 	Lacks         []*Lack `protobuf:"bytes,5,rep,name=lacks,proto3" json:"lacks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -777,20 +781,20 @@ func (x *NearestMiss) GetLacks() []*Lack {
 	return nil
 }
 
-// One member of a PodGroup.
+// The result for one member of a PodGroup.
 type MemberResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Run or Pod.
 	Kind string     `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	Item *ObjectKey `protobuf:"bytes,2,opt,name=item,proto3" json:"item,omitempty"`
-	// Where it would go, or is. Unset: nowhere, see `message`.
+	// The candidate that the member is on or would go to. If unset, `message` has the reason.
 	Candidate *CandidateRef `protobuf:"bytes,3,opt,name=candidate,proto3" json:"candidate,omitempty"`
-	// It is there already, assigned or reserved.
+	// True if the member is already assigned or reserved on the candidate.
 	Scheduled bool   `protobuf:"varint,4,opt,name=scheduled,proto3" json:"scheduled,omitempty"`
 	Message   string `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"`
-	// Over the candidates of the domain that its group got, or was tried in first.
+	// Covers the candidates of the domain chosen for the group, or of the first domain tried if none was chosen.
 	Diagnosis *Diagnosis `protobuf:"bytes,6,opt,name=diagnosis,proto3" json:"diagnosis,omitempty"`
-	// What bears on where it may go and is not judged here, as in Diagnosis; then it is not certain that it fits.
+	// Constraints that Berth does not evaluate, as in Diagnosis.caveats. A member with caveats is not certain to fit.
 	Caveats       []string `protobuf:"bytes,7,rep,name=caveats,proto3" json:"caveats,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -875,10 +879,10 @@ func (x *MemberResult) GetCaveats() []string {
 	return nil
 }
 
-// Takes room for a tree of groups.
+// Names the tree of groups to reserve capacity for.
 type ReserveGroupRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Exactly one, with its uid. It stands for the whole tree that it belongs to.
+	// Set exactly one, with its uid. It selects the whole tree that contains it.
 	//
 	// Types that are valid to be assigned to What:
 	//
@@ -886,14 +890,14 @@ type ReserveGroupRequest struct {
 	//	*ReserveGroupRequest_CompositePodGroup
 	//	*ReserveGroupRequest_Member
 	What isReserveGroupRequest_What `protobuf_oneof:"what"`
-	// Tells apart the callers of one identity.
+	// Distinguishes the owners that share one identity. Use the same value to reserve, bind and release.
 	OwnerToken string `protobuf:"bytes,4,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
 	// The attempt of QueueService.Pop that this call belongs to, if any.
 	AttemptId string `protobuf:"bytes,5,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
-	// How long the room is held. Unset: 30 s. At most 120 s.
+	// How long the reservations are held. Defaults to 30 s; at most 120 s.
 	Hold *durationpb.Duration `protobuf:"bytes,6,opt,name=hold,proto3" json:"hold,omitempty"`
 	Read *ReadOptions         `protobuf:"bytes,7,opt,name=read,proto3" json:"read,omitempty"`
-	// Leave out `plan.root` and `reservations`. For a large gang they cost more than the decision.
+	// Omit `plan.root` and `reservations`. For a large gang, building them takes longer than the decision.
 	Brief         bool `protobuf:"varint,8,opt,name=brief,proto3" json:"brief,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1020,16 +1024,16 @@ func (*ReserveGroupRequest_CompositePodGroup) isReserveGroupRequest_What() {}
 
 func (*ReserveGroupRequest_Member) isReserveGroupRequest_What() {}
 
-// The decision, and the room taken.
+// The decision and the reservations that it made.
 type ReserveGroupResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A renewal decides nothing, so it has no `root`.
+	// The decision. A renewal makes no new decision, so `plan.root` is then unset.
 	Plan *PlanGroupResponse `protobuf:"bytes,1,opt,name=plan,proto3" json:"plan,omitempty"`
-	// For how many members room is held. 0 unless the outcome is FITS.
+	// The number of members with a reservation. 0 unless the outcome is FITS.
 	Held int32 `protobuf:"varint,2,opt,name=held,proto3" json:"held,omitempty"`
-	// One for each of them.
+	// One reservation for each of those members.
 	Reservations []*Reservation `protobuf:"bytes,3,rep,name=reservations,proto3" json:"reservations,omitempty"`
-	// The owner had this hold already.
+	// True if the owner already had this hold and the call renewed it.
 	Renewed       bool `protobuf:"varint,4,opt,name=renewed,proto3" json:"renewed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1093,10 +1097,10 @@ func (x *ReserveGroupResponse) GetRenewed() bool {
 	return false
 }
 
-// Assigns the members for which ReserveGroup holds room.
+// Names the tree of groups whose reserved members are to be assigned.
 type BindGroupRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Exactly one, with its uid. It stands for the whole tree that it belongs to.
+	// Set exactly one, with its uid. It selects the whole tree that contains it.
 	//
 	// Types that are valid to be assigned to What:
 	//
@@ -1104,7 +1108,7 @@ type BindGroupRequest struct {
 	//	*BindGroupRequest_CompositePodGroup
 	//	*BindGroupRequest_Member
 	What isBindGroupRequest_What `protobuf_oneof:"what"`
-	// Tells apart the callers of one identity.
+	// Distinguishes the owners that share one identity. Use the same value to reserve, bind and release.
 	OwnerToken string `protobuf:"bytes,4,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
 	// The attempt of QueueService.Pop that this call belongs to, if any.
 	AttemptId     string `protobuf:"bytes,5,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
@@ -1212,11 +1216,12 @@ func (*BindGroupRequest_CompositePodGroup) isBindGroupRequest_What() {}
 
 func (*BindGroupRequest_Member) isBindGroupRequest_What() {}
 
-// What each write came to. Members that were assigned stay so; reserve the group again to place the others.
+// The result of each write. A failure does not undo the other assignments; reserve the group again to place the
+// remaining members.
 type BindGroupResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Members []*MemberBinding       `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
-	// How many of them have a `failure`.
+	// The number of members with a `failure`.
 	Failed        int32 `protobuf:"varint,2,opt,name=failed,proto3" json:"failed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1272,7 +1277,7 @@ type MemberBinding struct {
 	// Run or Pod.
 	Kind string     `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	Item *ObjectKey `protobuf:"bytes,2,opt,name=item,proto3" json:"item,omitempty"`
-	// What Bind would have answered.
+	// The response or error that Bind would have returned.
 	//
 	// Types that are valid to be assigned to Result:
 	//
@@ -1368,10 +1373,10 @@ func (*MemberBinding_Bound) isMemberBinding_Result() {}
 
 func (*MemberBinding_Failure) isMemberBinding_Result() {}
 
-// Gives the room of a tree back.
+// Names the tree of groups whose reservations are to be released.
 type ReleaseGroupRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Exactly one, with its uid. It stands for the whole tree that it belongs to.
+	// Set exactly one, with its uid. It selects the whole tree that contains it.
 	//
 	// Types that are valid to be assigned to What:
 	//
@@ -1379,7 +1384,7 @@ type ReleaseGroupRequest struct {
 	//	*ReleaseGroupRequest_CompositePodGroup
 	//	*ReleaseGroupRequest_Member
 	What isReleaseGroupRequest_What `protobuf_oneof:"what"`
-	// Tells apart the callers of one identity.
+	// Distinguishes the owners that share one identity. Use the same value to reserve, bind and release.
 	OwnerToken    string `protobuf:"bytes,4,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1478,10 +1483,10 @@ func (*ReleaseGroupRequest_CompositePodGroup) isReleaseGroupRequest_What() {}
 
 func (*ReleaseGroupRequest_Member) isReleaseGroupRequest_What() {}
 
-// What was given back.
+// The result of ReleaseGroup.
 type ReleaseGroupResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// For how many members. 0: nothing was held.
+	// The number of reservations released; 0 if none was held.
 	Released      int32 `protobuf:"varint,1,opt,name=released,proto3" json:"released,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

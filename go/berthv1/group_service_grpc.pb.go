@@ -4,7 +4,7 @@
 // - protoc             v6.31.1
 // source: berth/v1/group_service.proto
 
-// Asks where whole groups go: gangs, groups in one topology domain, groups of groups.
+// Scheduling of whole groups: gangs, groups in one topology domain, and groups of groups.
 
 package berthv1
 
@@ -31,18 +31,18 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Placement of PodGroups and CompositePodGroups of scheduling.k8s.io. Needs `groups` in the server's configuration.
+// Places PodGroups and CompositePodGroups of scheduling.k8s.io. Requires `groups` in the server's configuration.
 type GroupServiceClient interface {
-	// Decide where every member of a whole tree of groups would go, and reserve nothing. Also for groups whose members
-	// another scheduler places.
+	// PlanGroup decides where each member of a tree of groups would go, and reserves nothing. It also works for groups
+	// whose members belong to another scheduler.
 	PlanGroup(ctx context.Context, in *PlanGroupRequest, opts ...grpc.CallOption) (*PlanGroupResponse, error)
-	// Decide as PlanGroup does, and hold room for all members that go or for none. The hold ends as a whole. The same
-	// call again renews it.
+	// ReserveGroup decides as PlanGroup does, then reserves capacity for all placed members or for none. These
+	// reservations form one hold and expire together. Repeating the call renews the hold.
 	ReserveGroup(ctx context.Context, in *ReserveGroupRequest, opts ...grpc.CallOption) (*ReserveGroupResponse, error)
-	// Check the whole hold again, then assign each member, and answer when every outcome is known. The writes go on if
-	// the caller leaves; the same call again joins them.
+	// BindGroup checks the whole hold again, assigns each member, and returns when every outcome is known. The writes
+	// continue if the caller disconnects, and a repeated call waits for the same writes.
 	BindGroup(ctx context.Context, in *BindGroupRequest, opts ...grpc.CallOption) (*BindGroupResponse, error)
-	// Give the hold of a tree back.
+	// ReleaseGroup releases the reservations held for a tree of groups.
 	ReleaseGroup(ctx context.Context, in *ReleaseGroupRequest, opts ...grpc.CallOption) (*ReleaseGroupResponse, error)
 }
 
@@ -98,18 +98,18 @@ func (c *groupServiceClient) ReleaseGroup(ctx context.Context, in *ReleaseGroupR
 // All implementations must embed UnimplementedGroupServiceServer
 // for forward compatibility.
 //
-// Placement of PodGroups and CompositePodGroups of scheduling.k8s.io. Needs `groups` in the server's configuration.
+// Places PodGroups and CompositePodGroups of scheduling.k8s.io. Requires `groups` in the server's configuration.
 type GroupServiceServer interface {
-	// Decide where every member of a whole tree of groups would go, and reserve nothing. Also for groups whose members
-	// another scheduler places.
+	// PlanGroup decides where each member of a tree of groups would go, and reserves nothing. It also works for groups
+	// whose members belong to another scheduler.
 	PlanGroup(context.Context, *PlanGroupRequest) (*PlanGroupResponse, error)
-	// Decide as PlanGroup does, and hold room for all members that go or for none. The hold ends as a whole. The same
-	// call again renews it.
+	// ReserveGroup decides as PlanGroup does, then reserves capacity for all placed members or for none. These
+	// reservations form one hold and expire together. Repeating the call renews the hold.
 	ReserveGroup(context.Context, *ReserveGroupRequest) (*ReserveGroupResponse, error)
-	// Check the whole hold again, then assign each member, and answer when every outcome is known. The writes go on if
-	// the caller leaves; the same call again joins them.
+	// BindGroup checks the whole hold again, assigns each member, and returns when every outcome is known. The writes
+	// continue if the caller disconnects, and a repeated call waits for the same writes.
 	BindGroup(context.Context, *BindGroupRequest) (*BindGroupResponse, error)
-	// Give the hold of a tree back.
+	// ReleaseGroup releases the reservations held for a tree of groups.
 	ReleaseGroup(context.Context, *ReleaseGroupRequest) (*ReleaseGroupResponse, error)
 	mustEmbedUnimplementedGroupServiceServer()
 }

@@ -86,7 +86,7 @@ type DecisionOutcome int32
 
 const (
 	DecisionOutcome_DECISION_OUTCOME_UNSPECIFIED DecisionOutcome = 0
-	// Room was reserved. The bind follows, and can still fail.
+	// Capacity was reserved. The bind follows, and can still fail.
 	DecisionOutcome_DECISION_OUTCOME_RESERVED DecisionOutcome = 1
 	// Nothing fits.
 	DecisionOutcome_DECISION_OUTCOME_UNSCHEDULABLE DecisionOutcome = 2
@@ -136,9 +136,9 @@ func (DecisionOutcome) EnumDescriptor() ([]byte, []int) {
 // Selects decisions.
 type WatchDecisionsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Start after this decision: its `id`, or a `resume_id`. Empty: start with the oldest one that the server keeps.
+	// Start after this decision `id` or `resume_id`. If empty, start with the oldest decision that the server keeps.
 	SinceId string `protobuf:"bytes,1,opt,name=since_id,json=sinceId,proto3" json:"since_id,omitempty"`
-	// Empty: all namespaces.
+	// The namespace to watch, or empty for all namespaces.
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// End the stream after the decisions that exist now.
 	Once          bool `protobuf:"varint,3,opt,name=once,proto3" json:"once,omitempty"`
@@ -205,7 +205,7 @@ type WatchDecisionsResponse struct {
 	Decisions []*Decision `protobuf:"bytes,2,rep,name=decisions,proto3" json:"decisions,omitempty"`
 	// Pass it as `since_id` to continue after this message.
 	ResumeId string `protobuf:"bytes,3,opt,name=resume_id,json=resumeId,proto3" json:"resume_id,omitempty"`
-	// For a gap: how many decisions were lost, across all namespaces. 0: unknown.
+	// For a gap, the number of decisions lost across all namespaces, or 0 if unknown.
 	Missed        uint64 `protobuf:"varint,4,opt,name=missed,proto3" json:"missed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -272,22 +272,22 @@ func (x *WatchDecisionsResponse) GetMissed() uint64 {
 // One decision on an item or on a tree of groups. Reads and dry runs are not decisions.
 type Decision struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Also in logs, Events and traces, and in Reservation.decision_id.
+	// The decision's ID, which also appears in logs, Events, traces and Reservation.decision_id.
 	Id        string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	DecidedAt *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=decided_at,json=decidedAt,proto3" json:"decided_at,omitempty"`
-	// The generation of the state that it was made on.
+	// The generation of the state that the decision was based on.
 	Generation uint64 `protobuf:"varint,3,opt,name=generation,proto3" json:"generation,omitempty"`
 	// Run, Pod, PodGroup or CompositePodGroup.
 	Kind string `protobuf:"bytes,4,opt,name=kind,proto3" json:"kind,omitempty"`
 	// The item, or the root of the tree.
 	Key *ObjectKey `protobuf:"bytes,5,opt,name=key,proto3" json:"key,omitempty"`
-	// Who asked: `driver`, or a caller.
+	// `driver`, or the caller that requested the decision.
 	Owner   string          `protobuf:"bytes,6,opt,name=owner,proto3" json:"owner,omitempty"`
 	Profile string          `protobuf:"bytes,7,opt,name=profile,proto3" json:"profile,omitempty"`
 	Outcome DecisionOutcome `protobuf:"varint,8,opt,name=outcome,proto3,enum=berth.v1.DecisionOutcome" json:"outcome,omitempty"`
-	// The item, or each member that got room.
+	// The item, or each member that got a reservation.
 	Placements []*DecidedPlacement `protobuf:"bytes,9,rep,name=placements,proto3" json:"placements,omitempty"`
-	// Counts only. For a group only the message is set; it is empty if the caller named the candidate.
+	// Has counts only. For a group, only the message is set. Empty if the caller chose the candidate.
 	Diagnosis     *Diagnosis `protobuf:"bytes,10,opt,name=diagnosis,proto3" json:"diagnosis,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -393,7 +393,7 @@ func (x *Decision) GetDiagnosis() *Diagnosis {
 	return nil
 }
 
-// An item in the namespace of its decision, and the candidate on which room was reserved for it.
+// An item and the candidate reserved for it. The item is in the namespace of the decision's key.
 type DecidedPlacement struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Run or Pod.
@@ -463,7 +463,7 @@ func (x *DecidedPlacement) GetCandidate() *CandidateRef {
 	return nil
 }
 
-// Asks for the whole state.
+// The options of a dump.
 type DumpRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Keep tenants' labels, selectors, images and status messages readable. By default they are redacted, which does not

@@ -23,28 +23,28 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Where a group stands.
+// The scheduling state of a group.
 type GroupState int32
 
 const (
 	GroupState_GROUP_STATE_UNSPECIFIED GroupState = 0
-	// Its parent is missing, or fewer members or children exist than its minimum.
+	// The group's parent is missing, or fewer members or children exist than its minimum.
 	GroupState_GROUP_STATE_INCOMPLETE GroupState = 1
-	// It waits, and its status reports no failed attempt.
+	// The group is waiting, and its status reports no failed attempt.
 	GroupState_GROUP_STATE_PENDING GroupState = 2
-	// It waits, and its status reports a failed attempt.
+	// The group is waiting, and its status reports a failed attempt.
 	GroupState_GROUP_STATE_UNSCHEDULABLE GroupState = 3
-	// It has its minimum once the reserved members are bound. Only the leader knows this.
+	// The group will have its minimum once the reserved members are bound. Only the leader reports this state.
 	GroupState_GROUP_STATE_RESERVED GroupState = 4
-	// Some members are assigned, but it has never had its minimum.
+	// Some members are assigned, but the group has never had its minimum.
 	GroupState_GROUP_STATE_PARTIALLY_BOUND GroupState = 5
-	// It has its minimum.
+	// The group has its minimum.
 	GroupState_GROUP_STATE_SCHEDULED GroupState = 6
-	// It had its minimum and now runs below it.
+	// The group had its minimum and now runs below it.
 	GroupState_GROUP_STATE_DEGRADED GroupState = 7
-	// It had its minimum, and no member runs or waits any more.
+	// The group had its minimum, and no member runs or waits any more.
 	GroupState_GROUP_STATE_FINISHED GroupState = 8
-	// Its tree is not valid.
+	// The group's tree is not valid.
 	GroupState_GROUP_STATE_INVALID GroupState = 9
 )
 
@@ -103,18 +103,18 @@ func (GroupState) EnumDescriptor() ([]byte, []int) {
 	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{0}
 }
 
-// Where a key of the queue stands.
+// The state of a queue entry.
 type PendingState int32
 
 const (
 	PendingState_PENDING_STATE_UNSPECIFIED PendingState = 0
-	// Will be tried as soon as a driver takes it.
+	// Ready for a driver to pop.
 	PendingState_PENDING_STATE_ACTIVE PendingState = 1
 	// Waits for its backoff to end.
 	PendingState_PENDING_STATE_BACKOFF PendingState = 2
-	// Waits for an event that can cure its reasons.
+	// Waits for a cluster event that may make it schedulable.
 	PendingState_PENDING_STATE_UNSCHEDULABLE PendingState = 3
-	// An attempt is under way.
+	// An attempt is in progress.
 	PendingState_PENDING_STATE_IN_FLIGHT PendingState = 4
 	// Waits for its retry delay to end.
 	PendingState_PENDING_STATE_RETRY_DELAY PendingState = 5
@@ -170,17 +170,17 @@ func (PendingState) EnumDescriptor() ([]byte, []int) {
 // Selects Runs.
 type ListRunsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty: all namespaces.
+	// The namespace to list, or empty for all namespaces.
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Only these phases, as in status.phase. Empty: all.
+	// If set, list only objects with one of these values of status.phase.
 	Phases []string `protobuf:"bytes,2,rep,name=phases,proto3" json:"phases,omitempty"`
-	// 0: 100 rows. At most 1000.
+	// Rows per page. Defaults to 100; at most 1000.
 	PageSize int32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// The `next_page_token` of the previous page. Empty: the first page.
+	// The `next_page_token` of the previous page, or empty for the first page.
 	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// Only those of these names. Empty: all. At most 1000.
+	// If set, list only objects with these names. At most 1000.
 	Names []string `protobuf:"bytes,5,rep,name=names,proto3" json:"names,omitempty"`
-	// Selects by the labels, in the syntax of kubectl's -l. Empty: all.
+	// An optional label selector, in the syntax of `kubectl -l`.
 	LabelSelector string `protobuf:"bytes,6,opt,name=label_selector,json=labelSelector,proto3" json:"label_selector,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -261,17 +261,17 @@ func (x *ListRunsRequest) GetLabelSelector() string {
 // One Run as the server sees it.
 type RunSummary struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// `min_resource_version` is the version that the view has.
+	// Its `min_resource_version` is the resourceVersion that the server has seen.
 	Key     *ObjectKey `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	Runtime string     `protobuf:"bytes,2,opt,name=runtime,proto3" json:"runtime,omitempty"`
 	Phase   string     `protobuf:"bytes,3,opt,name=phase,proto3" json:"phase,omitempty"`
-	// Set while it is assigned.
+	// Set while the Run is assigned.
 	Assigned  *CandidateRef          `protobuf:"bytes,4,opt,name=assigned,proto3" json:"assigned,omitempty"`
 	Requests  map[string]int64       `protobuf:"bytes,5,rep,name=requests,proto3" json:"requests,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	Attempt   int32                  `protobuf:"varint,6,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	CreatedAt *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
 	Message   string                 `protobuf:"bytes,8,opt,name=message,proto3" json:"message,omitempty"`
-	// Why the spec can't be judged, if so: a reason such as InvalidResources or UnsupportedField.
+	// Set if the spec is invalid or unsupported: a reason such as InvalidResources or UnsupportedField.
 	Fault         string `protobuf:"bytes,9,opt,name=fault,proto3" json:"fault,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -427,17 +427,17 @@ func (x *ListRunsResponse) GetNextPageToken() string {
 // Selects Pods.
 type ListPodsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty: all namespaces.
+	// The namespace to list, or empty for all namespaces.
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Only these phases, as in status.phase. Empty: all.
+	// If set, list only objects with one of these values of status.phase.
 	Phases []string `protobuf:"bytes,2,rep,name=phases,proto3" json:"phases,omitempty"`
-	// 0: 100 rows. At most 1000.
+	// Rows per page. Defaults to 100; at most 1000.
 	PageSize int32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// The `next_page_token` of the previous page. Empty: the first page.
+	// The `next_page_token` of the previous page, or empty for the first page.
 	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// Only those of these names. Empty: all. At most 1000.
+	// If set, list only objects with these names. At most 1000.
 	Names []string `protobuf:"bytes,5,rep,name=names,proto3" json:"names,omitempty"`
-	// Selects by the labels, in the syntax of kubectl's -l. Empty: all.
+	// An optional label selector, in the syntax of `kubectl -l`.
 	LabelSelector string `protobuf:"bytes,6,opt,name=label_selector,json=labelSelector,proto3" json:"label_selector,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -518,18 +518,18 @@ func (x *ListPodsRequest) GetLabelSelector() string {
 // One Pod as the server sees it.
 type PodSummary struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// `min_resource_version` is the version that the view has.
+	// Its `min_resource_version` is the resourceVersion that the server has seen.
 	Key   *ObjectKey `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	Phase string     `protobuf:"bytes,2,opt,name=phase,proto3" json:"phase,omitempty"`
-	// Its Node, while it counts there.
+	// The Pod's Node. Set while the Pod uses capacity there.
 	Assigned *CandidateRef `protobuf:"bytes,3,opt,name=assigned,proto3" json:"assigned,omitempty"`
-	// What it counts as on a Node: cpu in thousandths, everything else in whole units.
+	// The Pod's effective requests: cpu in millicores, everything else in whole units.
 	Requests  map[string]int64       `protobuf:"bytes,4,rep,name=requests,proto3" json:"requests,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	Priority  int32                  `protobuf:"varint,5,opt,name=priority,proto3" json:"priority,omitempty"`
 	CreatedAt *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
-	// Of its condition PodScheduled.
+	// The message of the Pod's PodScheduled condition.
 	Message string `protobuf:"bytes,7,opt,name=message,proto3" json:"message,omitempty"`
-	// Why the spec can't be judged, if so.
+	// Set to a reason if the spec is invalid or unsupported.
 	Fault         string `protobuf:"bytes,8,opt,name=fault,proto3" json:"fault,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -678,15 +678,15 @@ func (x *ListPodsResponse) GetNextPageToken() string {
 // Selects groups of both kinds.
 type ListGroupsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty: all namespaces.
+	// The namespace to list, or empty for all namespaces.
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Only those of these names. Empty: all. At most 1000.
+	// If set, list only objects with these names. At most 1000.
 	Names []string `protobuf:"bytes,2,rep,name=names,proto3" json:"names,omitempty"`
-	// 0: 100 rows. At most 1000.
+	// Rows per page. Defaults to 100; at most 1000.
 	PageSize int32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// The `next_page_token` of the previous page. Empty: the first page.
+	// The `next_page_token` of the previous page, or empty for the first page.
 	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// Selects by the labels, in the syntax of kubectl's -l. Empty: all.
+	// An optional label selector, in the syntax of `kubectl -l`.
 	LabelSelector string `protobuf:"bytes,5,opt,name=label_selector,json=labelSelector,proto3" json:"label_selector,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -762,24 +762,25 @@ type GroupSummary struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// PodGroup or CompositePodGroup.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	// `min_resource_version` is the version that the view has.
+	// Its `min_resource_version` is the resourceVersion that the server has seen.
 	Key   *ObjectKey `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
 	State GroupState `protobuf:"varint,3,opt,name=state,proto3,enum=berth.v1.GroupState" json:"state,omitempty"`
-	// How long it has been in that state. Unset unless a condition in its status records it.
+	// How long the group has been in that state. Set only if a status condition records the time.
 	StateAge *durationpb.Duration `protobuf:"bytes,4,opt,name=state_age,json=stateAge,proto3" json:"state_age,omitempty"`
-	// More about the state, for people.
+	// Human-readable details of the state.
 	Message string `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"`
-	// The policy is gang, not basic.
+	// True for the gang policy, false for the basic policy.
 	Gang bool `protobuf:"varint,6,opt,name=gang,proto3" json:"gang,omitempty"`
 	// minCount or minGroupCount; 1 for the basic policy.
 	Minimum int32 `protobuf:"varint,7,opt,name=minimum,proto3" json:"minimum,omitempty"`
-	// Members of the whole subtree that have not ended: those that are assigned, reserved, and neither.
+	// The assigned members of the subtree. `reserved` and `pending` count its other members. Members that have ended are
+	// not counted.
 	Assigned int32 `protobuf:"varint,8,opt,name=assigned,proto3" json:"assigned,omitempty"`
 	Reserved int32 `protobuf:"varint,9,opt,name=reserved,proto3" json:"reserved,omitempty"`
 	Pending  int32 `protobuf:"varint,10,opt,name=pending,proto3" json:"pending,omitempty"`
-	// The label key of its topology constraint, if it has one.
+	// The label key of the group's topology constraint, if any.
 	TopologyKey string `protobuf:"bytes,11,opt,name=topology_key,json=topologyKey,proto3" json:"topology_key,omitempty"`
-	// The CompositePodGroup that it names; empty for a root.
+	// The name of the parent CompositePodGroup, or empty for a root.
 	Parent        string                 `protobuf:"bytes,12,opt,name=parent,proto3" json:"parent,omitempty"`
 	Priority      int32                  `protobuf:"varint,13,opt,name=priority,proto3" json:"priority,omitempty"`
 	CreatedAt     *timestamppb.Timestamp `protobuf:"bytes,14,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
@@ -972,19 +973,19 @@ func (x *ListGroupsResponse) GetNextPageToken() string {
 // Selects Runtime Pods or Nodes.
 type ListCandidatesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty: all namespaces. Nodes have none.
+	// The namespace to list, or empty for all namespaces. Nodes have no namespace.
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Empty: all runtimes.
+	// The runtime to list, or empty for all runtimes.
 	Runtime string `protobuf:"bytes,2,opt,name=runtime,proto3" json:"runtime,omitempty"`
-	// 0: 100 rows. At most 1000.
+	// Rows per page. Defaults to 100; at most 1000.
 	PageSize int32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// The `next_page_token` of the previous page. Empty: the first page.
+	// The `next_page_token` of the previous page, or empty for the first page.
 	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// For items of which kind: Run (or empty) for Runtime Pods, Pod for Nodes.
+	// The kind of item that the candidates take: Run (the default) lists Runtime Pods, and Pod lists Nodes.
 	Kind string `protobuf:"bytes,5,opt,name=kind,proto3" json:"kind,omitempty"`
-	// Only those of these names. Empty: all. At most 1000.
+	// If set, list only objects with these names. At most 1000.
 	Names []string `protobuf:"bytes,6,rep,name=names,proto3" json:"names,omitempty"`
-	// Selects by the labels, in the syntax of kubectl's -l. Empty: all.
+	// An optional label selector, in the syntax of `kubectl -l`.
 	LabelSelector string `protobuf:"bytes,7,opt,name=label_selector,json=labelSelector,proto3" json:"label_selector,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1073,7 +1074,7 @@ func (x *ListCandidatesRequest) GetLabelSelector() string {
 type ResourceUse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Capacity int64                  `protobuf:"varint,1,opt,name=capacity,proto3" json:"capacity,omitempty"`
-	// Active plus reserved, saturating at 2^62.
+	// Active plus reserved use. It saturates at 2^62.
 	Used          int64 `protobuf:"varint,2,opt,name=used,proto3" json:"used,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1129,15 +1130,15 @@ type CandidateSummary struct {
 	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Candidate *CandidateRef          `protobuf:"bytes,2,opt,name=candidate,proto3" json:"candidate,omitempty"`
 	Runtime   string                 `protobuf:"bytes,3,opt,name=runtime,proto3" json:"runtime,omitempty"`
-	// It can take items as far as its own state goes.
+	// True if the candidate's own state allows it to take items.
 	Available bool `protobuf:"varint,4,opt,name=available,proto3" json:"available,omitempty"`
-	// If not, why: a reason such as StaleHeartbeat.
+	// Why the candidate is not available, such as StaleHeartbeat.
 	Reason    string                  `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
 	Resources map[string]*ResourceUse `protobuf:"bytes,6,rep,name=resources,proto3" json:"resources,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Node      string                  `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"`
-	// Its use exceeds its capacity in some resource.
+	// True if the use of some resource exceeds the capacity.
 	Overcommitted bool `protobuf:"varint,8,opt,name=overcommitted,proto3" json:"overcommitted,omitempty"`
-	// Of the items that it takes: Run or Pod.
+	// The kind of item that the candidate takes: Run or Pod.
 	Kind          string `protobuf:"bytes,9,opt,name=kind,proto3" json:"kind,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1293,13 +1294,13 @@ func (x *ListCandidatesResponse) GetNextPageToken() string {
 // Selects reservations.
 type ListReservationsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty: all namespaces.
+	// The namespace to list, or empty for all namespaces.
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// 0: 100 rows. At most 1000.
+	// Rows per page. Defaults to 100; at most 1000.
 	PageSize int32 `protobuf:"varint,2,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// The `next_page_token` of the previous page. Empty: the first page.
+	// The `next_page_token` of the previous page, or empty for the first page.
 	PageToken string `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// Selects by the labels of the item, in the syntax of kubectl's -l. Empty: all.
+	// An optional selector for the labels of the item, in the syntax of `kubectl -l`.
 	LabelSelector string `protobuf:"bytes,4,opt,name=label_selector,json=labelSelector,proto3" json:"label_selector,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1417,16 +1418,16 @@ func (x *ListReservationsResponse) GetNextPageToken() string {
 	return ""
 }
 
-// Selects keys of the queue.
+// Selects queue entries.
 type ListPendingRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty: all namespaces.
+	// The namespace to list, or empty for all namespaces.
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// 0: 100 rows. At most 1000.
+	// Rows per page. Defaults to 100; at most 1000.
 	PageSize int32 `protobuf:"varint,2,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// The `next_page_token` of the previous page. Empty: the first page.
+	// The `next_page_token` of the previous page, or empty for the first page.
 	PageToken string `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// Selects by the labels of the item or the root group, in the syntax of kubectl's -l. Empty: all.
+	// An optional selector for the labels of the item or root group, in the syntax of `kubectl -l`.
 	LabelSelector string `protobuf:"bytes,4,opt,name=label_selector,json=labelSelector,proto3" json:"label_selector,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1490,28 +1491,28 @@ func (x *ListPendingRequest) GetLabelSelector() string {
 	return ""
 }
 
-// One key of the queue.
+// One entry of the scheduling queue.
 type PendingItem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Item  *ObjectKey             `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
 	State PendingState           `protobuf:"varint,2,opt,name=state,proto3,enum=berth.v1.PendingState" json:"state,omitempty"`
-	// From 1, among all that are in its state.
+	// The position among all entries in the same state, starting at 1.
 	Position int32 `protobuf:"varint,3,opt,name=position,proto3" json:"position,omitempty"`
-	// Unschedulable verdicts in a row.
+	// The number of consecutive attempts that ended as unschedulable.
 	Attempts int32 `protobuf:"varint,4,opt,name=attempts,proto3" json:"attempts,omitempty"`
-	// The reason words of the last verdict, most frequent first.
+	// The rejection reasons of the last attempt, most frequent first.
 	Reasons []string `protobuf:"bytes,5,rep,name=reasons,proto3" json:"reasons,omitempty"`
-	// The text of the last verdict, with counts.
+	// The message of the last attempt, with counts.
 	Message string `protobuf:"bytes,6,opt,name=message,proto3" json:"message,omitempty"`
-	// When its backoff or retry delay ends. Unset in other states.
+	// When the backoff or retry delay ends. Unset in other states.
 	NotBefore *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=not_before,json=notBefore,proto3" json:"not_before,omitempty"`
-	// Of the item: Run or Pod.
+	// The kind of the item: Run or Pod.
 	Kind string `protobuf:"bytes,8,opt,name=kind,proto3" json:"kind,omitempty"`
-	// From 1, among those of its pool that are in its state.
+	// The position among the entries in the same state and pool, starting at 1.
 	PoolPosition int32 `protobuf:"varint,9,opt,name=pool_position,json=poolPosition,proto3" json:"pool_position,omitempty"`
-	// What is left until `not_before`, 0 if that is past.
+	// The time left until `not_before`, or 0 if it has passed.
 	BackoffLeft *durationpb.Duration `protobuf:"bytes,10,opt,name=backoff_left,json=backoffLeft,proto3" json:"backoff_left,omitempty"`
-	// Attempts in a row that ended in an error.
+	// The number of consecutive attempts that ended in an error.
 	Errors        int32 `protobuf:"varint,11,opt,name=errors,proto3" json:"errors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1678,12 +1679,12 @@ func (x *ListPendingResponse) GetNextPageToken() string {
 	return ""
 }
 
-// Asks why an item is where it is, or where it would be.
+// Names the existing or hypothetical item to explain.
 type ExplainRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Item  *Item                  `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
 	Read  *ReadOptions           `protobuf:"bytes,2,opt,name=read,proto3" json:"read,omitempty"`
-	// How many candidates the matrix shows, at most 1000. 0: there is none.
+	// How many candidates the matrix shows, at most 1000. If 0, the response has no matrix.
 	MatrixRows    int32 `protobuf:"varint,3,opt,name=matrix_rows,json=matrixRows,proto3" json:"matrix_rows,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1740,11 +1741,11 @@ func (x *ExplainRequest) GetMatrixRows() int32 {
 	return 0
 }
 
-// Where an item stands in the queue.
+// An item's position in the queue.
 type QueuePlace struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Item  *PendingItem           `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
-	// How many are in its state, and how many of these are of its pool.
+	// The number of entries in the item's state. `pool_of` counts those that are also in its pool.
 	Of            int32 `protobuf:"varint,2,opt,name=of,proto3" json:"of,omitempty"`
 	PoolOf        int32 `protobuf:"varint,3,opt,name=pool_of,json=poolOf,proto3" json:"pool_of,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1802,13 +1803,13 @@ func (x *QueuePlace) GetPoolOf() int32 {
 	return 0
 }
 
-// What the plugins say of one candidate.
+// The plugins' results for one candidate.
 type MatrixRow struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Candidate *CandidateRef          `protobuf:"bytes,1,opt,name=candidate,proto3" json:"candidate,omitempty"`
-	// Of every filter that rejects it, not only of the first. Empty: it can take the item.
+	// The rejections of all filters, not only of the first. Empty if the candidate is feasible.
 	Rejections []*Rejection `protobuf:"bytes,2,rep,name=rejections,proto3" json:"rejections,omitempty"`
-	// Of every score: raw and weighted. Empty where a filter rejects it.
+	// The raw and weighted score of each plugin. Empty if a filter rejects the candidate.
 	Scores        []*PluginScore `protobuf:"bytes,3,rep,name=scores,proto3" json:"scores,omitempty"`
 	Total         int64          `protobuf:"varint,4,opt,name=total,proto3" json:"total,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1873,13 +1874,13 @@ func (x *MatrixRow) GetTotal() int64 {
 	return 0
 }
 
-// What every plugin says of every candidate.
+// Each plugin's result for each candidate.
 type Matrix struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The plugins that filter and those that score, in the order in which they are asked.
+	// The filter plugins, in the order in which they run. `scores` lists the score plugins in the same way.
 	Filters []string `protobuf:"bytes,1,rep,name=filters,proto3" json:"filters,omitempty"`
 	Scores  []string `protobuf:"bytes,2,rep,name=scores,proto3" json:"scores,omitempty"`
-	// Best first, then those that the fewest filters reject.
+	// Feasible candidates come first, best first. The others follow, fewest rejections first.
 	Rows []*MatrixRow `protobuf:"bytes,3,rep,name=rows,proto3" json:"rows,omitempty"`
 	// How many candidates are not shown.
 	LeftOut       int32 `protobuf:"varint,4,opt,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
@@ -1945,27 +1946,28 @@ func (x *Matrix) GetLeftOut() int32 {
 	return 0
 }
 
-// Why an item is where it is.
+// The explanation of an item's scheduling status.
 type ExplainResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Exactly one word, by the order of precedence in docs/api/Explain.md.
+	// One word, chosen by the order of precedence in docs/api/Explain.md.
 	Reason string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
-	// The same in one sentence, with numbers. It names no candidate but the one that the item is on or would go to.
+	// The reason as one sentence, with numbers. The only candidate it may name is the one that the item is on or would go
+	// to.
 	Message string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
-	// What a dry run of Plan says, in the same moment.
+	// The result of a dry run of Plan on the same state.
 	Plan *PlanResponse `protobuf:"bytes,3,opt,name=plan,proto3" json:"plan,omitempty"`
-	// Of an item of the cluster.
+	// The item's phase. Set only if the item exists in the cluster.
 	Phase     string                 `protobuf:"bytes,4,opt,name=phase,proto3" json:"phase,omitempty"`
 	CreatedAt *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
-	// What ages count to: a cluster from files stands still at its own moment.
+	// The time to compute ages from. For a cluster loaded from files, this is that cluster's fixed time.
 	Now *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=now,proto3" json:"now,omitempty"`
-	// Unset for what is not in the queue, and on a replica that does not lead.
+	// Unset if the item is not in the queue, or if this replica is not the leader.
 	Queue *QueuePlace `protobuf:"bytes,7,opt,name=queue,proto3" json:"queue,omitempty"`
-	// What would help an item that nothing takes, each by itself, for people. At most 3.
+	// Up to 3 human-readable remedies for an item that fits nowhere. Each one would help by itself.
 	WouldFitIf []string `protobuf:"bytes,8,rep,name=would_fit_if,json=wouldFitIf,proto3" json:"would_fit_if,omitempty"`
-	// Only if rows of it were asked for, and the candidates were asked at all.
+	// Set only if `matrix_rows` is positive and the candidates were evaluated.
 	Matrix *Matrix `protobuf:"bytes,9,opt,name=matrix,proto3" json:"matrix,omitempty"`
-	// Only for an item that waits for capacity, and only where declared maximum run times bound that wait.
+	// Set only if the item waits for capacity and declared maximum run times bound the wait.
 	ExpectedStart *ExpectedStart `protobuf:"bytes,10,opt,name=expected_start,json=expectedStart,proto3" json:"expected_start,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2071,14 +2073,14 @@ func (x *ExplainResponse) GetExpectedStart() *ExpectedStart {
 	return nil
 }
 
-// When a waiting item gets room. Items that end before their limit can make it sooner.
+// When a waiting item is expected to get capacity. It can be sooner if running items end before their time limit.
 type ExpectedStart struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// If no other waiting item goes first.
+	// The start time if no other waiting item goes first.
 	Earliest *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=earliest,proto3" json:"earliest,omitempty"`
-	// If every waiting item that can go first does.
+	// The start time if every waiting item that can go first does.
 	Latest *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=latest,proto3" json:"latest,omitempty"`
-	// What the range rests on, for people.
+	// A human-readable description of what the estimate assumes.
 	Assumption    string `protobuf:"bytes,3,opt,name=assumption,proto3" json:"assumption,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2135,7 +2137,7 @@ func (x *ExpectedStart) GetAssumption() string {
 	return ""
 }
 
-// Asks who is there.
+// The request of GetServerInfo. It has no fields.
 type GetServerInfoRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -2176,7 +2178,7 @@ func (*GetServerInfoRequest) Descriptor() ([]byte, []int) {
 type PluginInfo struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// 0: no score.
+	// The weight of the plugin's score, or 0 if it does not score.
 	Weight        int64             `protobuf:"varint,2,opt,name=weight,proto3" json:"weight,omitempty"`
 	Arguments     map[string]string `protobuf:"bytes,3,rep,name=arguments,proto3" json:"arguments,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
@@ -2234,11 +2236,11 @@ func (x *PluginInfo) GetArguments() map[string]string {
 	return nil
 }
 
-// A named choice of plugins.
+// A named set of plugins.
 type ProfileInfo struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// In the order in which they are asked.
+	// In the order in which they run.
 	Plugins       []*PluginInfo `protobuf:"bytes,2,rep,name=plugins,proto3" json:"plugins,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2288,21 +2290,21 @@ func (x *ProfileInfo) GetPlugins() []*PluginInfo {
 	return nil
 }
 
-// How far the view of one kind is.
+// The state of the server's view of one resource kind.
 type ViewInfo struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Kind  string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	// Objects that are there, as far as the server was told; with those that can't be decoded.
+	// The number of objects that the server knows of, including those that it cannot decode.
 	Objects         int64                `protobuf:"varint,2,opt,name=objects,proto3" json:"objects,omitempty"`
 	ResourceVersion string               `protobuf:"bytes,3,opt,name=resource_version,json=resourceVersion,proto3" json:"resource_version,omitempty"`
 	Age             *durationpb.Duration `protobuf:"bytes,4,opt,name=age,proto3" json:"age,omitempty"`
-	// Those that can't be decoded as they are now: the last good version of each stays, if there was one. The log names
-	// them.
+	// The number of objects whose current version cannot be decoded. The server logs their names and keeps the last good
+	// version of each, if any.
 	Undecodable int64 `protobuf:"varint,5,opt,name=undecodable,proto3" json:"undecodable,omitempty"`
-	// Why the kind counts as empty: `NotServed` (the cluster has no such API) or `Forbidden` (the server may not list
-	// it). Empty if the kind is listed.
+	// Why the server treats the kind as empty: `NotServed` (the cluster has no such API) or `Forbidden` (the server may
+	// not list it). Empty if the server lists the kind.
 	Absent string `protobuf:"bytes,6,opt,name=absent,proto3" json:"absent,omitempty"`
-	// With `Forbidden`: what the server cannot do without that right.
+	// With `Forbidden`, what the server cannot do without that permission.
 	Limitation    string `protobuf:"bytes,7,opt,name=limitation,proto3" json:"limitation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2387,7 +2389,7 @@ func (x *ViewInfo) GetLimitation() string {
 	return ""
 }
 
-// Who answers.
+// Describes the server process that answered.
 type GetServerInfoResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Version    string                 `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
@@ -2401,7 +2403,7 @@ type GetServerInfoResponse struct {
 	Counts map[string]int64 `protobuf:"bytes,8,rep,name=counts,proto3" json:"counts,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Why the driver has stopped taking items, if it has.
 	Brake string `protobuf:"bytes,9,opt,name=brake,proto3" json:"brake,omitempty"`
-	// For a cluster from files: the instant that freshness is judged at.
+	// For a cluster loaded from files, the time against which freshness is evaluated.
 	AsOf          *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

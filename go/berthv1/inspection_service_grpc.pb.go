@@ -36,26 +36,27 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Looks at what the server believes. Changes nothing.
+// Read-only access to the server's state.
 type InspectionServiceClient interface {
-	// ListRuns lists the Runs in view, by namespace and name.
+	// ListRuns lists the Runs that the server sees, ordered by namespace and name.
 	ListRuns(ctx context.Context, in *ListRunsRequest, opts ...grpc.CallOption) (*ListRunsResponse, error)
-	// ListPods lists the Pods in view, by namespace and name. Needs `kinds.pod` in the server's configuration.
+	// ListPods lists the Pods that the server sees, ordered by namespace and name. Requires `kinds.pod` in the server's
+	// configuration.
 	ListPods(ctx context.Context, in *ListPodsRequest, opts ...grpc.CallOption) (*ListPodsResponse, error)
-	// ListGroups lists PodGroups and CompositePodGroups with their state, by namespace and name. Needs `groups` in the
-	// server's configuration.
+	// ListGroups lists PodGroups and CompositePodGroups with their state, ordered by namespace and name. Requires
+	// `groups` in the server's configuration.
 	ListGroups(ctx context.Context, in *ListGroupsRequest, opts ...grpc.CallOption) (*ListGroupsResponse, error)
-	// ListCandidates lists the Runtime Pods or Nodes in view with capacity and use, by namespace and name.
+	// ListCandidates lists Runtime Pods or Nodes with their capacity and use, ordered by namespace and name.
 	ListCandidates(ctx context.Context, in *ListCandidatesRequest, opts ...grpc.CallOption) (*ListCandidatesResponse, error)
-	// ListReservations lists the room that is taken and not yet seen as assigned, oldest first.
+	// ListReservations lists the reservations whose assignment the server has not seen yet, oldest first.
 	ListReservations(ctx context.Context, in *ListReservationsRequest, opts ...grpc.CallOption) (*ListReservationsResponse, error)
-	// ListPending lists what waits in the queue, next first.
+	// ListPending lists the entries of the scheduling queue, next first.
 	ListPending(ctx context.Context, in *ListPendingRequest, opts ...grpc.CallOption) (*ListPendingResponse, error)
-	// Explain says why an item is where it is: one reason, what comes nearest, what would help, its turn.
+	// Explain reports an item's scheduling status: one reason, the nearest misses, remedies, and its queue position.
 	Explain(ctx context.Context, in *ExplainRequest, opts ...grpc.CallOption) (*ExplainResponse, error)
 	// Simulate places items and groups one after another on a private copy of the cluster, after hypothetical changes.
 	Simulate(ctx context.Context, in *SimulateRequest, opts ...grpc.CallOption) (*SimulateResponse, error)
-	// GetServerInfo tells version, role, ages of the views, profiles and counts.
+	// GetServerInfo returns the server's version, role, view ages, profiles and counts.
 	GetServerInfo(ctx context.Context, in *GetServerInfoRequest, opts ...grpc.CallOption) (*GetServerInfoResponse, error)
 	// WatchDecisions streams the recent decisions, then each new one. A loss is always reported as a gap.
 	WatchDecisions(ctx context.Context, in *WatchDecisionsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchDecisionsResponse], error)
@@ -203,26 +204,27 @@ type InspectionService_DumpClient = grpc.ServerStreamingClient[DumpResponse]
 // All implementations must embed UnimplementedInspectionServiceServer
 // for forward compatibility.
 //
-// Looks at what the server believes. Changes nothing.
+// Read-only access to the server's state.
 type InspectionServiceServer interface {
-	// ListRuns lists the Runs in view, by namespace and name.
+	// ListRuns lists the Runs that the server sees, ordered by namespace and name.
 	ListRuns(context.Context, *ListRunsRequest) (*ListRunsResponse, error)
-	// ListPods lists the Pods in view, by namespace and name. Needs `kinds.pod` in the server's configuration.
+	// ListPods lists the Pods that the server sees, ordered by namespace and name. Requires `kinds.pod` in the server's
+	// configuration.
 	ListPods(context.Context, *ListPodsRequest) (*ListPodsResponse, error)
-	// ListGroups lists PodGroups and CompositePodGroups with their state, by namespace and name. Needs `groups` in the
-	// server's configuration.
+	// ListGroups lists PodGroups and CompositePodGroups with their state, ordered by namespace and name. Requires
+	// `groups` in the server's configuration.
 	ListGroups(context.Context, *ListGroupsRequest) (*ListGroupsResponse, error)
-	// ListCandidates lists the Runtime Pods or Nodes in view with capacity and use, by namespace and name.
+	// ListCandidates lists Runtime Pods or Nodes with their capacity and use, ordered by namespace and name.
 	ListCandidates(context.Context, *ListCandidatesRequest) (*ListCandidatesResponse, error)
-	// ListReservations lists the room that is taken and not yet seen as assigned, oldest first.
+	// ListReservations lists the reservations whose assignment the server has not seen yet, oldest first.
 	ListReservations(context.Context, *ListReservationsRequest) (*ListReservationsResponse, error)
-	// ListPending lists what waits in the queue, next first.
+	// ListPending lists the entries of the scheduling queue, next first.
 	ListPending(context.Context, *ListPendingRequest) (*ListPendingResponse, error)
-	// Explain says why an item is where it is: one reason, what comes nearest, what would help, its turn.
+	// Explain reports an item's scheduling status: one reason, the nearest misses, remedies, and its queue position.
 	Explain(context.Context, *ExplainRequest) (*ExplainResponse, error)
 	// Simulate places items and groups one after another on a private copy of the cluster, after hypothetical changes.
 	Simulate(context.Context, *SimulateRequest) (*SimulateResponse, error)
-	// GetServerInfo tells version, role, ages of the views, profiles and counts.
+	// GetServerInfo returns the server's version, role, view ages, profiles and counts.
 	GetServerInfo(context.Context, *GetServerInfoRequest) (*GetServerInfoResponse, error)
 	// WatchDecisions streams the recent decisions, then each new one. A loss is always reported as a gap.
 	WatchDecisions(*WatchDecisionsRequest, grpc.ServerStreamingServer[WatchDecisionsResponse]) error

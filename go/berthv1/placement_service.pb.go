@@ -23,28 +23,28 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Why an item that exists takes part in no cycle at present.
+// Why an existing item is not being scheduled.
 type IneligibleReason int32
 
 const (
 	IneligibleReason_INELIGIBLE_REASON_UNSPECIFIED IneligibleReason = 0
-	// Succeeded, Failed, Timeout or Cancelled.
+	// The item's phase is Succeeded, Failed, Timeout or Cancelled.
 	IneligibleReason_INELIGIBLE_REASON_TERMINAL IneligibleReason = 1
-	// It has a deletionTimestamp.
+	// The item has a deletionTimestamp.
 	IneligibleReason_INELIGIBLE_REASON_TERMINATING IneligibleReason = 2
 	// spec.cancelRequested is true.
 	IneligibleReason_INELIGIBLE_REASON_CANCELLED IneligibleReason = 3
-	// spec.runtime is empty: not ours.
+	// spec.runtime is empty, so Berth does not schedule the Run.
 	IneligibleReason_INELIGIBLE_REASON_NO_RUNTIME IneligibleReason = 4
-	// A value that this version does not know.
+	// The spec has a value that this version does not support.
 	IneligibleReason_INELIGIBLE_REASON_UNSUPPORTED_FIELD IneligibleReason = 5
-	// It waits for its retry delay to end; see `until`.
+	// The item waits for its retry delay to end; see `until`.
 	IneligibleReason_INELIGIBLE_REASON_RETRY_DELAY IneligibleReason = 6
-	// A Pod that this server does not schedule: its schedulerName is another one's, or Pods are only read.
+	// The Pod has another schedulerName, or this server only reads Pods.
 	IneligibleReason_INELIGIBLE_REASON_OTHER_SCHEDULER IneligibleReason = 7
-	// A Pod with scheduling gates.
+	// The Pod has scheduling gates.
 	IneligibleReason_INELIGIBLE_REASON_SCHEDULING_GATED IneligibleReason = 8
-	// Something that bears on where it may go is not judged here; `detail` says what. See Diagnosis.caveats.
+	// The item has a scheduling constraint that Berth does not evaluate. `detail` names it; see Diagnosis.caveats.
 	IneligibleReason_INELIGIBLE_REASON_NOT_JUDGED IneligibleReason = 9
 )
 
@@ -103,12 +103,12 @@ func (IneligibleReason) EnumDescriptor() ([]byte, []int) {
 	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{0}
 }
 
-// What a Bind came to.
+// The result of a successful Bind.
 type BindOutcome int32
 
 const (
 	BindOutcome_BIND_OUTCOME_UNSPECIFIED BindOutcome = 0
-	// This call, or the one that it joined, assigned the item.
+	// This call, or an earlier call whose write it waited for, assigned the item.
 	BindOutcome_BIND_OUTCOME_BOUND BindOutcome = 1
 	// The item was on that candidate already.
 	BindOutcome_BIND_OUTCOME_ALREADY_BOUND BindOutcome = 2
@@ -155,16 +155,16 @@ func (BindOutcome) EnumDescriptor() ([]byte, []int) {
 	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{1}
 }
 
-// Asks for the verdict on every candidate.
+// Names the item to run the filters for.
 type FilterRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Item  *Item                  `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
 	Read  *ReadOptions           `protobuf:"bytes,2,opt,name=read,proto3" json:"read,omitempty"`
-	// Ask every filter about every candidate instead of stopping at the first rejection.
+	// Run every filter on every candidate instead of stopping at the first rejection.
 	AllPlugins bool `protobuf:"varint,3,opt,name=all_plugins,json=allPlugins,proto3" json:"all_plugins,omitempty"`
-	// 0: 10 rows. At most 1000.
+	// Rows per page. Defaults to 10; at most 1000.
 	PageSize int32 `protobuf:"varint,4,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// The `next_page_token` of the previous page. Empty: the first page.
+	// The `next_page_token` of the previous page, or empty for the first page.
 	PageToken     string `protobuf:"bytes,5,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -235,7 +235,7 @@ func (x *FilterRequest) GetPageToken() string {
 	return ""
 }
 
-// One candidate's verdict.
+// The filters' result for one candidate.
 type FilterRow struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Candidate     *CandidateRef          `protobuf:"bytes,1,opt,name=candidate,proto3" json:"candidate,omitempty"`
@@ -296,7 +296,7 @@ func (x *FilterRow) GetRejections() []*Rejection {
 	return nil
 }
 
-// The verdicts, candidates in name order.
+// A page of filter results, with candidates in name order.
 type FilterResponse struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Snapshot  *Snapshot              `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
@@ -374,14 +374,14 @@ func (x *FilterResponse) GetNextPageToken() string {
 	return ""
 }
 
-// Asks for a ranking.
+// Names the item to rank the candidates for.
 type ScoreRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Item  *Item                  `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
 	Read  *ReadOptions           `protobuf:"bytes,2,opt,name=read,proto3" json:"read,omitempty"`
-	// How many rows, best first. 0: 10. At most 1000.
+	// The most rows to return. Defaults to 10; at most 1000.
 	Limit int32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
-	// Only these candidates, by name, feasible or not. Empty: all feasible ones. At most 1000.
+	// Score only the candidates with these names, feasible or not. At most 1000. Defaults to all feasible candidates.
 	Candidates    []string `protobuf:"bytes,4,rep,name=candidates,proto3" json:"candidates,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -451,10 +451,10 @@ type ScoreResponse struct {
 	Snapshot  *Snapshot              `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
 	Pool      *Pool                  `protobuf:"bytes,2,opt,name=pool,proto3" json:"pool,omitempty"`
 	Diagnosis *Diagnosis             `protobuf:"bytes,3,opt,name=diagnosis,proto3" json:"diagnosis,omitempty"`
-	// What the cycle would take. Unset when nothing fits.
+	// The candidate that Plan would choose. Unset if nothing fits.
 	Chosen *CandidateRef      `protobuf:"bytes,4,opt,name=chosen,proto3" json:"chosen,omitempty"`
 	Rows   []*ScoredCandidate `protobuf:"bytes,5,rep,name=rows,proto3" json:"rows,omitempty"`
-	// Names asked for that the pool does not have.
+	// The requested names that are not in the pool.
 	UnknownCandidates []string `protobuf:"bytes,6,rep,name=unknown_candidates,json=unknownCandidates,proto3" json:"unknown_candidates,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -532,18 +532,18 @@ func (x *ScoreResponse) GetUnknownCandidates() []string {
 	return nil
 }
 
-// Asks for a decision.
+// Names the item to place.
 type PlanRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Item  *Item                  `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
 	Read  *ReadOptions           `protobuf:"bytes,2,opt,name=read,proto3" json:"read,omitempty"`
-	// How long the reservation is held. Unset: 30 s. At most 120 s.
+	// How long the reservation is held. Defaults to 30 s; at most 120 s.
 	Hold *durationpb.Duration `protobuf:"bytes,3,opt,name=hold,proto3" json:"hold,omitempty"`
-	// Decide, reserve nothing.
+	// Choose a candidate, but reserve nothing.
 	DryRun bool `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	// The attempt of QueueService.Pop that this plan belongs to, if any.
 	AttemptId string `protobuf:"bytes,5,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
-	// Tells apart the callers of one identity.
+	// Distinguishes the owners that share one identity. Use the same value to reserve, bind and release.
 	OwnerToken    string `protobuf:"bytes,6,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -621,13 +621,13 @@ func (x *PlanRequest) GetOwnerToken() string {
 	return ""
 }
 
-// The item fits; nothing was reserved (dry run).
+// The result of a dry run in which the item fits. Nothing was reserved.
 type Fits struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Candidate *CandidateRef          `protobuf:"bytes,1,opt,name=candidate,proto3" json:"candidate,omitempty"`
-	// It is reserved already, here by this owner or another; the judgement leaves that out.
+	// The item's existing reservation, of any owner. The dry run does not count it as used capacity.
 	Reservation *Reservation `protobuf:"bytes,2,opt,name=reservation,proto3" json:"reservation,omitempty"`
-	// It is a member of a group and would only be placed with it.
+	// The item's group, if it has one. A member is only placed together with its group.
 	Group         string `protobuf:"bytes,3,opt,name=group,proto3" json:"group,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -739,12 +739,12 @@ func (x *Unschedulable) GetGroup() string {
 	return ""
 }
 
-// The item takes part in no cycle.
+// The item is not being scheduled.
 type Ineligible struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Why   IneligibleReason       `protobuf:"varint,1,opt,name=why,proto3,enum=berth.v1.IneligibleReason" json:"why,omitempty"`
 	Until *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=until,proto3" json:"until,omitempty"`
-	// Path and value of an unsupported field.
+	// Details, such as the path and value of an unsupported field.
 	Detail        string `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -801,7 +801,7 @@ func (x *Ineligible) GetDetail() string {
 	return ""
 }
 
-// The item is assigned.
+// The item is already assigned.
 type AlreadyAssigned struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Candidate     *CandidateRef          `protobuf:"bytes,1,opt,name=candidate,proto3" json:"candidate,omitempty"`
@@ -846,7 +846,7 @@ func (x *AlreadyAssigned) GetCandidate() *CandidateRef {
 	return nil
 }
 
-// The item's spec is wrong by every rule known.
+// The item's spec is invalid.
 type Invalid struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Violations    []*Violation           `protobuf:"bytes,1,rep,name=violations,proto3" json:"violations,omitempty"`
@@ -891,12 +891,12 @@ func (x *Invalid) GetViolations() []*Violation {
 	return nil
 }
 
-// One fault of a spec.
+// One error in a spec.
 type Violation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// InvalidResources, InvalidAffinity, InvalidWorkspaceReference or, of a Pod, another Invalid...; see the docs.
+	// InvalidResources, InvalidAffinity or InvalidWorkspaceReference. Pods have further reasons that start with Invalid.
 	Reason string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
-	// spec.resources.requests.gpu
+	// The path of the field, such as spec.resources.requests.gpu.
 	Field         string `protobuf:"bytes,2,opt,name=field,proto3" json:"field,omitempty"`
 	Message       string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -960,7 +960,7 @@ type PlanResponse struct {
 	Snapshot  *Snapshot              `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
 	Pool      *Pool                  `protobuf:"bytes,2,opt,name=pool,proto3" json:"pool,omitempty"`
 	Diagnosis *Diagnosis             `protobuf:"bytes,3,opt,name=diagnosis,proto3" json:"diagnosis,omitempty"`
-	// Dry runs only: the best candidates, best first, at most 3. (Ranking all costs more than choosing one.)
+	// Up to 3 candidates, best first. Set only for dry runs, because ranking costs more than choosing one candidate.
 	Best []*ScoredCandidate `protobuf:"bytes,4,rep,name=best,proto3" json:"best,omitempty"`
 	// The outcome.
 	//
@@ -1157,8 +1157,8 @@ type PlanBatchRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// At most 1000.
 	Plans []*PlanRequest `protobuf:"bytes,1,rep,name=plans,proto3" json:"plans,omitempty"`
-	// Each dry run is judged as if it were alone. Else it sees the dry runs before it in this batch, so that ten of them
-	// on one slot are not all promised it.
+	// Evaluate each dry run by itself. By default a dry run sees the placements of earlier dry runs in the batch, so that
+	// one free slot is not promised to several items.
 	Independent   bool `protobuf:"varint,2,opt,name=independent,proto3" json:"independent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1208,7 +1208,7 @@ func (x *PlanBatchRequest) GetIndependent() bool {
 	return false
 }
 
-// An error inside a batch: what a unary call would have answered.
+// An error inside a batch or stream, as a unary call would have returned it.
 type Failure struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The gRPC status code.
@@ -1279,10 +1279,10 @@ func (x *Failure) GetMetadata() map[string]string {
 	return nil
 }
 
-// One outcome of a batch.
+// The result of one plan of a batch.
 type PlanBatchResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The answer of this plan.
+	// The response or the failure.
 	//
 	// Types that are valid to be assigned to Result:
 	//
@@ -1409,12 +1409,12 @@ func (x *PlanBatchResponse) GetResults() []*PlanBatchResult {
 	return nil
 }
 
-// Takes room.
+// Names the item and the candidate to reserve capacity on.
 type ReserveRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// `run.uid` or `pod.uid` is required.
 	Item *Item `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
-	// Name and uid, as a Filter or Score gave them.
+	// The name and uid that Filter or Score returned.
 	Candidate *CandidateRef        `protobuf:"bytes,2,opt,name=candidate,proto3" json:"candidate,omitempty"`
 	Hold      *durationpb.Duration `protobuf:"bytes,3,opt,name=hold,proto3" json:"hold,omitempty"`
 	// Distinguishes the owners that share one identity. Use the same value to reserve, bind and release.
@@ -1489,7 +1489,7 @@ func (x *ReserveRequest) GetProfile() string {
 	return ""
 }
 
-// The room taken.
+// The reservation that was made or renewed.
 type ReserveResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Snapshot      *Snapshot              `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
@@ -1542,7 +1542,7 @@ func (x *ReserveResponse) GetReservation() *Reservation {
 	return nil
 }
 
-// Gives room back.
+// Names the reservation to release.
 type ReleaseRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The `id` of a reservation that Plan or Reserve returned.
@@ -1597,7 +1597,7 @@ func (x *ReleaseRequest) GetOwnerToken() string {
 	return ""
 }
 
-// Whether there was something to give back.
+// Whether a reservation was released.
 type ReleaseResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Released      bool                   `protobuf:"varint,1,opt,name=released,proto3" json:"released,omitempty"`
@@ -1642,7 +1642,7 @@ func (x *ReleaseResponse) GetReleased() bool {
 	return false
 }
 
-// An item and the candidate it is to go to.
+// An item and the candidate to assign it to.
 type BindTarget struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// `run.uid` or `pod.uid` is required.
@@ -1696,7 +1696,7 @@ func (x *BindTarget) GetCandidate() *CandidateRef {
 	return nil
 }
 
-// Assigns.
+// Names the assignment to write.
 type BindRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// What to bind.
@@ -1793,7 +1793,7 @@ type BindRequest_ReservationId struct {
 }
 
 type BindRequest_Target struct {
-	// Reserves first.
+	// Reserve capacity on this candidate first, then bind.
 	Target *BindTarget `protobuf:"bytes,2,opt,name=target,proto3,oneof"`
 }
 
@@ -1806,7 +1806,8 @@ type BindResponse struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Outcome   BindOutcome            `protobuf:"varint,1,opt,name=outcome,proto3,enum=berth.v1.BindOutcome" json:"outcome,omitempty"`
 	Candidate *CandidateRef          `protobuf:"bytes,2,opt,name=candidate,proto3" json:"candidate,omitempty"`
-	// The item's resourceVersion after the write. Of a Pod a lower bound: what makes a binding does not tell it.
+	// The item's resourceVersion after the write. For a Pod it is a lower bound, because the binding subresource does not
+	// return the new version.
 	ResourceVersion string `protobuf:"bytes,3,opt,name=resource_version,json=resourceVersion,proto3" json:"resource_version,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache

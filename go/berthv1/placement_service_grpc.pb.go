@@ -32,21 +32,24 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Decides where an item goes, takes the room, and assigns it. "Nothing fits" is an answer, never an error.
+// Chooses a candidate for an item, reserves capacity, and assigns the item. "Nothing fits" is a normal response, never
+// an error.
 type PlacementServiceClient interface {
-	// Filter says for every candidate whether it could take the item, and if not, why. Changes nothing.
+	// Filter reports whether each candidate can take the item and, if not, why. It changes nothing.
 	Filter(ctx context.Context, in *FilterRequest, opts ...grpc.CallOption) (*FilterResponse, error)
-	// Score ranks the feasible candidates, plugin by plugin, and names the one that the cycle would take. Changes nothing.
+	// Score ranks the feasible candidates, with each plugin's score, and names the one that Plan would choose. It changes
+	// nothing.
 	Score(ctx context.Context, in *ScoreRequest, opts ...grpc.CallOption) (*ScoreResponse, error)
-	// Plan filters, scores and reserves in one step with no gap between; with dry_run it changes nothing.
+	// Plan filters, scores and reserves in one atomic step. With dry_run it changes nothing.
 	Plan(ctx context.Context, in *PlanRequest, opts ...grpc.CallOption) (*PlanResponse, error)
-	// PlanBatch plans strictly one after another, each its own transaction; a failed one does not end the others.
+	// PlanBatch runs plans in order, each as its own transaction. A failed plan does not stop the others.
 	PlanBatch(ctx context.Context, in *PlanBatchRequest, opts ...grpc.CallOption) (*PlanBatchResponse, error)
-	// Reserve takes room on one named candidate after asking every filter again. The same call again renews the hold.
+	// Reserve runs the filters again and reserves capacity on the named candidate. Repeating the call renews the hold.
 	Reserve(ctx context.Context, in *ReserveRequest, opts ...grpc.CallOption) (*ReserveResponse, error)
-	// Release gives the room of a held reservation back.
+	// Release frees the capacity of a held reservation.
 	Release(ctx context.Context, in *ReleaseRequest, opts ...grpc.CallOption) (*ReleaseResponse, error)
-	// Bind looks again, writes the assignment, and answers when its outcome is known. The same call again joins it.
+	// Bind checks the reservation again, writes the assignment, and returns when the outcome is known. A repeated call
+	// waits for the same write.
 	Bind(ctx context.Context, in *BindRequest, opts ...grpc.CallOption) (*BindResponse, error)
 }
 
@@ -132,21 +135,24 @@ func (c *placementServiceClient) Bind(ctx context.Context, in *BindRequest, opts
 // All implementations must embed UnimplementedPlacementServiceServer
 // for forward compatibility.
 //
-// Decides where an item goes, takes the room, and assigns it. "Nothing fits" is an answer, never an error.
+// Chooses a candidate for an item, reserves capacity, and assigns the item. "Nothing fits" is a normal response, never
+// an error.
 type PlacementServiceServer interface {
-	// Filter says for every candidate whether it could take the item, and if not, why. Changes nothing.
+	// Filter reports whether each candidate can take the item and, if not, why. It changes nothing.
 	Filter(context.Context, *FilterRequest) (*FilterResponse, error)
-	// Score ranks the feasible candidates, plugin by plugin, and names the one that the cycle would take. Changes nothing.
+	// Score ranks the feasible candidates, with each plugin's score, and names the one that Plan would choose. It changes
+	// nothing.
 	Score(context.Context, *ScoreRequest) (*ScoreResponse, error)
-	// Plan filters, scores and reserves in one step with no gap between; with dry_run it changes nothing.
+	// Plan filters, scores and reserves in one atomic step. With dry_run it changes nothing.
 	Plan(context.Context, *PlanRequest) (*PlanResponse, error)
-	// PlanBatch plans strictly one after another, each its own transaction; a failed one does not end the others.
+	// PlanBatch runs plans in order, each as its own transaction. A failed plan does not stop the others.
 	PlanBatch(context.Context, *PlanBatchRequest) (*PlanBatchResponse, error)
-	// Reserve takes room on one named candidate after asking every filter again. The same call again renews the hold.
+	// Reserve runs the filters again and reserves capacity on the named candidate. Repeating the call renews the hold.
 	Reserve(context.Context, *ReserveRequest) (*ReserveResponse, error)
-	// Release gives the room of a held reservation back.
+	// Release frees the capacity of a held reservation.
 	Release(context.Context, *ReleaseRequest) (*ReleaseResponse, error)
-	// Bind looks again, writes the assignment, and answers when its outcome is known. The same call again joins it.
+	// Bind checks the reservation again, writes the assignment, and returns when the outcome is known. A repeated call
+	// waits for the same write.
 	Bind(context.Context, *BindRequest) (*BindResponse, error)
 	mustEmbedUnimplementedPlacementServiceServer()
 }

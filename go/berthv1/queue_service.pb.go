@@ -23,15 +23,16 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Takes items.
+// The options of Pop.
 type PopRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 0: one. At most 256.
+	// The most items to return. Defaults to 1; at most 256.
 	MaxItems int32 `protobuf:"varint,1,opt,name=max_items,json=maxItems,proto3" json:"max_items,omitempty"`
-	// How long to wait for the first one. 0: not at all. At most 60 s, and never past the deadline of the call.
+	// How long to wait for the first item. Defaults to no wait; at most 60 s, and never past the call's deadline.
 	Wait *durationpb.Duration `protobuf:"bytes,2,opt,name=wait,proto3" json:"wait,omitempty"`
-	// How long the attempts may last. 0: 60 s. At most 300 s. When a lease ends without Done, what the attempt holds and
-	// has not bound is given back, and the item is tried again; a late Plan, Bind or Done of it answers ATTEMPT_OVER.
+	// How long the attempts may last. Defaults to 60 s; at most 300 s. If a lease ends before Done, the server releases
+	// the attempt's unbound reservations and requeues the item. A later Plan, Bind or Done of that attempt fails with
+	// ATTEMPT_OVER.
 	Lease         *durationpb.Duration `protobuf:"bytes,3,opt,name=lease,proto3" json:"lease,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -88,17 +89,17 @@ func (x *PopRequest) GetLease() *durationpb.Duration {
 	return nil
 }
 
-// One item, or one tree of groups, and the attempt under which it is placed.
+// An item or a tree of groups, and its scheduling attempt.
 type PoppedItem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// For `attempt_id` of Plan and Bind, and for Done.
+	// Pass this as `attempt_id` to Plan, Bind and Done.
 	AttemptId string `protobuf:"bytes,1,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
-	// With its uid.
+	// The item, with its uid.
 	Item *Item `protobuf:"bytes,2,opt,name=item,proto3" json:"item,omitempty"`
 	// As in status.attempt of a Run.
 	Attempt    int32                  `protobuf:"varint,3,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	LeaseUntil *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=lease_until,json=leaseUntil,proto3" json:"lease_until,omitempty"`
-	// In place of `item`: a whole tree of groups, by its root, with its uid. GroupService places it.
+	// Set instead of `item` for a tree of groups: the root, with its uid. Place it with GroupService.
 	PodGroup          *ObjectKey `protobuf:"bytes,5,opt,name=pod_group,json=podGroup,proto3" json:"pod_group,omitempty"`
 	CompositePodGroup *ObjectKey `protobuf:"bytes,6,opt,name=composite_pod_group,json=compositePodGroup,proto3" json:"composite_pod_group,omitempty"`
 	// Later placements can't invalidate this item's reservation, so a driver may send the next Plan without waiting for
@@ -187,7 +188,7 @@ func (x *PoppedItem) GetIndependent() bool {
 	return false
 }
 
-// Empty if nothing was there in time.
+// The popped items. Empty if none became ready in time.
 type PopResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Items         []*PoppedItem          `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
@@ -318,7 +319,7 @@ func (*DoneResponse) Descriptor() ([]byte, []int) {
 // Watches the queue.
 type WatchQueueStatsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The shortest time between two answers. 0: 1 s. At most 60 s.
+	// The shortest time between two responses. Defaults to 1 s; at most 60 s.
 	Interval      *durationpb.Duration `protobuf:"bytes,1,opt,name=interval,proto3" json:"interval,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -364,12 +365,12 @@ func (x *WatchQueueStatsRequest) GetInterval() *durationpb.Duration {
 // The queue at one moment.
 type WatchQueueStatsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Items in each state, by the names that ListPending uses: active, backoff, unschedulable, in_flight, retry_delay.
+	// The number of items in each state of ListPending: active, backoff, unschedulable, in_flight and retry_delay.
 	Items map[string]int64 `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	// Attempts that were begun and ended since the server started.
+	// The attempts begun since the server started. `done` counts those that have ended.
 	Popped int64 `protobuf:"varint,2,opt,name=popped,proto3" json:"popped,omitempty"`
 	Done   int64 `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"`
-	// Why no item is handed out at present, if so.
+	// Why the queue has paused handing out items, or empty if it has not.
 	Brake         string `protobuf:"bytes,4,opt,name=brake,proto3" json:"brake,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -433,10 +434,11 @@ func (x *WatchQueueStatsResponse) GetBrake() string {
 	return ""
 }
 
-// Some calls. Put together what is there to be asked: a message costs more than a call in it.
+// A batch of calls. Send all ready calls in one message, because a message costs more than a call inside it.
 type DriveRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most 256. If there are more, each is refused; more than 1024 end the stream with INVALID_ARGUMENT.
+	// At most 256. In a larger batch every call is refused, and more than 1024 calls end the stream with
+	// INVALID_ARGUMENT.
 	Calls         []*DriveCall `protobuf:"bytes,1,rep,name=calls,proto3" json:"calls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -479,14 +481,14 @@ func (x *DriveRequest) GetCalls() []*DriveCall {
 	return nil
 }
 
-// One call. Rights, quotas and answers are those of the RPC of the same name.
+// One call on the stream. It has the same permissions, quotas and response as the RPC of the same name.
 type DriveCall struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Chosen by the caller, to know the answer by.
+	// An ID that the caller chooses, to match the answer with the call.
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// How long the answer may take, from the moment at which the server reads the call. 0: 30 s. At most 300 s.
+	// The time limit, counted from when the server reads the call. Defaults to 30 s; at most 300 s.
 	Timeout *durationpb.Duration `protobuf:"bytes,2,opt,name=timeout,proto3" json:"timeout,omitempty"`
-	// What is asked.
+	// The request.
 	//
 	// Types that are valid to be assigned to Call:
 	//
@@ -647,8 +649,8 @@ type DriveCall_Score struct {
 }
 
 type DriveCall_Plan struct {
-	// Plans that stand next to each other in one message are decided one after another, and answered together.
-	// Plans with an `attempt_id` are decided in the order of the stream.
+	// Adjacent plans in one message are decided one after another and answered together. Plans with an `attempt_id` are
+	// decided in stream order.
 	Plan *PlanRequest `protobuf:"bytes,7,opt,name=plan,proto3,oneof"`
 }
 
@@ -680,7 +682,7 @@ func (*DriveCall_Release) isDriveCall_Call() {}
 
 func (*DriveCall_Bind) isDriveCall_Call() {}
 
-// Some answers, each as soon as it is there.
+// A batch of answers. Each answer is sent as soon as it is ready.
 type DriveResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Answers       []*DriveAnswer         `protobuf:"bytes,1,rep,name=answers,proto3" json:"answers,omitempty"`
@@ -728,9 +730,9 @@ func (x *DriveResponse) GetAnswers() []*DriveAnswer {
 // The answer to one call.
 type DriveAnswer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// That of the call.
+	// The `id` of the call.
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// What it came to.
+	// The response or the failure.
 	//
 	// Types that are valid to be assigned to Answer:
 	//
@@ -744,7 +746,7 @@ type DriveAnswer struct {
 	//	*DriveAnswer_Release
 	//	*DriveAnswer_Bind
 	Answer isDriveAnswer_Answer `protobuf_oneof:"answer"`
-	// Of a failure: a google.rpc.Status in binary, as in the trailer grpc-status-details-bin.
+	// For a failure, a serialized google.rpc.Status, as in the trailer grpc-status-details-bin.
 	StatusDetails []byte `protobuf:"bytes,11,opt,name=status_details,json=statusDetails,proto3" json:"status_details,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -887,7 +889,7 @@ type isDriveAnswer_Answer interface {
 }
 
 type DriveAnswer_Failure struct {
-	// The call failed, as the RPC of that name would have.
+	// The error that the RPC of the same name would have returned.
 	Failure *Failure `protobuf:"bytes,2,opt,name=failure,proto3,oneof"`
 }
 

@@ -29,19 +29,20 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Hands out what is to be placed next. The loop of a driver: Pop; Plan; if reserved, Bind; Done. It keeps no state, and
-// several drivers share one queue.
+// Hands out the next items to schedule. A driver loops over Pop, Plan, Bind (if Plan reserved) and Done. Drivers keep
+// no state, and several can share one queue.
 type QueueServiceClient interface {
-	// Pop takes the items that are next, waiting for some to be there. No item is taken twice at once.
+	// Pop takes the next items from the queue, waiting if it is empty. An item is in at most one attempt at a time.
 	Pop(ctx context.Context, in *PopRequest, opts ...grpc.CallOption) (*PopResponse, error)
-	// Done ends an attempt. It carries no result: the server knows what Plan and Bind of that attempt came to.
+	// Done ends an attempt. It carries no result, because the server has recorded the results of the attempt's Plan and
+	// Bind.
 	Done(ctx context.Context, in *DoneRequest, opts ...grpc.CallOption) (*DoneResponse, error)
-	// WatchQueueStats tells how many items are in each state, now and whenever that has changed.
+	// WatchQueueStats streams the number of items in each state: once at the start, then after each change.
 	WatchQueueStats(ctx context.Context, in *WatchQueueStatsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchQueueStatsResponse], error)
-	// Drive answers the calls of a driver, or of any busy caller, as messages on one stream: each costs a fraction of what
-	// it costs by itself. What concerns one item is answered in the order in which it was asked; of different items
-	// whatever is ready first. A call that fails is answered, and the stream goes on. While 256 calls are in progress the
-	// server reads no further. When the stream ends, so do the leases of what was popped on it and is not done.
+	// Drive carries many calls on one stream, at a fraction of the cost of unary calls. It suits drivers and other busy
+	// callers. Calls for one item are answered in the order sent; calls for different items are answered as they finish.
+	// A failed call does not end the stream. The server stops reading while 256 calls are in progress. When the stream
+	// ends, so do the leases of the unfinished attempts that were popped on it.
 	Drive(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[DriveRequest, DriveResponse], error)
 }
 
@@ -109,19 +110,20 @@ type QueueService_DriveClient = grpc.BidiStreamingClient[DriveRequest, DriveResp
 // All implementations must embed UnimplementedQueueServiceServer
 // for forward compatibility.
 //
-// Hands out what is to be placed next. The loop of a driver: Pop; Plan; if reserved, Bind; Done. It keeps no state, and
-// several drivers share one queue.
+// Hands out the next items to schedule. A driver loops over Pop, Plan, Bind (if Plan reserved) and Done. Drivers keep
+// no state, and several can share one queue.
 type QueueServiceServer interface {
-	// Pop takes the items that are next, waiting for some to be there. No item is taken twice at once.
+	// Pop takes the next items from the queue, waiting if it is empty. An item is in at most one attempt at a time.
 	Pop(context.Context, *PopRequest) (*PopResponse, error)
-	// Done ends an attempt. It carries no result: the server knows what Plan and Bind of that attempt came to.
+	// Done ends an attempt. It carries no result, because the server has recorded the results of the attempt's Plan and
+	// Bind.
 	Done(context.Context, *DoneRequest) (*DoneResponse, error)
-	// WatchQueueStats tells how many items are in each state, now and whenever that has changed.
+	// WatchQueueStats streams the number of items in each state: once at the start, then after each change.
 	WatchQueueStats(*WatchQueueStatsRequest, grpc.ServerStreamingServer[WatchQueueStatsResponse]) error
-	// Drive answers the calls of a driver, or of any busy caller, as messages on one stream: each costs a fraction of what
-	// it costs by itself. What concerns one item is answered in the order in which it was asked; of different items
-	// whatever is ready first. A call that fails is answered, and the stream goes on. While 256 calls are in progress the
-	// server reads no further. When the stream ends, so do the leases of what was popped on it and is not done.
+	// Drive carries many calls on one stream, at a fraction of the cost of unary calls. It suits drivers and other busy
+	// callers. Calls for one item are answered in the order sent; calls for different items are answered as they finish.
+	// A failed call does not end the stream. The server stops reading while 256 calls are in progress. When the stream
+	// ends, so do the leases of the unfinished attempts that were popped on it.
 	Drive(grpc.BidiStreamingServer[DriveRequest, DriveResponse]) error
 	mustEmbedUnimplementedQueueServiceServer()
 }

@@ -26,16 +26,16 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Where a reservation stands. Only HELD ends by time.
+// The state of a reservation. Only a HELD reservation expires.
 type ReservationState int32
 
 const (
 	ReservationState_RESERVATION_STATE_UNSPECIFIED ReservationState = 0
-	// Decided; no write is out, by anybody.
+	// The capacity is reserved, and no write has been sent.
 	ReservationState_RESERVATION_STATE_HELD ReservationState = 1
-	// One write is on its way to the API server.
+	// A write to the API server is in flight.
 	ReservationState_RESERVATION_STATE_BINDING ReservationState = 2
-	// A write was sent and its outcome is unknown; it is being settled.
+	// The outcome of a write is unknown, and the server is resolving it.
 	ReservationState_RESERVATION_STATE_UNCONFIRMED ReservationState = 3
 	// The write succeeded; the watch has not shown it yet.
 	ReservationState_RESERVATION_STATE_BOUND ReservationState = 4
@@ -90,9 +90,9 @@ func (ReservationState) EnumDescriptor() ([]byte, []int) {
 type Consistency int32
 
 const (
-	// Read as LEADER.
+	// The same as LEADER.
 	Consistency_CONSISTENCY_UNSPECIFIED Consistency = 0
-	// Only the leader, whose view holds the reservations.
+	// Only the leader, whose view includes the reservations.
 	Consistency_CONSISTENCY_LEADER Consistency = 1
 	// Any replica that is in sync; see Snapshot.reservations_included.
 	Consistency_CONSISTENCY_ANY Consistency = 2
@@ -142,14 +142,14 @@ func (Consistency) EnumDescriptor() ([]byte, []int) {
 // Names one object of the cluster.
 type ObjectKey struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty: `default`.
+	// Defaults to `default`.
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Name      string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// Optional in reads. A call that changes something requires it, so that an object recreated under the same name
-	// is never bound by mistake.
+	// Optional in reads. Calls that change state require it, so that an object recreated under the same name is never
+	// bound by mistake.
 	Uid string `protobuf:"bytes,3,opt,name=uid,proto3" json:"uid,omitempty"`
-	// The answer waits, within the deadline, until the server's view of this kind is at least here: to read one's own
-	// write. An integer, as in metadata.resourceVersion.
+	// Wait, within the call's deadline, until the server has seen this metadata.resourceVersion (an integer) of the
+	// object's kind. Use it to read your own writes.
 	MinResourceVersion string `protobuf:"bytes,4,opt,name=min_resource_version,json=minResourceVersion,proto3" json:"min_resource_version,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
@@ -213,10 +213,10 @@ func (x *ObjectKey) GetMinResourceVersion() string {
 	return ""
 }
 
-// What is placed.
+// The Run or Pod to place.
 type Item struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Exactly one.
+	// Set exactly one.
 	//
 	// Types that are valid to be assigned to Item:
 	//
@@ -302,14 +302,14 @@ type Item_Run struct {
 }
 
 type Item_Pod struct {
-	// A Pod that exists in the cluster. Needs `kinds.pod` in the server's configuration.
+	// A Pod that exists in the cluster. Requires `kinds.pod` in the server's configuration.
 	Pod *ObjectKey `protobuf:"bytes,2,opt,name=pod,proto3,oneof"`
 }
 
 type Item_Manifest struct {
-	// A hypothetical object: the JSON that kubectl would take. Reads and dry runs only. A Run, a Pod, or what makes
-	// Pods of a template (Deployment, ReplicaSet, StatefulSet, DaemonSet, Job, CronJob, PodTemplate): then it is one
-	// of these Pods.
+	// A hypothetical object, as the JSON that kubectl accepts; for reads and dry runs only. It is a Run, a Pod, or an
+	// object with a Pod template (Deployment, ReplicaSet, StatefulSet, DaemonSet, Job, CronJob, PodTemplate). For a
+	// template, the item is one Pod made from it.
 	Manifest *structpb.Struct `protobuf:"bytes,3,opt,name=manifest,proto3,oneof"`
 }
 
@@ -373,12 +373,12 @@ func (x *CandidateRef) GetUid() string {
 	return ""
 }
 
-// The candidates that one item may be compared on: the Runtime Pods of one runtime in one namespace, or all Nodes.
+// The set of candidates for an item: the Runtime Pods of one runtime in one namespace, or all Nodes.
 type Pool struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Runtime   string                 `protobuf:"bytes,2,opt,name=runtime,proto3" json:"runtime,omitempty"`
-	// Of its items: Run or Pod. The pool of Pods, all Nodes, has neither namespace nor runtime.
+	// The kind of item that the pool takes: Run or Pod. The pool for Pods has no namespace or runtime.
 	Kind          string `protobuf:"bytes,3,opt,name=kind,proto3" json:"kind,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -435,16 +435,16 @@ func (x *Pool) GetKind() string {
 	return ""
 }
 
-// What an answer was computed on.
+// Identifies the state that a response was computed from.
 type Snapshot struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The server process. `generation` orders the answers of one instance only.
+	// Identifies the server process. Values of `generation` are comparable only within one instance.
 	Instance   string `protobuf:"bytes,1,opt,name=instance,proto3" json:"instance,omitempty"`
 	Generation uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
-	// Changes only when candidates of the pool come or go; page tokens are bound to it.
+	// Changes only when candidates join or leave the pool. A page token is valid for one epoch.
 	PoolEpoch   string                 `protobuf:"bytes,3,opt,name=pool_epoch,json=poolEpoch,proto3" json:"pool_epoch,omitempty"`
 	EvaluatedAt *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=evaluated_at,json=evaluatedAt,proto3" json:"evaluated_at,omitempty"`
-	// How long ago the view was last known to be complete.
+	// The time since the server's view of the cluster was last known to be complete.
 	ViewAge              *durationpb.Duration `protobuf:"bytes,5,opt,name=view_age,json=viewAge,proto3" json:"view_age,omitempty"`
 	Leader               bool                 `protobuf:"varint,6,opt,name=leader,proto3" json:"leader,omitempty"`
 	ReservationsIncluded bool                 `protobuf:"varint,7,opt,name=reservations_included,json=reservationsIncluded,proto3" json:"reservations_included,omitempty"`
@@ -531,12 +531,12 @@ func (x *Snapshot) GetReservationsIncluded() bool {
 	return false
 }
 
-// How a read is to be answered.
+// Options for a read.
 type ReadOptions struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A profile of the server's configuration. Empty: the default one.
+	// A profile from the server's configuration, or empty for the default profile.
 	Profile string `protobuf:"bytes,1,opt,name=profile,proto3" json:"profile,omitempty"`
-	// Older views are refused with VIEW_TOO_OLD. Unset: any age.
+	// Fail with VIEW_TOO_OLD if the server's view is older than this. If unset, there is no limit.
 	MaxViewAge    *durationpb.Duration `protobuf:"bytes,2,opt,name=max_view_age,json=maxViewAge,proto3" json:"max_view_age,omitempty"`
 	Consistency   Consistency          `protobuf:"varint,3,opt,name=consistency,proto3,enum=berth.v1.Consistency" json:"consistency,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -594,13 +594,13 @@ func (x *ReadOptions) GetConsistency() Consistency {
 	return Consistency_CONSISTENCY_UNSPECIFIED
 }
 
-// Why one candidate can't take the item.
+// Why a filter rejects one candidate.
 type Rejection struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Plugin string                 `protobuf:"bytes,1,opt,name=plugin,proto3" json:"plugin,omitempty"`
-	// From a closed list, safe as a metric label.
+	// A reason from a closed list, so it is safe as a metric label.
 	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
-	// Names and numbers, for people.
+	// Human-readable details, with names and numbers.
 	Detail        string `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -657,8 +657,7 @@ func (x *Rejection) GetDetail() string {
 	return ""
 }
 
-// One resource that a candidate has too little of, in whole units; the cpu of Nodes in thousandths of a core, as in
-// "3920m".
+// A resource that a candidate has too little of. Amounts are in whole units, except that a Node's cpu is in millicores.
 type Lack struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Resource      string                 `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
@@ -719,16 +718,16 @@ func (x *Lack) GetFree() int64 {
 	return 0
 }
 
-// One reason, and how many candidates it rejects.
+// A rejection reason and the number of candidates rejected for it.
 type ReasonCount struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Plugin string                 `protobuf:"bytes,1,opt,name=plugin,proto3" json:"plugin,omitempty"`
 	Reason string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	Count  int32                  `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
-	// What the nearest of them lacks, for people: `memory: needs 64Gi, free 16Gi`.
+	// What the rejected candidate that is closest to fitting lacks, such as `memory: needs 64Gi, free 16Gi`.
 	NearestMiss string        `protobuf:"bytes,4,opt,name=nearest_miss,json=nearestMiss,proto3" json:"nearest_miss,omitempty"`
 	Nearest     *CandidateRef `protobuf:"bytes,5,opt,name=nearest,proto3" json:"nearest,omitempty"`
-	// The same as numbers, of the nearest one.
+	// `nearest_miss` as numbers.
 	Lacks         []*Lack `protobuf:"bytes,6,rep,name=lacks,proto3" json:"lacks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -806,19 +805,19 @@ func (x *ReasonCount) GetLacks() []*Lack {
 	return nil
 }
 
-// The verdict on a whole pool.
+// The result of filtering a whole pool.
 type Diagnosis struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Considered int32                  `protobuf:"varint,1,opt,name=considered,proto3" json:"considered,omitempty"`
 	Feasible   int32                  `protobuf:"varint,2,opt,name=feasible,proto3" json:"feasible,omitempty"`
 	// Most frequent first.
 	Reasons []*ReasonCount `protobuf:"bytes,3,rep,name=reasons,proto3" json:"reasons,omitempty"`
-	// The text that a waiting item's status carries: reason words and counts only. Empty when something is feasible.
+	// The status message of a waiting item, with reasons and counts only. Empty if a candidate is feasible.
 	Message string `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
-	// What bears on where the item may go and is not judged here, so that `feasible` promises less:
-	// `not_judged: VolumeBinding (1 unbound claim)`. The words after `not_judged:` are from a closed list: VolumeBinding,
-	// DynamicResources, VolumeRestrictions, NodeVolumeLimits, InterPodAffinity, Extenders. A missing right is named in
-	// the parentheses: `not_judged: VolumeBinding (cannot list persistentvolumes)`.
+	// Scheduling constraints of the item that Berth does not evaluate, so a `feasible` candidate may still not fit.
+	// Example: `not_judged: VolumeBinding (1 unbound claim)`. The word after `not_judged:` is one of VolumeBinding,
+	// DynamicResources, VolumeRestrictions, NodeVolumeLimits, InterPodAffinity and Extenders. If the server lacks a
+	// permission, the parentheses name it: `not_judged: VolumeBinding (cannot list persistentvolumes)`.
 	Caveats       []string `protobuf:"bytes,5,rep,name=caveats,proto3" json:"caveats,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -889,13 +888,13 @@ func (x *Diagnosis) GetCaveats() []string {
 	return nil
 }
 
-// One plugin's opinion of one candidate.
+// One plugin's score for one candidate.
 type PluginScore struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Plugin string                 `protobuf:"bytes,1,opt,name=plugin,proto3" json:"plugin,omitempty"`
-	// In the plugin's own unit; saturates at 2^63-1.
+	// The score in the plugin's own unit. It saturates at 2^63-1.
 	Raw int64 `protobuf:"varint,2,opt,name=raw,proto3" json:"raw,omitempty"`
-	// 0..100.
+	// From 0 to 100.
 	Normalized int64 `protobuf:"varint,3,opt,name=normalized,proto3" json:"normalized,omitempty"`
 	Weight     int64 `protobuf:"varint,4,opt,name=weight,proto3" json:"weight,omitempty"`
 	// normalized * weight.
@@ -969,13 +968,13 @@ func (x *PluginScore) GetWeighted() int64 {
 	return 0
 }
 
-// One candidate with its scores, or with the reason why it has none.
+// A candidate with its scores, or with the reason why it was rejected.
 type ScoredCandidate struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Candidate *CandidateRef          `protobuf:"bytes,1,opt,name=candidate,proto3" json:"candidate,omitempty"`
 	Total     int64                  `protobuf:"varint,2,opt,name=total,proto3" json:"total,omitempty"`
 	Scores    []*PluginScore         `protobuf:"bytes,3,rep,name=scores,proto3" json:"scores,omitempty"`
-	// Set when the candidate is not feasible; then there are no scores.
+	// Set if the candidate is not feasible, in which case it has no scores.
 	Rejection     *Rejection `protobuf:"bytes,4,opt,name=rejection,proto3" json:"rejection,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1039,7 +1038,7 @@ func (x *ScoredCandidate) GetRejection() *Rejection {
 	return nil
 }
 
-// Room that is taken for one item.
+// Capacity reserved for one item on one candidate.
 type Reservation struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Id        string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1047,13 +1046,13 @@ type Reservation struct {
 	Candidate *CandidateRef          `protobuf:"bytes,3,opt,name=candidate,proto3" json:"candidate,omitempty"`
 	Requests  map[string]int64       `protobuf:"bytes,4,rep,name=requests,proto3" json:"requests,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	State     ReservationState       `protobuf:"varint,5,opt,name=state,proto3,enum=berth.v1.ReservationState" json:"state,omitempty"`
-	// Set while HELD.
+	// When the reservation expires. Set only in the state HELD.
 	HeldUntil *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=held_until,json=heldUntil,proto3" json:"held_until,omitempty"`
 	Owner     string                 `protobuf:"bytes,7,opt,name=owner,proto3" json:"owner,omitempty"`
 	CreatedAt *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
-	// Of the item: Run or Pod.
+	// The kind of the item: Run or Pod.
 	Kind string `protobuf:"bytes,9,opt,name=kind,proto3" json:"kind,omitempty"`
-	// The decision that made it; see WatchDecisions.
+	// The decision that made the reservation; see WatchDecisions.
 	DecisionId    string `protobuf:"bytes,12,opt,name=decision_id,json=decisionId,proto3" json:"decision_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -23,10 +23,10 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Asks what would happen if the cluster were changed, and then these things were submitted one after another.
+// Describes a simulation: hypothetical changes to the cluster, then items and groups to submit in order.
 type SimulateRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1 to 100. Each is tried once, and sees the earlier ones as placed.
+	// From 1 to 100 steps. Each step is tried once, and sees the placements of earlier steps.
 	Steps []*SimulationStep `protobuf:"bytes,1,rep,name=steps,proto3" json:"steps,omitempty"`
 	// At most 100. They are applied in order, before the first step.
 	Changes       []*ClusterChange `protobuf:"bytes,2,rep,name=changes,proto3" json:"changes,omitempty"`
@@ -86,10 +86,10 @@ func (x *SimulateRequest) GetRead() *ReadOptions {
 	return nil
 }
 
-// Something to place.
+// An item or a tree of groups to place.
 type SimulationStep struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Exactly one. A group, or a member of one, stands for its whole tree.
+	// Set exactly one. A group, or a member of a group, selects its whole tree.
 	//
 	// Types that are valid to be assigned to What:
 	//
@@ -98,10 +98,10 @@ type SimulationStep struct {
 	//	*SimulationStep_CompositePodGroup
 	//	*SimulationStep_InlineGroup
 	What isSimulationStep_What `protobuf_oneof:"what"`
-	// How many new copies of the item or of the inline group, at most 50000. 0: the object itself, or the replicas or
-	// parallelism of its manifest.
+	// The number of new copies of the item or inline group, at most 50000. If 0, the step places the object itself, or as
+	// many copies as its manifest's replicas or parallelism.
 	Count int32 `protobuf:"varint,5,opt,name=count,proto3" json:"count,omitempty"`
-	// Place copies until one does not fit. Not together with `count`.
+	// Place copies until one does not fit. Cannot be combined with `count`.
 	Fill          bool `protobuf:"varint,6,opt,name=fill,proto3" json:"fill,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -225,9 +225,9 @@ func (*SimulationStep_InlineGroup) isSimulationStep_What() {}
 // Names a Runtime Pod or a Node.
 type CandidateKey struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Of the items that it takes: Run (or empty) for a Runtime Pod, Pod for a Node.
+	// The kind of item that the candidate takes: Run (the default) for a Runtime Pod, Pod for a Node.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	// Of a Runtime Pod. Empty: `default`.
+	// The namespace of a Runtime Pod. Defaults to `default`.
 	Namespace     string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Name          string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -288,12 +288,12 @@ func (x *CandidateKey) GetName() string {
 // Adds empty, healthy candidates, named LIKE-new-1, LIKE-new-2 and so on.
 type AddCandidates struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The one whose capacity, labels and topology domains they get. Without a name: one with the most common capacity in
-	// the pool that the steps use.
+	// The candidate whose capacity, labels and topology domains are copied. If it has no name, the server picks a
+	// candidate with the most common capacity in the pool that the steps use.
 	Like *CandidateKey `protobuf:"bytes,1,opt,name=like,proto3" json:"like,omitempty"`
 	// At least 1, and at most 5000 in one request.
 	Count int32 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
-	// Quantities by resource name that replace those of `like`.
+	// Quantities by resource name, which override the capacity of `like`.
 	Capacity      map[string]string `protobuf:"bytes,3,rep,name=capacity,proto3" json:"capacity,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -350,11 +350,11 @@ func (x *AddCandidates) GetCapacity() map[string]string {
 	return nil
 }
 
-// Gives a candidate another capacity. Its items stay.
+// Changes a candidate's capacity. Its items stay.
 type ResizeCandidate struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Candidate *CandidateKey          `protobuf:"bytes,1,opt,name=candidate,proto3" json:"candidate,omitempty"`
-	// Quantities by resource name. Other resources keep theirs.
+	// Quantities by resource name. Other resources are unchanged.
 	Capacity      map[string]string `protobuf:"bytes,2,rep,name=capacity,proto3" json:"capacity,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -404,10 +404,10 @@ func (x *ResizeCandidate) GetCapacity() map[string]string {
 	return nil
 }
 
-// One hypothetical change of the cluster.
+// One hypothetical change to the cluster.
 type ClusterChange struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Exactly one.
+	// Set exactly one.
 	//
 	// Types that are valid to be assigned to Change:
 	//
@@ -536,27 +536,27 @@ type ClusterChange_Resize struct {
 }
 
 type ClusterChange_Cordon struct {
-	// It takes nothing new; its items stay.
+	// Mark a candidate unschedulable. Its items stay.
 	Cordon *CandidateKey `protobuf:"bytes,3,opt,name=cordon,proto3,oneof"`
 }
 
 type ClusterChange_WithoutCandidate struct {
-	// It is gone, with everything that runs on it.
+	// Remove a candidate and everything that runs on it.
 	WithoutCandidate *CandidateKey `protobuf:"bytes,4,opt,name=without_candidate,json=withoutCandidate,proto3,oneof"`
 }
 
 type ClusterChange_WithoutItem struct {
-	// A Run or Pod of the cluster is gone.
+	// Remove a Run or Pod.
 	WithoutItem *Item `protobuf:"bytes,5,opt,name=without_item,json=withoutItem,proto3,oneof"`
 }
 
 type ClusterChange_WithoutPodGroup struct {
-	// The group is gone, with its members.
+	// Remove a PodGroup and its members.
 	WithoutPodGroup *ObjectKey `protobuf:"bytes,6,opt,name=without_pod_group,json=withoutPodGroup,proto3,oneof"`
 }
 
 type ClusterChange_WithoutCompositePodGroup struct {
-	// The group is gone, with all groups and members below it.
+	// Remove a CompositePodGroup with all groups and members below it.
 	WithoutCompositePodGroup *ObjectKey `protobuf:"bytes,7,opt,name=without_composite_pod_group,json=withoutCompositePodGroup,proto3,oneof"`
 }
 
@@ -627,25 +627,25 @@ func (x *CandidateCount) GetCount() int32 {
 	return 0
 }
 
-// What became of one step.
+// The result of one step.
 type SimulationResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What was placed, for people: `Run data/train`.
+	// A human-readable name for the step, such as `Run data/train`.
 	Title string `protobuf:"bytes,1,opt,name=title,proto3" json:"title,omitempty"`
-	// Every copy has a place; with `fill`, at least one has.
+	// True if every copy was placed or, with `fill`, if at least one was.
 	Fits bool `protobuf:"varint,2,opt,name=fits,proto3" json:"fits,omitempty"`
-	// Copies of the item, or of the whole tree. `requested` is 0 with `fill`.
+	// The number of copies of the item or tree that were requested; 0 with `fill`.
 	Requested int32 `protobuf:"varint,3,opt,name=requested,proto3" json:"requested,omitempty"`
 	Placed    int32 `protobuf:"varint,4,opt,name=placed,proto3" json:"placed,omitempty"`
 	// In name order. Empty for callers who may not list candidates.
 	Placements []*CandidateCount `protobuf:"bytes,5,rep,name=placements,proto3" json:"placements,omitempty"`
-	// Why the next copy has no place, in the words of Explain and PlanGroup; empty if none is left. LimitReached: the
-	// simulation stopped at its limit of time or size, and more may fit. Assigned: the item had a place already.
+	// Why the next copy was not placed, or empty if all were. It is a reason of Explain or PlanGroup, or LimitReached
+	// (the simulation hit its time or size limit, and more may fit), or Assigned (the item was already placed).
 	Reason  string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
 	Message string `protobuf:"bytes,7,opt,name=message,proto3" json:"message,omitempty"`
-	// Of an item: the verdict on the first copy that does not fit. Its caveats are there even if all copies fit.
+	// For an item, the diagnosis of the first copy that does not fit. Its caveats are set even if all copies fit.
 	Diagnosis *Diagnosis `protobuf:"bytes,8,opt,name=diagnosis,proto3" json:"diagnosis,omitempty"`
-	// Of a tree: the decision on the last copy that was tried.
+	// For a tree of groups, the decision for the last copy that was tried.
 	Group         *PlanGroupResponse `protobuf:"bytes,9,opt,name=group,proto3" json:"group,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -744,12 +744,12 @@ func (x *SimulationResult) GetGroup() *PlanGroupResponse {
 	return nil
 }
 
-// What would happen.
+// The result of a simulation.
 type SimulateResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The state that the simulation started from.
 	Snapshot *Snapshot `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
-	// Every step fits.
+	// True if every step fits.
 	Fits bool `protobuf:"varint,2,opt,name=fits,proto3" json:"fits,omitempty"`
 	// One for each step, in order.
 	Results       []*SimulationResult `protobuf:"bytes,3,rep,name=results,proto3" json:"results,omitempty"`

@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class GroupServiceStub(object):
-    """Placement of PodGroups and CompositePodGroups of scheduling.k8s.io. Needs `groups` in the server's configuration.
+    """Places PodGroups and CompositePodGroups of scheduling.k8s.io. Requires `groups` in the server's configuration.
     """
 
     def __init__(self, channel):
@@ -58,35 +58,35 @@ class GroupServiceStub(object):
 
 
 class GroupServiceServicer(object):
-    """Placement of PodGroups and CompositePodGroups of scheduling.k8s.io. Needs `groups` in the server's configuration.
+    """Places PodGroups and CompositePodGroups of scheduling.k8s.io. Requires `groups` in the server's configuration.
     """
 
     def PlanGroup(self, request, context):
-        """Decide where every member of a whole tree of groups would go, and reserve nothing. Also for groups whose members
-        another scheduler places.
+        """PlanGroup decides where each member of a tree of groups would go, and reserves nothing. It also works for groups
+        whose members belong to another scheduler.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ReserveGroup(self, request, context):
-        """Decide as PlanGroup does, and hold room for all members that go or for none. The hold ends as a whole. The same
-        call again renews it.
+        """ReserveGroup decides as PlanGroup does, then reserves capacity for all placed members or for none. These
+        reservations form one hold and expire together. Repeating the call renews the hold.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def BindGroup(self, request, context):
-        """Check the whole hold again, then assign each member, and answer when every outcome is known. The writes go on if
-        the caller leaves; the same call again joins them.
+        """BindGroup checks the whole hold again, assigns each member, and returns when every outcome is known. The writes
+        continue if the caller disconnects, and a repeated call waits for the same writes.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ReleaseGroup(self, request, context):
-        """Give the hold of a tree back.
+        """ReleaseGroup releases the reservations held for a tree of groups.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -124,7 +124,7 @@ def add_GroupServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class GroupService(object):
-    """Placement of PodGroups and CompositePodGroups of scheduling.k8s.io. Needs `groups` in the server's configuration.
+    """Places PodGroups and CompositePodGroups of scheduling.k8s.io. Requires `groups` in the server's configuration.
     """
 
     @staticmethod

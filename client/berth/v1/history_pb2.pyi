@@ -59,7 +59,7 @@ class _DecisionOutcomeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Decis
     DESCRIPTOR: _descriptor.EnumDescriptor
     DECISION_OUTCOME_UNSPECIFIED: _DecisionOutcome.ValueType  # 0
     DECISION_OUTCOME_RESERVED: _DecisionOutcome.ValueType  # 1
-    """Room was reserved. The bind follows, and can still fail."""
+    """Capacity was reserved. The bind follows, and can still fail."""
     DECISION_OUTCOME_UNSCHEDULABLE: _DecisionOutcome.ValueType  # 2
     """Nothing fits."""
 
@@ -68,7 +68,7 @@ class DecisionOutcome(_DecisionOutcome, metaclass=_DecisionOutcomeEnumTypeWrappe
 
 DECISION_OUTCOME_UNSPECIFIED: DecisionOutcome.ValueType  # 0
 DECISION_OUTCOME_RESERVED: DecisionOutcome.ValueType  # 1
-"""Room was reserved. The bind follows, and can still fail."""
+"""Capacity was reserved. The bind follows, and can still fail."""
 DECISION_OUTCOME_UNSCHEDULABLE: DecisionOutcome.ValueType  # 2
 """Nothing fits."""
 Global___DecisionOutcome: _TypeAlias = DecisionOutcome  # noqa: Y015
@@ -83,9 +83,9 @@ class WatchDecisionsRequest(_message.Message):
     NAMESPACE_FIELD_NUMBER: _builtins.int
     ONCE_FIELD_NUMBER: _builtins.int
     since_id: _builtins.str
-    """Start after this decision: its `id`, or a `resume_id`. Empty: start with the oldest one that the server keeps."""
+    """Start after this decision `id` or `resume_id`. If empty, start with the oldest decision that the server keeps."""
     namespace: _builtins.str
-    """Empty: all namespaces."""
+    """The namespace to watch, or empty for all namespaces."""
     once: _builtins.bool
     """End the stream after the decisions that exist now."""
     def __init__(
@@ -117,7 +117,7 @@ class WatchDecisionsResponse(_message.Message):
     resume_id: _builtins.str
     """Pass it as `since_id` to continue after this message."""
     missed: _builtins.int
-    """For a gap: how many decisions were lost, across all namespaces. 0: unknown."""
+    """For a gap, the number of decisions lost across all namespaces, or 0 if unknown."""
     @_builtins.property
     def decisions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Decision]:
         """Oldest first."""
@@ -155,13 +155,13 @@ class Decision(_message.Message):
     PLACEMENTS_FIELD_NUMBER: _builtins.int
     DIAGNOSIS_FIELD_NUMBER: _builtins.int
     id: _builtins.str
-    """Also in logs, Events and traces, and in Reservation.decision_id."""
+    """The decision's ID, which also appears in logs, Events, traces and Reservation.decision_id."""
     generation: _builtins.int
-    """The generation of the state that it was made on."""
+    """The generation of the state that the decision was based on."""
     kind: _builtins.str
     """Run, Pod, PodGroup or CompositePodGroup."""
     owner: _builtins.str
-    """Who asked: `driver`, or a caller."""
+    """`driver`, or the caller that requested the decision."""
     profile: _builtins.str
     outcome: Global___DecisionOutcome.ValueType
     @_builtins.property
@@ -172,11 +172,11 @@ class Decision(_message.Message):
 
     @_builtins.property
     def placements(self) -> _containers.RepeatedCompositeFieldContainer[Global___DecidedPlacement]:
-        """The item, or each member that got room."""
+        """The item, or each member that got a reservation."""
 
     @_builtins.property
     def diagnosis(self) -> _resources_pb2.Diagnosis:
-        """Counts only. For a group only the message is set; it is empty if the caller named the candidate."""
+        """Has counts only. For a group, only the message is set. Empty if the caller chose the candidate."""
 
     def __init__(
         self,
@@ -202,7 +202,7 @@ Global___Decision: _TypeAlias = Decision  # noqa: Y015
 
 @_typing.final
 class DecidedPlacement(_message.Message):
-    """An item in the namespace of its decision, and the candidate on which room was reserved for it."""
+    """An item and the candidate reserved for it. The item is in the namespace of the decision's key."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -234,7 +234,7 @@ Global___DecidedPlacement: _TypeAlias = DecidedPlacement  # noqa: Y015
 
 @_typing.final
 class DumpRequest(_message.Message):
-    """Asks for the whole state."""
+    """The options of a dump."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

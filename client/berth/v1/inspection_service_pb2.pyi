@@ -31,46 +31,46 @@ class _GroupStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_GroupState
     DESCRIPTOR: _descriptor.EnumDescriptor
     GROUP_STATE_UNSPECIFIED: _GroupState.ValueType  # 0
     GROUP_STATE_INCOMPLETE: _GroupState.ValueType  # 1
-    """Its parent is missing, or fewer members or children exist than its minimum."""
+    """The group's parent is missing, or fewer members or children exist than its minimum."""
     GROUP_STATE_PENDING: _GroupState.ValueType  # 2
-    """It waits, and its status reports no failed attempt."""
+    """The group is waiting, and its status reports no failed attempt."""
     GROUP_STATE_UNSCHEDULABLE: _GroupState.ValueType  # 3
-    """It waits, and its status reports a failed attempt."""
+    """The group is waiting, and its status reports a failed attempt."""
     GROUP_STATE_RESERVED: _GroupState.ValueType  # 4
-    """It has its minimum once the reserved members are bound. Only the leader knows this."""
+    """The group will have its minimum once the reserved members are bound. Only the leader reports this state."""
     GROUP_STATE_PARTIALLY_BOUND: _GroupState.ValueType  # 5
-    """Some members are assigned, but it has never had its minimum."""
+    """Some members are assigned, but the group has never had its minimum."""
     GROUP_STATE_SCHEDULED: _GroupState.ValueType  # 6
-    """It has its minimum."""
+    """The group has its minimum."""
     GROUP_STATE_DEGRADED: _GroupState.ValueType  # 7
-    """It had its minimum and now runs below it."""
+    """The group had its minimum and now runs below it."""
     GROUP_STATE_FINISHED: _GroupState.ValueType  # 8
-    """It had its minimum, and no member runs or waits any more."""
+    """The group had its minimum, and no member runs or waits any more."""
     GROUP_STATE_INVALID: _GroupState.ValueType  # 9
-    """Its tree is not valid."""
+    """The group's tree is not valid."""
 
 class GroupState(_GroupState, metaclass=_GroupStateEnumTypeWrapper):
-    """Where a group stands."""
+    """The scheduling state of a group."""
 
 GROUP_STATE_UNSPECIFIED: GroupState.ValueType  # 0
 GROUP_STATE_INCOMPLETE: GroupState.ValueType  # 1
-"""Its parent is missing, or fewer members or children exist than its minimum."""
+"""The group's parent is missing, or fewer members or children exist than its minimum."""
 GROUP_STATE_PENDING: GroupState.ValueType  # 2
-"""It waits, and its status reports no failed attempt."""
+"""The group is waiting, and its status reports no failed attempt."""
 GROUP_STATE_UNSCHEDULABLE: GroupState.ValueType  # 3
-"""It waits, and its status reports a failed attempt."""
+"""The group is waiting, and its status reports a failed attempt."""
 GROUP_STATE_RESERVED: GroupState.ValueType  # 4
-"""It has its minimum once the reserved members are bound. Only the leader knows this."""
+"""The group will have its minimum once the reserved members are bound. Only the leader reports this state."""
 GROUP_STATE_PARTIALLY_BOUND: GroupState.ValueType  # 5
-"""Some members are assigned, but it has never had its minimum."""
+"""Some members are assigned, but the group has never had its minimum."""
 GROUP_STATE_SCHEDULED: GroupState.ValueType  # 6
-"""It has its minimum."""
+"""The group has its minimum."""
 GROUP_STATE_DEGRADED: GroupState.ValueType  # 7
-"""It had its minimum and now runs below it."""
+"""The group had its minimum and now runs below it."""
 GROUP_STATE_FINISHED: GroupState.ValueType  # 8
-"""It had its minimum, and no member runs or waits any more."""
+"""The group had its minimum, and no member runs or waits any more."""
 GROUP_STATE_INVALID: GroupState.ValueType  # 9
-"""Its tree is not valid."""
+"""The group's tree is not valid."""
 Global___GroupState: _TypeAlias = GroupState  # noqa: Y015
 
 class _PendingState:
@@ -81,28 +81,28 @@ class _PendingStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_PendingS
     DESCRIPTOR: _descriptor.EnumDescriptor
     PENDING_STATE_UNSPECIFIED: _PendingState.ValueType  # 0
     PENDING_STATE_ACTIVE: _PendingState.ValueType  # 1
-    """Will be tried as soon as a driver takes it."""
+    """Ready for a driver to pop."""
     PENDING_STATE_BACKOFF: _PendingState.ValueType  # 2
     """Waits for its backoff to end."""
     PENDING_STATE_UNSCHEDULABLE: _PendingState.ValueType  # 3
-    """Waits for an event that can cure its reasons."""
+    """Waits for a cluster event that may make it schedulable."""
     PENDING_STATE_IN_FLIGHT: _PendingState.ValueType  # 4
-    """An attempt is under way."""
+    """An attempt is in progress."""
     PENDING_STATE_RETRY_DELAY: _PendingState.ValueType  # 5
     """Waits for its retry delay to end."""
 
 class PendingState(_PendingState, metaclass=_PendingStateEnumTypeWrapper):
-    """Where a key of the queue stands."""
+    """The state of a queue entry."""
 
 PENDING_STATE_UNSPECIFIED: PendingState.ValueType  # 0
 PENDING_STATE_ACTIVE: PendingState.ValueType  # 1
-"""Will be tried as soon as a driver takes it."""
+"""Ready for a driver to pop."""
 PENDING_STATE_BACKOFF: PendingState.ValueType  # 2
 """Waits for its backoff to end."""
 PENDING_STATE_UNSCHEDULABLE: PendingState.ValueType  # 3
-"""Waits for an event that can cure its reasons."""
+"""Waits for a cluster event that may make it schedulable."""
 PENDING_STATE_IN_FLIGHT: PendingState.ValueType  # 4
-"""An attempt is under way."""
+"""An attempt is in progress."""
 PENDING_STATE_RETRY_DELAY: PendingState.ValueType  # 5
 """Waits for its retry delay to end."""
 Global___PendingState: _TypeAlias = PendingState  # noqa: Y015
@@ -120,20 +120,20 @@ class ListRunsRequest(_message.Message):
     NAMES_FIELD_NUMBER: _builtins.int
     LABEL_SELECTOR_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
-    """Empty: all namespaces."""
+    """The namespace to list, or empty for all namespaces."""
     page_size: _builtins.int
-    """0: 100 rows. At most 1000."""
+    """Rows per page. Defaults to 100; at most 1000."""
     page_token: _builtins.str
-    """The `next_page_token` of the previous page. Empty: the first page."""
+    """The `next_page_token` of the previous page, or empty for the first page."""
     label_selector: _builtins.str
-    """Selects by the labels, in the syntax of kubectl's -l. Empty: all."""
+    """An optional label selector, in the syntax of `kubectl -l`."""
     @_builtins.property
     def phases(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Only these phases, as in status.phase. Empty: all."""
+        """If set, list only objects with one of these values of status.phase."""
 
     @_builtins.property
     def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Only those of these names. Empty: all. At most 1000."""
+        """If set, list only objects with these names. At most 1000."""
 
     def __init__(
         self,
@@ -193,14 +193,14 @@ class RunSummary(_message.Message):
     attempt: _builtins.int
     message: _builtins.str
     fault: _builtins.str
-    """Why the spec can't be judged, if so: a reason such as InvalidResources or UnsupportedField."""
+    """Set if the spec is invalid or unsupported: a reason such as InvalidResources or UnsupportedField."""
     @_builtins.property
     def key(self) -> _resources_pb2.ObjectKey:
-        """`min_resource_version` is the version that the view has."""
+        """Its `min_resource_version` is the resourceVersion that the server has seen."""
 
     @_builtins.property
     def assigned(self) -> _resources_pb2.CandidateRef:
-        """Set while it is assigned."""
+        """Set while the Run is assigned."""
 
     @_builtins.property
     def requests(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]: ...
@@ -266,20 +266,20 @@ class ListPodsRequest(_message.Message):
     NAMES_FIELD_NUMBER: _builtins.int
     LABEL_SELECTOR_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
-    """Empty: all namespaces."""
+    """The namespace to list, or empty for all namespaces."""
     page_size: _builtins.int
-    """0: 100 rows. At most 1000."""
+    """Rows per page. Defaults to 100; at most 1000."""
     page_token: _builtins.str
-    """The `next_page_token` of the previous page. Empty: the first page."""
+    """The `next_page_token` of the previous page, or empty for the first page."""
     label_selector: _builtins.str
-    """Selects by the labels, in the syntax of kubectl's -l. Empty: all."""
+    """An optional label selector, in the syntax of `kubectl -l`."""
     @_builtins.property
     def phases(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Only these phases, as in status.phase. Empty: all."""
+        """If set, list only objects with one of these values of status.phase."""
 
     @_builtins.property
     def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Only those of these names. Empty: all. At most 1000."""
+        """If set, list only objects with these names. At most 1000."""
 
     def __init__(
         self,
@@ -336,20 +336,20 @@ class PodSummary(_message.Message):
     phase: _builtins.str
     priority: _builtins.int
     message: _builtins.str
-    """Of its condition PodScheduled."""
+    """The message of the Pod's PodScheduled condition."""
     fault: _builtins.str
-    """Why the spec can't be judged, if so."""
+    """Set to a reason if the spec is invalid or unsupported."""
     @_builtins.property
     def key(self) -> _resources_pb2.ObjectKey:
-        """`min_resource_version` is the version that the view has."""
+        """Its `min_resource_version` is the resourceVersion that the server has seen."""
 
     @_builtins.property
     def assigned(self) -> _resources_pb2.CandidateRef:
-        """Its Node, while it counts there."""
+        """The Pod's Node. Set while the Pod uses capacity there."""
 
     @_builtins.property
     def requests(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
-        """What it counts as on a Node: cpu in thousandths, everything else in whole units."""
+        """The Pod's effective requests: cpu in millicores, everything else in whole units."""
 
     @_builtins.property
     def created_at(self) -> _timestamp_pb2.Timestamp: ...
@@ -411,16 +411,16 @@ class ListGroupsRequest(_message.Message):
     PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     LABEL_SELECTOR_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
-    """Empty: all namespaces."""
+    """The namespace to list, or empty for all namespaces."""
     page_size: _builtins.int
-    """0: 100 rows. At most 1000."""
+    """Rows per page. Defaults to 100; at most 1000."""
     page_token: _builtins.str
-    """The `next_page_token` of the previous page. Empty: the first page."""
+    """The `next_page_token` of the previous page, or empty for the first page."""
     label_selector: _builtins.str
-    """Selects by the labels, in the syntax of kubectl's -l. Empty: all."""
+    """An optional label selector, in the syntax of `kubectl -l`."""
     @_builtins.property
     def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Only those of these names. Empty: all. At most 1000."""
+        """If set, list only objects with these names. At most 1000."""
 
     def __init__(
         self,
@@ -463,27 +463,29 @@ class GroupSummary(_message.Message):
     """PodGroup or CompositePodGroup."""
     state: Global___GroupState.ValueType
     message: _builtins.str
-    """More about the state, for people."""
+    """Human-readable details of the state."""
     gang: _builtins.bool
-    """The policy is gang, not basic."""
+    """True for the gang policy, false for the basic policy."""
     minimum: _builtins.int
     """minCount or minGroupCount; 1 for the basic policy."""
     assigned: _builtins.int
-    """Members of the whole subtree that have not ended: those that are assigned, reserved, and neither."""
+    """The assigned members of the subtree. `reserved` and `pending` count its other members. Members that have ended are
+    not counted.
+    """
     reserved: _builtins.int
     pending: _builtins.int
     topology_key: _builtins.str
-    """The label key of its topology constraint, if it has one."""
+    """The label key of the group's topology constraint, if any."""
     parent: _builtins.str
-    """The CompositePodGroup that it names; empty for a root."""
+    """The name of the parent CompositePodGroup, or empty for a root."""
     priority: _builtins.int
     @_builtins.property
     def key(self) -> _resources_pb2.ObjectKey:
-        """`min_resource_version` is the version that the view has."""
+        """Its `min_resource_version` is the resourceVersion that the server has seen."""
 
     @_builtins.property
     def state_age(self) -> _duration_pb2.Duration:
-        """How long it has been in that state. Unset unless a condition in its status records it."""
+        """How long the group has been in that state. Set only if a status condition records the time."""
 
     @_builtins.property
     def created_at(self) -> _timestamp_pb2.Timestamp: ...
@@ -553,20 +555,20 @@ class ListCandidatesRequest(_message.Message):
     NAMES_FIELD_NUMBER: _builtins.int
     LABEL_SELECTOR_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
-    """Empty: all namespaces. Nodes have none."""
+    """The namespace to list, or empty for all namespaces. Nodes have no namespace."""
     runtime: _builtins.str
-    """Empty: all runtimes."""
+    """The runtime to list, or empty for all runtimes."""
     page_size: _builtins.int
-    """0: 100 rows. At most 1000."""
+    """Rows per page. Defaults to 100; at most 1000."""
     page_token: _builtins.str
-    """The `next_page_token` of the previous page. Empty: the first page."""
+    """The `next_page_token` of the previous page, or empty for the first page."""
     kind: _builtins.str
-    """For items of which kind: Run (or empty) for Runtime Pods, Pod for Nodes."""
+    """The kind of item that the candidates take: Run (the default) lists Runtime Pods, and Pod lists Nodes."""
     label_selector: _builtins.str
-    """Selects by the labels, in the syntax of kubectl's -l. Empty: all."""
+    """An optional label selector, in the syntax of `kubectl -l`."""
     @_builtins.property
     def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Only those of these names. Empty: all. At most 1000."""
+        """If set, list only objects with these names. At most 1000."""
 
     def __init__(
         self,
@@ -597,7 +599,7 @@ class ResourceUse(_message.Message):
     USED_FIELD_NUMBER: _builtins.int
     capacity: _builtins.int
     used: _builtins.int
-    """Active plus reserved, saturating at 2^62."""
+    """Active plus reserved use. It saturates at 2^62."""
     def __init__(
         self,
         *,
@@ -651,14 +653,14 @@ class CandidateSummary(_message.Message):
     namespace: _builtins.str
     runtime: _builtins.str
     available: _builtins.bool
-    """It can take items as far as its own state goes."""
+    """True if the candidate's own state allows it to take items."""
     reason: _builtins.str
-    """If not, why: a reason such as StaleHeartbeat."""
+    """Why the candidate is not available, such as StaleHeartbeat."""
     node: _builtins.str
     overcommitted: _builtins.bool
-    """Its use exceeds its capacity in some resource."""
+    """True if the use of some resource exceeds the capacity."""
     kind: _builtins.str
-    """Of the items that it takes: Run or Pod."""
+    """The kind of item that the candidate takes: Run or Pod."""
     @_builtins.property
     def candidate(self) -> _resources_pb2.CandidateRef: ...
     @_builtins.property
@@ -721,13 +723,13 @@ class ListReservationsRequest(_message.Message):
     PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     LABEL_SELECTOR_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
-    """Empty: all namespaces."""
+    """The namespace to list, or empty for all namespaces."""
     page_size: _builtins.int
-    """0: 100 rows. At most 1000."""
+    """Rows per page. Defaults to 100; at most 1000."""
     page_token: _builtins.str
-    """The `next_page_token` of the previous page. Empty: the first page."""
+    """The `next_page_token` of the previous page, or empty for the first page."""
     label_selector: _builtins.str
-    """Selects by the labels of the item, in the syntax of kubectl's -l. Empty: all."""
+    """An optional selector for the labels of the item, in the syntax of `kubectl -l`."""
     def __init__(
         self,
         *,
@@ -772,7 +774,7 @@ Global___ListReservationsResponse: _TypeAlias = ListReservationsResponse  # noqa
 
 @_typing.final
 class ListPendingRequest(_message.Message):
-    """Selects keys of the queue."""
+    """Selects queue entries."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -781,13 +783,13 @@ class ListPendingRequest(_message.Message):
     PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     LABEL_SELECTOR_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
-    """Empty: all namespaces."""
+    """The namespace to list, or empty for all namespaces."""
     page_size: _builtins.int
-    """0: 100 rows. At most 1000."""
+    """Rows per page. Defaults to 100; at most 1000."""
     page_token: _builtins.str
-    """The `next_page_token` of the previous page. Empty: the first page."""
+    """The `next_page_token` of the previous page, or empty for the first page."""
     label_selector: _builtins.str
-    """Selects by the labels of the item or the root group, in the syntax of kubectl's -l. Empty: all."""
+    """An optional selector for the labels of the item or root group, in the syntax of `kubectl -l`."""
     def __init__(
         self,
         *,
@@ -806,7 +808,7 @@ Global___ListPendingRequest: _TypeAlias = ListPendingRequest  # noqa: Y015
 
 @_typing.final
 class PendingItem(_message.Message):
-    """One key of the queue."""
+    """One entry of the scheduling queue."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -823,30 +825,30 @@ class PendingItem(_message.Message):
     ERRORS_FIELD_NUMBER: _builtins.int
     state: Global___PendingState.ValueType
     position: _builtins.int
-    """From 1, among all that are in its state."""
+    """The position among all entries in the same state, starting at 1."""
     attempts: _builtins.int
-    """Unschedulable verdicts in a row."""
+    """The number of consecutive attempts that ended as unschedulable."""
     message: _builtins.str
-    """The text of the last verdict, with counts."""
+    """The message of the last attempt, with counts."""
     kind: _builtins.str
-    """Of the item: Run or Pod."""
+    """The kind of the item: Run or Pod."""
     pool_position: _builtins.int
-    """From 1, among those of its pool that are in its state."""
+    """The position among the entries in the same state and pool, starting at 1."""
     errors: _builtins.int
-    """Attempts in a row that ended in an error."""
+    """The number of consecutive attempts that ended in an error."""
     @_builtins.property
     def item(self) -> _resources_pb2.ObjectKey: ...
     @_builtins.property
     def reasons(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The reason words of the last verdict, most frequent first."""
+        """The rejection reasons of the last attempt, most frequent first."""
 
     @_builtins.property
     def not_before(self) -> _timestamp_pb2.Timestamp:
-        """When its backoff or retry delay ends. Unset in other states."""
+        """When the backoff or retry delay ends. Unset in other states."""
 
     @_builtins.property
     def backoff_left(self) -> _duration_pb2.Duration:
-        """What is left until `not_before`, 0 if that is past."""
+        """The time left until `not_before`, or 0 if it has passed."""
 
     def __init__(
         self,
@@ -899,7 +901,7 @@ Global___ListPendingResponse: _TypeAlias = ListPendingResponse  # noqa: Y015
 
 @_typing.final
 class ExplainRequest(_message.Message):
-    """Asks why an item is where it is, or where it would be."""
+    """Names the existing or hypothetical item to explain."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -907,7 +909,7 @@ class ExplainRequest(_message.Message):
     READ_FIELD_NUMBER: _builtins.int
     MATRIX_ROWS_FIELD_NUMBER: _builtins.int
     matrix_rows: _builtins.int
-    """How many candidates the matrix shows, at most 1000. 0: there is none."""
+    """How many candidates the matrix shows, at most 1000. If 0, the response has no matrix."""
     @_builtins.property
     def item(self) -> _resources_pb2.Item: ...
     @_builtins.property
@@ -929,7 +931,7 @@ Global___ExplainRequest: _TypeAlias = ExplainRequest  # noqa: Y015
 
 @_typing.final
 class QueuePlace(_message.Message):
-    """Where an item stands in the queue."""
+    """An item's position in the queue."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -937,7 +939,7 @@ class QueuePlace(_message.Message):
     OF_FIELD_NUMBER: _builtins.int
     POOL_OF_FIELD_NUMBER: _builtins.int
     of: _builtins.int
-    """How many are in its state, and how many of these are of its pool."""
+    """The number of entries in the item's state. `pool_of` counts those that are also in its pool."""
     pool_of: _builtins.int
     @_builtins.property
     def item(self) -> Global___PendingItem: ...
@@ -958,7 +960,7 @@ Global___QueuePlace: _TypeAlias = QueuePlace  # noqa: Y015
 
 @_typing.final
 class MatrixRow(_message.Message):
-    """What the plugins say of one candidate."""
+    """The plugins' results for one candidate."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -971,11 +973,11 @@ class MatrixRow(_message.Message):
     def candidate(self) -> _resources_pb2.CandidateRef: ...
     @_builtins.property
     def rejections(self) -> _containers.RepeatedCompositeFieldContainer[_resources_pb2.Rejection]:
-        """Of every filter that rejects it, not only of the first. Empty: it can take the item."""
+        """The rejections of all filters, not only of the first. Empty if the candidate is feasible."""
 
     @_builtins.property
     def scores(self) -> _containers.RepeatedCompositeFieldContainer[_resources_pb2.PluginScore]:
-        """Of every score: raw and weighted. Empty where a filter rejects it."""
+        """The raw and weighted score of each plugin. Empty if a filter rejects the candidate."""
 
     def __init__(
         self,
@@ -995,7 +997,7 @@ Global___MatrixRow: _TypeAlias = MatrixRow  # noqa: Y015
 
 @_typing.final
 class Matrix(_message.Message):
-    """What every plugin says of every candidate."""
+    """Each plugin's result for each candidate."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1007,13 +1009,13 @@ class Matrix(_message.Message):
     """How many candidates are not shown."""
     @_builtins.property
     def filters(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The plugins that filter and those that score, in the order in which they are asked."""
+        """The filter plugins, in the order in which they run. `scores` lists the score plugins in the same way."""
 
     @_builtins.property
     def scores(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
     def rows(self) -> _containers.RepeatedCompositeFieldContainer[Global___MatrixRow]:
-        """Best first, then those that the fewest filters reject."""
+        """Feasible candidates come first, best first. The others follow, fewest rejections first."""
 
     def __init__(
         self,
@@ -1033,7 +1035,7 @@ Global___Matrix: _TypeAlias = Matrix  # noqa: Y015
 
 @_typing.final
 class ExplainResponse(_message.Message):
-    """Why an item is where it is."""
+    """The explanation of an item's scheduling status."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1048,36 +1050,38 @@ class ExplainResponse(_message.Message):
     MATRIX_FIELD_NUMBER: _builtins.int
     EXPECTED_START_FIELD_NUMBER: _builtins.int
     reason: _builtins.str
-    """Exactly one word, by the order of precedence in docs/api/Explain.md."""
+    """One word, chosen by the order of precedence in docs/api/Explain.md."""
     message: _builtins.str
-    """The same in one sentence, with numbers. It names no candidate but the one that the item is on or would go to."""
+    """The reason as one sentence, with numbers. The only candidate it may name is the one that the item is on or would go
+    to.
+    """
     phase: _builtins.str
-    """Of an item of the cluster."""
+    """The item's phase. Set only if the item exists in the cluster."""
     @_builtins.property
     def plan(self) -> _placement_service_pb2.PlanResponse:
-        """What a dry run of Plan says, in the same moment."""
+        """The result of a dry run of Plan on the same state."""
 
     @_builtins.property
     def created_at(self) -> _timestamp_pb2.Timestamp: ...
     @_builtins.property
     def now(self) -> _timestamp_pb2.Timestamp:
-        """What ages count to: a cluster from files stands still at its own moment."""
+        """The time to compute ages from. For a cluster loaded from files, this is that cluster's fixed time."""
 
     @_builtins.property
     def queue(self) -> Global___QueuePlace:
-        """Unset for what is not in the queue, and on a replica that does not lead."""
+        """Unset if the item is not in the queue, or if this replica is not the leader."""
 
     @_builtins.property
     def would_fit_if(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """What would help an item that nothing takes, each by itself, for people. At most 3."""
+        """Up to 3 human-readable remedies for an item that fits nowhere. Each one would help by itself."""
 
     @_builtins.property
     def matrix(self) -> Global___Matrix:
-        """Only if rows of it were asked for, and the candidates were asked at all."""
+        """Set only if `matrix_rows` is positive and the candidates were evaluated."""
 
     @_builtins.property
     def expected_start(self) -> Global___ExpectedStart:
-        """Only for an item that waits for capacity, and only where declared maximum run times bound that wait."""
+        """Set only if the item waits for capacity and declared maximum run times bound the wait."""
 
     def __init__(
         self,
@@ -1103,7 +1107,7 @@ Global___ExplainResponse: _TypeAlias = ExplainResponse  # noqa: Y015
 
 @_typing.final
 class ExpectedStart(_message.Message):
-    """When a waiting item gets room. Items that end before their limit can make it sooner."""
+    """When a waiting item is expected to get capacity. It can be sooner if running items end before their time limit."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1111,14 +1115,14 @@ class ExpectedStart(_message.Message):
     LATEST_FIELD_NUMBER: _builtins.int
     ASSUMPTION_FIELD_NUMBER: _builtins.int
     assumption: _builtins.str
-    """What the range rests on, for people."""
+    """A human-readable description of what the estimate assumes."""
     @_builtins.property
     def earliest(self) -> _timestamp_pb2.Timestamp:
-        """If no other waiting item goes first."""
+        """The start time if no other waiting item goes first."""
 
     @_builtins.property
     def latest(self) -> _timestamp_pb2.Timestamp:
-        """If every waiting item that can go first does."""
+        """The start time if every waiting item that can go first does."""
 
     def __init__(
         self,
@@ -1137,7 +1141,7 @@ Global___ExpectedStart: _TypeAlias = ExpectedStart  # noqa: Y015
 
 @_typing.final
 class GetServerInfoRequest(_message.Message):
-    """Asks who is there."""
+    """The request of GetServerInfo. It has no fields."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1183,7 +1187,7 @@ class PluginInfo(_message.Message):
     ARGUMENTS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     weight: _builtins.int
-    """0: no score."""
+    """The weight of the plugin's score, or 0 if it does not score."""
     @_builtins.property
     def arguments(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
     def __init__(
@@ -1203,7 +1207,7 @@ Global___PluginInfo: _TypeAlias = PluginInfo  # noqa: Y015
 
 @_typing.final
 class ProfileInfo(_message.Message):
-    """A named choice of plugins."""
+    """A named set of plugins."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1212,7 +1216,7 @@ class ProfileInfo(_message.Message):
     name: _builtins.str
     @_builtins.property
     def plugins(self) -> _containers.RepeatedCompositeFieldContainer[Global___PluginInfo]:
-        """In the order in which they are asked."""
+        """In the order in which they run."""
 
     def __init__(
         self,
@@ -1230,7 +1234,7 @@ Global___ProfileInfo: _TypeAlias = ProfileInfo  # noqa: Y015
 
 @_typing.final
 class ViewInfo(_message.Message):
-    """How far the view of one kind is."""
+    """The state of the server's view of one resource kind."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1243,18 +1247,18 @@ class ViewInfo(_message.Message):
     LIMITATION_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
     objects: _builtins.int
-    """Objects that are there, as far as the server was told; with those that can't be decoded."""
+    """The number of objects that the server knows of, including those that it cannot decode."""
     resource_version: _builtins.str
     undecodable: _builtins.int
-    """Those that can't be decoded as they are now: the last good version of each stays, if there was one. The log names
-    them.
+    """The number of objects whose current version cannot be decoded. The server logs their names and keeps the last good
+    version of each, if any.
     """
     absent: _builtins.str
-    """Why the kind counts as empty: `NotServed` (the cluster has no such API) or `Forbidden` (the server may not list
-    it). Empty if the kind is listed.
+    """Why the server treats the kind as empty: `NotServed` (the cluster has no such API) or `Forbidden` (the server may
+    not list it). Empty if the server lists the kind.
     """
     limitation: _builtins.str
-    """With `Forbidden`: what the server cannot do without that right."""
+    """With `Forbidden`, what the server cannot do without that permission."""
     @_builtins.property
     def age(self) -> _duration_pb2.Duration: ...
     def __init__(
@@ -1278,7 +1282,7 @@ Global___ViewInfo: _TypeAlias = ViewInfo  # noqa: Y015
 
 @_typing.final
 class GetServerInfoResponse(_message.Message):
-    """Who answers."""
+    """Describes the server process that answered."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1329,7 +1333,7 @@ class GetServerInfoResponse(_message.Message):
 
     @_builtins.property
     def as_of(self) -> _timestamp_pb2.Timestamp:
-        """For a cluster from files: the instant that freshness is judged at."""
+        """For a cluster loaded from files, the time against which freshness is evaluated."""
 
     def __init__(
         self,

@@ -28,7 +28,7 @@ if _version_not_supported:
 
 
 class InspectionServiceStub(object):
-    """Looks at what the server believes. Changes nothing.
+    """Read-only access to the server's state.
     """
 
     def __init__(self, channel):
@@ -95,54 +95,55 @@ class InspectionServiceStub(object):
 
 
 class InspectionServiceServicer(object):
-    """Looks at what the server believes. Changes nothing.
+    """Read-only access to the server's state.
     """
 
     def ListRuns(self, request, context):
-        """ListRuns lists the Runs in view, by namespace and name.
+        """ListRuns lists the Runs that the server sees, ordered by namespace and name.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListPods(self, request, context):
-        """ListPods lists the Pods in view, by namespace and name. Needs `kinds.pod` in the server's configuration.
+        """ListPods lists the Pods that the server sees, ordered by namespace and name. Requires `kinds.pod` in the server's
+        configuration.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListGroups(self, request, context):
-        """ListGroups lists PodGroups and CompositePodGroups with their state, by namespace and name. Needs `groups` in the
-        server's configuration.
+        """ListGroups lists PodGroups and CompositePodGroups with their state, ordered by namespace and name. Requires
+        `groups` in the server's configuration.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListCandidates(self, request, context):
-        """ListCandidates lists the Runtime Pods or Nodes in view with capacity and use, by namespace and name.
+        """ListCandidates lists Runtime Pods or Nodes with their capacity and use, ordered by namespace and name.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListReservations(self, request, context):
-        """ListReservations lists the room that is taken and not yet seen as assigned, oldest first.
+        """ListReservations lists the reservations whose assignment the server has not seen yet, oldest first.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListPending(self, request, context):
-        """ListPending lists what waits in the queue, next first.
+        """ListPending lists the entries of the scheduling queue, next first.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Explain(self, request, context):
-        """Explain says why an item is where it is: one reason, what comes nearest, what would help, its turn.
+        """Explain reports an item's scheduling status: one reason, the nearest misses, remedies, and its queue position.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -156,7 +157,7 @@ class InspectionServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def GetServerInfo(self, request, context):
-        """GetServerInfo tells version, role, ages of the views, profiles and counts.
+        """GetServerInfo returns the server's version, role, view ages, profiles and counts.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -243,7 +244,7 @@ def add_InspectionServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class InspectionService(object):
-    """Looks at what the server believes. Changes nothing.
+    """Read-only access to the server's state.
     """
 
     @staticmethod

@@ -15,36 +15,38 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class InspectionServiceStub:
-    """Looks at what the server believes. Changes nothing."""
+    """Read-only access to the server's state."""
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     ListRuns: _aio.UnaryUnaryMultiCallable[_inspection_service_pb2.ListRunsRequest, _inspection_service_pb2.ListRunsResponse]
-    """ListRuns lists the Runs in view, by namespace and name."""
+    """ListRuns lists the Runs that the server sees, ordered by namespace and name."""
     ListPods: _aio.UnaryUnaryMultiCallable[_inspection_service_pb2.ListPodsRequest, _inspection_service_pb2.ListPodsResponse]
-    """ListPods lists the Pods in view, by namespace and name. Needs `kinds.pod` in the server's configuration."""
+    """ListPods lists the Pods that the server sees, ordered by namespace and name. Requires `kinds.pod` in the server's
+    configuration.
+    """
     ListGroups: _aio.UnaryUnaryMultiCallable[_inspection_service_pb2.ListGroupsRequest, _inspection_service_pb2.ListGroupsResponse]
-    """ListGroups lists PodGroups and CompositePodGroups with their state, by namespace and name. Needs `groups` in the
-    server's configuration.
+    """ListGroups lists PodGroups and CompositePodGroups with their state, ordered by namespace and name. Requires
+    `groups` in the server's configuration.
     """
     ListCandidates: _aio.UnaryUnaryMultiCallable[_inspection_service_pb2.ListCandidatesRequest, _inspection_service_pb2.ListCandidatesResponse]
-    """ListCandidates lists the Runtime Pods or Nodes in view with capacity and use, by namespace and name."""
+    """ListCandidates lists Runtime Pods or Nodes with their capacity and use, ordered by namespace and name."""
     ListReservations: _aio.UnaryUnaryMultiCallable[_inspection_service_pb2.ListReservationsRequest, _inspection_service_pb2.ListReservationsResponse]
-    """ListReservations lists the room that is taken and not yet seen as assigned, oldest first."""
+    """ListReservations lists the reservations whose assignment the server has not seen yet, oldest first."""
     ListPending: _aio.UnaryUnaryMultiCallable[_inspection_service_pb2.ListPendingRequest, _inspection_service_pb2.ListPendingResponse]
-    """ListPending lists what waits in the queue, next first."""
+    """ListPending lists the entries of the scheduling queue, next first."""
     Explain: _aio.UnaryUnaryMultiCallable[_inspection_service_pb2.ExplainRequest, _inspection_service_pb2.ExplainResponse]
-    """Explain says why an item is where it is: one reason, what comes nearest, what would help, its turn."""
+    """Explain reports an item's scheduling status: one reason, the nearest misses, remedies, and its queue position."""
     Simulate: _aio.UnaryUnaryMultiCallable[_simulation_pb2.SimulateRequest, _simulation_pb2.SimulateResponse]
     """Simulate places items and groups one after another on a private copy of the cluster, after hypothetical changes."""
     GetServerInfo: _aio.UnaryUnaryMultiCallable[_inspection_service_pb2.GetServerInfoRequest, _inspection_service_pb2.GetServerInfoResponse]
-    """GetServerInfo tells version, role, ages of the views, profiles and counts."""
+    """GetServerInfo returns the server's version, role, view ages, profiles and counts."""
     WatchDecisions: _aio.UnaryStreamMultiCallable[_history_pb2.WatchDecisionsRequest, _history_pb2.WatchDecisionsResponse]
     """WatchDecisions streams the recent decisions, then each new one. A loss is always reported as a gap."""
     Dump: _aio.UnaryStreamMultiCallable[_history_pb2.DumpRequest, _history_pb2.DumpResponse]
     """Dump streams the whole state and the recent decisions, for `berth replay` and `berth --cluster`."""
 
 class InspectionServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Looks at what the server believes. Changes nothing."""
+    """Read-only access to the server's state."""
 
     @_abc_1.abstractmethod
     def ListRuns(
@@ -52,7 +54,7 @@ class InspectionServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _inspection_service_pb2.ListRunsRequest,
         context: _aio.ServicerContext[_inspection_service_pb2.ListRunsRequest, _abc.Awaitable[_inspection_service_pb2.ListRunsResponse]],
     ) -> _abc.Awaitable[_inspection_service_pb2.ListRunsResponse]:
-        """ListRuns lists the Runs in view, by namespace and name."""
+        """ListRuns lists the Runs that the server sees, ordered by namespace and name."""
 
     @_abc_1.abstractmethod
     def ListPods(
@@ -60,7 +62,9 @@ class InspectionServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _inspection_service_pb2.ListPodsRequest,
         context: _aio.ServicerContext[_inspection_service_pb2.ListPodsRequest, _abc.Awaitable[_inspection_service_pb2.ListPodsResponse]],
     ) -> _abc.Awaitable[_inspection_service_pb2.ListPodsResponse]:
-        """ListPods lists the Pods in view, by namespace and name. Needs `kinds.pod` in the server's configuration."""
+        """ListPods lists the Pods that the server sees, ordered by namespace and name. Requires `kinds.pod` in the server's
+        configuration.
+        """
 
     @_abc_1.abstractmethod
     def ListGroups(
@@ -68,8 +72,8 @@ class InspectionServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _inspection_service_pb2.ListGroupsRequest,
         context: _aio.ServicerContext[_inspection_service_pb2.ListGroupsRequest, _abc.Awaitable[_inspection_service_pb2.ListGroupsResponse]],
     ) -> _abc.Awaitable[_inspection_service_pb2.ListGroupsResponse]:
-        """ListGroups lists PodGroups and CompositePodGroups with their state, by namespace and name. Needs `groups` in the
-        server's configuration.
+        """ListGroups lists PodGroups and CompositePodGroups with their state, ordered by namespace and name. Requires
+        `groups` in the server's configuration.
         """
 
     @_abc_1.abstractmethod
@@ -78,7 +82,7 @@ class InspectionServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _inspection_service_pb2.ListCandidatesRequest,
         context: _aio.ServicerContext[_inspection_service_pb2.ListCandidatesRequest, _abc.Awaitable[_inspection_service_pb2.ListCandidatesResponse]],
     ) -> _abc.Awaitable[_inspection_service_pb2.ListCandidatesResponse]:
-        """ListCandidates lists the Runtime Pods or Nodes in view with capacity and use, by namespace and name."""
+        """ListCandidates lists Runtime Pods or Nodes with their capacity and use, ordered by namespace and name."""
 
     @_abc_1.abstractmethod
     def ListReservations(
@@ -86,7 +90,7 @@ class InspectionServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _inspection_service_pb2.ListReservationsRequest,
         context: _aio.ServicerContext[_inspection_service_pb2.ListReservationsRequest, _abc.Awaitable[_inspection_service_pb2.ListReservationsResponse]],
     ) -> _abc.Awaitable[_inspection_service_pb2.ListReservationsResponse]:
-        """ListReservations lists the room that is taken and not yet seen as assigned, oldest first."""
+        """ListReservations lists the reservations whose assignment the server has not seen yet, oldest first."""
 
     @_abc_1.abstractmethod
     def ListPending(
@@ -94,7 +98,7 @@ class InspectionServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _inspection_service_pb2.ListPendingRequest,
         context: _aio.ServicerContext[_inspection_service_pb2.ListPendingRequest, _abc.Awaitable[_inspection_service_pb2.ListPendingResponse]],
     ) -> _abc.Awaitable[_inspection_service_pb2.ListPendingResponse]:
-        """ListPending lists what waits in the queue, next first."""
+        """ListPending lists the entries of the scheduling queue, next first."""
 
     @_abc_1.abstractmethod
     def Explain(
@@ -102,7 +106,7 @@ class InspectionServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _inspection_service_pb2.ExplainRequest,
         context: _aio.ServicerContext[_inspection_service_pb2.ExplainRequest, _abc.Awaitable[_inspection_service_pb2.ExplainResponse]],
     ) -> _abc.Awaitable[_inspection_service_pb2.ExplainResponse]:
-        """Explain says why an item is where it is: one reason, what comes nearest, what would help, its turn."""
+        """Explain reports an item's scheduling status: one reason, the nearest misses, remedies, and its queue position."""
 
     @_abc_1.abstractmethod
     def Simulate(
@@ -118,7 +122,7 @@ class InspectionServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _inspection_service_pb2.GetServerInfoRequest,
         context: _aio.ServicerContext[_inspection_service_pb2.GetServerInfoRequest, _abc.Awaitable[_inspection_service_pb2.GetServerInfoResponse]],
     ) -> _abc.Awaitable[_inspection_service_pb2.GetServerInfoResponse]:
-        """GetServerInfo tells version, role, ages of the views, profiles and counts."""
+        """GetServerInfo returns the server's version, role, view ages, profiles and counts."""
 
     @_abc_1.abstractmethod
     def WatchDecisions(

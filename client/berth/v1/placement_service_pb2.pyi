@@ -30,46 +30,46 @@ class _IneligibleReasonEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Inel
     DESCRIPTOR: _descriptor.EnumDescriptor
     INELIGIBLE_REASON_UNSPECIFIED: _IneligibleReason.ValueType  # 0
     INELIGIBLE_REASON_TERMINAL: _IneligibleReason.ValueType  # 1
-    """Succeeded, Failed, Timeout or Cancelled."""
+    """The item's phase is Succeeded, Failed, Timeout or Cancelled."""
     INELIGIBLE_REASON_TERMINATING: _IneligibleReason.ValueType  # 2
-    """It has a deletionTimestamp."""
+    """The item has a deletionTimestamp."""
     INELIGIBLE_REASON_CANCELLED: _IneligibleReason.ValueType  # 3
     """spec.cancelRequested is true."""
     INELIGIBLE_REASON_NO_RUNTIME: _IneligibleReason.ValueType  # 4
-    """spec.runtime is empty: not ours."""
+    """spec.runtime is empty, so Berth does not schedule the Run."""
     INELIGIBLE_REASON_UNSUPPORTED_FIELD: _IneligibleReason.ValueType  # 5
-    """A value that this version does not know."""
+    """The spec has a value that this version does not support."""
     INELIGIBLE_REASON_RETRY_DELAY: _IneligibleReason.ValueType  # 6
-    """It waits for its retry delay to end; see `until`."""
+    """The item waits for its retry delay to end; see `until`."""
     INELIGIBLE_REASON_OTHER_SCHEDULER: _IneligibleReason.ValueType  # 7
-    """A Pod that this server does not schedule: its schedulerName is another one's, or Pods are only read."""
+    """The Pod has another schedulerName, or this server only reads Pods."""
     INELIGIBLE_REASON_SCHEDULING_GATED: _IneligibleReason.ValueType  # 8
-    """A Pod with scheduling gates."""
+    """The Pod has scheduling gates."""
     INELIGIBLE_REASON_NOT_JUDGED: _IneligibleReason.ValueType  # 9
-    """Something that bears on where it may go is not judged here; `detail` says what. See Diagnosis.caveats."""
+    """The item has a scheduling constraint that Berth does not evaluate. `detail` names it; see Diagnosis.caveats."""
 
 class IneligibleReason(_IneligibleReason, metaclass=_IneligibleReasonEnumTypeWrapper):
-    """Why an item that exists takes part in no cycle at present."""
+    """Why an existing item is not being scheduled."""
 
 INELIGIBLE_REASON_UNSPECIFIED: IneligibleReason.ValueType  # 0
 INELIGIBLE_REASON_TERMINAL: IneligibleReason.ValueType  # 1
-"""Succeeded, Failed, Timeout or Cancelled."""
+"""The item's phase is Succeeded, Failed, Timeout or Cancelled."""
 INELIGIBLE_REASON_TERMINATING: IneligibleReason.ValueType  # 2
-"""It has a deletionTimestamp."""
+"""The item has a deletionTimestamp."""
 INELIGIBLE_REASON_CANCELLED: IneligibleReason.ValueType  # 3
 """spec.cancelRequested is true."""
 INELIGIBLE_REASON_NO_RUNTIME: IneligibleReason.ValueType  # 4
-"""spec.runtime is empty: not ours."""
+"""spec.runtime is empty, so Berth does not schedule the Run."""
 INELIGIBLE_REASON_UNSUPPORTED_FIELD: IneligibleReason.ValueType  # 5
-"""A value that this version does not know."""
+"""The spec has a value that this version does not support."""
 INELIGIBLE_REASON_RETRY_DELAY: IneligibleReason.ValueType  # 6
-"""It waits for its retry delay to end; see `until`."""
+"""The item waits for its retry delay to end; see `until`."""
 INELIGIBLE_REASON_OTHER_SCHEDULER: IneligibleReason.ValueType  # 7
-"""A Pod that this server does not schedule: its schedulerName is another one's, or Pods are only read."""
+"""The Pod has another schedulerName, or this server only reads Pods."""
 INELIGIBLE_REASON_SCHEDULING_GATED: IneligibleReason.ValueType  # 8
-"""A Pod with scheduling gates."""
+"""The Pod has scheduling gates."""
 INELIGIBLE_REASON_NOT_JUDGED: IneligibleReason.ValueType  # 9
-"""Something that bears on where it may go is not judged here; `detail` says what. See Diagnosis.caveats."""
+"""The item has a scheduling constraint that Berth does not evaluate. `detail` names it; see Diagnosis.caveats."""
 Global___IneligibleReason: _TypeAlias = IneligibleReason  # noqa: Y015
 
 class _BindOutcome:
@@ -80,23 +80,23 @@ class _BindOutcomeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_BindOutco
     DESCRIPTOR: _descriptor.EnumDescriptor
     BIND_OUTCOME_UNSPECIFIED: _BindOutcome.ValueType  # 0
     BIND_OUTCOME_BOUND: _BindOutcome.ValueType  # 1
-    """This call, or the one that it joined, assigned the item."""
+    """This call, or an earlier call whose write it waited for, assigned the item."""
     BIND_OUTCOME_ALREADY_BOUND: _BindOutcome.ValueType  # 2
     """The item was on that candidate already."""
 
 class BindOutcome(_BindOutcome, metaclass=_BindOutcomeEnumTypeWrapper):
-    """What a Bind came to."""
+    """The result of a successful Bind."""
 
 BIND_OUTCOME_UNSPECIFIED: BindOutcome.ValueType  # 0
 BIND_OUTCOME_BOUND: BindOutcome.ValueType  # 1
-"""This call, or the one that it joined, assigned the item."""
+"""This call, or an earlier call whose write it waited for, assigned the item."""
 BIND_OUTCOME_ALREADY_BOUND: BindOutcome.ValueType  # 2
 """The item was on that candidate already."""
 Global___BindOutcome: _TypeAlias = BindOutcome  # noqa: Y015
 
 @_typing.final
 class FilterRequest(_message.Message):
-    """Asks for the verdict on every candidate."""
+    """Names the item to run the filters for."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -106,11 +106,11 @@ class FilterRequest(_message.Message):
     PAGE_SIZE_FIELD_NUMBER: _builtins.int
     PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     all_plugins: _builtins.bool
-    """Ask every filter about every candidate instead of stopping at the first rejection."""
+    """Run every filter on every candidate instead of stopping at the first rejection."""
     page_size: _builtins.int
-    """0: 10 rows. At most 1000."""
+    """Rows per page. Defaults to 10; at most 1000."""
     page_token: _builtins.str
-    """The `next_page_token` of the previous page. Empty: the first page."""
+    """The `next_page_token` of the previous page, or empty for the first page."""
     @_builtins.property
     def item(self) -> _resources_pb2.Item: ...
     @_builtins.property
@@ -134,7 +134,7 @@ Global___FilterRequest: _TypeAlias = FilterRequest  # noqa: Y015
 
 @_typing.final
 class FilterRow(_message.Message):
-    """One candidate's verdict."""
+    """The filters' result for one candidate."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -163,7 +163,7 @@ Global___FilterRow: _TypeAlias = FilterRow  # noqa: Y015
 
 @_typing.final
 class FilterResponse(_message.Message):
-    """The verdicts, candidates in name order."""
+    """A page of filter results, with candidates in name order."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -201,7 +201,7 @@ Global___FilterResponse: _TypeAlias = FilterResponse  # noqa: Y015
 
 @_typing.final
 class ScoreRequest(_message.Message):
-    """Asks for a ranking."""
+    """Names the item to rank the candidates for."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -210,14 +210,14 @@ class ScoreRequest(_message.Message):
     LIMIT_FIELD_NUMBER: _builtins.int
     CANDIDATES_FIELD_NUMBER: _builtins.int
     limit: _builtins.int
-    """How many rows, best first. 0: 10. At most 1000."""
+    """The most rows to return. Defaults to 10; at most 1000."""
     @_builtins.property
     def item(self) -> _resources_pb2.Item: ...
     @_builtins.property
     def read(self) -> _resources_pb2.ReadOptions: ...
     @_builtins.property
     def candidates(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Only these candidates, by name, feasible or not. Empty: all feasible ones. At most 1000."""
+        """Score only the candidates with these names, feasible or not. At most 1000. Defaults to all feasible candidates."""
 
     def __init__(
         self,
@@ -255,13 +255,13 @@ class ScoreResponse(_message.Message):
     def diagnosis(self) -> _resources_pb2.Diagnosis: ...
     @_builtins.property
     def chosen(self) -> _resources_pb2.CandidateRef:
-        """What the cycle would take. Unset when nothing fits."""
+        """The candidate that Plan would choose. Unset if nothing fits."""
 
     @_builtins.property
     def rows(self) -> _containers.RepeatedCompositeFieldContainer[_resources_pb2.ScoredCandidate]: ...
     @_builtins.property
     def unknown_candidates(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Names asked for that the pool does not have."""
+        """The requested names that are not in the pool."""
 
     def __init__(
         self,
@@ -283,7 +283,7 @@ Global___ScoreResponse: _TypeAlias = ScoreResponse  # noqa: Y015
 
 @_typing.final
 class PlanRequest(_message.Message):
-    """Asks for a decision."""
+    """Names the item to place."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -294,18 +294,18 @@ class PlanRequest(_message.Message):
     ATTEMPT_ID_FIELD_NUMBER: _builtins.int
     OWNER_TOKEN_FIELD_NUMBER: _builtins.int
     dry_run: _builtins.bool
-    """Decide, reserve nothing."""
+    """Choose a candidate, but reserve nothing."""
     attempt_id: _builtins.str
     """The attempt of QueueService.Pop that this plan belongs to, if any."""
     owner_token: _builtins.str
-    """Tells apart the callers of one identity."""
+    """Distinguishes the owners that share one identity. Use the same value to reserve, bind and release."""
     @_builtins.property
     def item(self) -> _resources_pb2.Item: ...
     @_builtins.property
     def read(self) -> _resources_pb2.ReadOptions: ...
     @_builtins.property
     def hold(self) -> _duration_pb2.Duration:
-        """How long the reservation is held. Unset: 30 s. At most 120 s."""
+        """How long the reservation is held. Defaults to 30 s; at most 120 s."""
 
     def __init__(
         self,
@@ -327,7 +327,7 @@ Global___PlanRequest: _TypeAlias = PlanRequest  # noqa: Y015
 
 @_typing.final
 class Fits(_message.Message):
-    """The item fits; nothing was reserved (dry run)."""
+    """The result of a dry run in which the item fits. Nothing was reserved."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -335,12 +335,12 @@ class Fits(_message.Message):
     RESERVATION_FIELD_NUMBER: _builtins.int
     GROUP_FIELD_NUMBER: _builtins.int
     group: _builtins.str
-    """It is a member of a group and would only be placed with it."""
+    """The item's group, if it has one. A member is only placed together with its group."""
     @_builtins.property
     def candidate(self) -> _resources_pb2.CandidateRef: ...
     @_builtins.property
     def reservation(self) -> _resources_pb2.Reservation:
-        """It is reserved already, here by this owner or another; the judgement leaves that out."""
+        """The item's existing reservation, of any owner. The dry run does not count it as used capacity."""
 
     def __init__(
         self,
@@ -387,7 +387,7 @@ Global___Unschedulable: _TypeAlias = Unschedulable  # noqa: Y015
 
 @_typing.final
 class Ineligible(_message.Message):
-    """The item takes part in no cycle."""
+    """The item is not being scheduled."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -396,7 +396,7 @@ class Ineligible(_message.Message):
     DETAIL_FIELD_NUMBER: _builtins.int
     why: Global___IneligibleReason.ValueType
     detail: _builtins.str
-    """Path and value of an unsupported field."""
+    """Details, such as the path and value of an unsupported field."""
     @_builtins.property
     def until(self) -> _timestamp_pb2.Timestamp: ...
     def __init__(
@@ -416,7 +416,7 @@ Global___Ineligible: _TypeAlias = Ineligible  # noqa: Y015
 
 @_typing.final
 class AlreadyAssigned(_message.Message):
-    """The item is assigned."""
+    """The item is already assigned."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -438,7 +438,7 @@ Global___AlreadyAssigned: _TypeAlias = AlreadyAssigned  # noqa: Y015
 
 @_typing.final
 class Invalid(_message.Message):
-    """The item's spec is wrong by every rule known."""
+    """The item's spec is invalid."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -460,7 +460,7 @@ Global___Invalid: _TypeAlias = Invalid  # noqa: Y015
 
 @_typing.final
 class Violation(_message.Message):
-    """One fault of a spec."""
+    """One error in a spec."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -468,9 +468,9 @@ class Violation(_message.Message):
     FIELD_FIELD_NUMBER: _builtins.int
     MESSAGE_FIELD_NUMBER: _builtins.int
     reason: _builtins.str
-    """InvalidResources, InvalidAffinity, InvalidWorkspaceReference or, of a Pod, another Invalid...; see the docs."""
+    """InvalidResources, InvalidAffinity or InvalidWorkspaceReference. Pods have further reasons that start with Invalid."""
     field: _builtins.str
-    """spec.resources.requests.gpu"""
+    """The path of the field, such as spec.resources.requests.gpu."""
     message: _builtins.str
     def __init__(
         self,
@@ -512,7 +512,7 @@ class PlanResponse(_message.Message):
     def diagnosis(self) -> _resources_pb2.Diagnosis: ...
     @_builtins.property
     def best(self) -> _containers.RepeatedCompositeFieldContainer[_resources_pb2.ScoredCandidate]:
-        """Dry runs only: the best candidates, best first, at most 3. (Ranking all costs more than choosing one.)"""
+        """Up to 3 candidates, best first. Set only for dry runs, because ranking costs more than choosing one candidate."""
 
     @_builtins.property
     def reserved(self) -> _resources_pb2.Reservation: ...
@@ -562,8 +562,8 @@ class PlanBatchRequest(_message.Message):
     PLANS_FIELD_NUMBER: _builtins.int
     INDEPENDENT_FIELD_NUMBER: _builtins.int
     independent: _builtins.bool
-    """Each dry run is judged as if it were alone. Else it sees the dry runs before it in this batch, so that ten of them
-    on one slot are not all promised it.
+    """Evaluate each dry run by itself. By default a dry run sees the placements of earlier dry runs in the batch, so that
+    one free slot is not promised to several items.
     """
     @_builtins.property
     def plans(self) -> _containers.RepeatedCompositeFieldContainer[Global___PlanRequest]:
@@ -585,7 +585,7 @@ Global___PlanBatchRequest: _TypeAlias = PlanBatchRequest  # noqa: Y015
 
 @_typing.final
 class Failure(_message.Message):
-    """An error inside a batch: what a unary call would have answered."""
+    """An error inside a batch or stream, as a unary call would have returned it."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -638,7 +638,7 @@ Global___Failure: _TypeAlias = Failure  # noqa: Y015
 
 @_typing.final
 class PlanBatchResult(_message.Message):
-    """One outcome of a batch."""
+    """The result of one plan of a batch."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -688,7 +688,7 @@ Global___PlanBatchResponse: _TypeAlias = PlanBatchResponse  # noqa: Y015
 
 @_typing.final
 class ReserveRequest(_message.Message):
-    """Takes room."""
+    """Names the item and the candidate to reserve capacity on."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -706,7 +706,7 @@ class ReserveRequest(_message.Message):
 
     @_builtins.property
     def candidate(self) -> _resources_pb2.CandidateRef:
-        """Name and uid, as a Filter or Score gave them."""
+        """The name and uid that Filter or Score returned."""
 
     @_builtins.property
     def hold(self) -> _duration_pb2.Duration: ...
@@ -729,7 +729,7 @@ Global___ReserveRequest: _TypeAlias = ReserveRequest  # noqa: Y015
 
 @_typing.final
 class ReserveResponse(_message.Message):
-    """The room taken."""
+    """The reservation that was made or renewed."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -755,7 +755,7 @@ Global___ReserveResponse: _TypeAlias = ReserveResponse  # noqa: Y015
 
 @_typing.final
 class ReleaseRequest(_message.Message):
-    """Gives room back."""
+    """Names the reservation to release."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -781,7 +781,7 @@ Global___ReleaseRequest: _TypeAlias = ReleaseRequest  # noqa: Y015
 
 @_typing.final
 class ReleaseResponse(_message.Message):
-    """Whether there was something to give back."""
+    """Whether a reservation was released."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -802,7 +802,7 @@ Global___ReleaseResponse: _TypeAlias = ReleaseResponse  # noqa: Y015
 
 @_typing.final
 class BindTarget(_message.Message):
-    """An item and the candidate it is to go to."""
+    """An item and the candidate to assign it to."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -830,7 +830,7 @@ Global___BindTarget: _TypeAlias = BindTarget  # noqa: Y015
 
 @_typing.final
 class BindRequest(_message.Message):
-    """Assigns."""
+    """Names the assignment to write."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -846,7 +846,7 @@ class BindRequest(_message.Message):
     """Distinguishes the owners that share one identity. Use the same value to reserve, bind and release."""
     @_builtins.property
     def target(self) -> Global___BindTarget:
-        """Reserves first."""
+        """Reserve capacity on this candidate first, then bind."""
 
     def __init__(
         self,
@@ -877,7 +877,9 @@ class BindResponse(_message.Message):
     RESOURCE_VERSION_FIELD_NUMBER: _builtins.int
     outcome: Global___BindOutcome.ValueType
     resource_version: _builtins.str
-    """The item's resourceVersion after the write. Of a Pod a lower bound: what makes a binding does not tell it."""
+    """The item's resourceVersion after the write. For a Pod it is a lower bound, because the binding subresource does not
+    return the new version.
+    """
     @_builtins.property
     def candidate(self) -> _resources_pb2.CandidateRef: ...
     def __init__(

@@ -26,7 +26,8 @@ if _version_not_supported:
 
 
 class PlacementServiceStub(object):
-    """Decides where an item goes, takes the room, and assigns it. "Nothing fits" is an answer, never an error.
+    """Chooses a candidate for an item, reserves capacity, and assigns the item. "Nothing fits" is a normal response, never
+    an error.
     """
 
     def __init__(self, channel):
@@ -73,53 +74,56 @@ class PlacementServiceStub(object):
 
 
 class PlacementServiceServicer(object):
-    """Decides where an item goes, takes the room, and assigns it. "Nothing fits" is an answer, never an error.
+    """Chooses a candidate for an item, reserves capacity, and assigns the item. "Nothing fits" is a normal response, never
+    an error.
     """
 
     def Filter(self, request, context):
-        """Filter says for every candidate whether it could take the item, and if not, why. Changes nothing.
+        """Filter reports whether each candidate can take the item and, if not, why. It changes nothing.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Score(self, request, context):
-        """Score ranks the feasible candidates, plugin by plugin, and names the one that the cycle would take. Changes nothing.
+        """Score ranks the feasible candidates, with each plugin's score, and names the one that Plan would choose. It changes
+        nothing.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Plan(self, request, context):
-        """Plan filters, scores and reserves in one step with no gap between; with dry_run it changes nothing.
+        """Plan filters, scores and reserves in one atomic step. With dry_run it changes nothing.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def PlanBatch(self, request, context):
-        """PlanBatch plans strictly one after another, each its own transaction; a failed one does not end the others.
+        """PlanBatch runs plans in order, each as its own transaction. A failed plan does not stop the others.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Reserve(self, request, context):
-        """Reserve takes room on one named candidate after asking every filter again. The same call again renews the hold.
+        """Reserve runs the filters again and reserves capacity on the named candidate. Repeating the call renews the hold.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Release(self, request, context):
-        """Release gives the room of a held reservation back.
+        """Release frees the capacity of a held reservation.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Bind(self, request, context):
-        """Bind looks again, writes the assignment, and answers when its outcome is known. The same call again joins it.
+        """Bind checks the reservation again, writes the assignment, and returns when the outcome is known. A repeated call
+        waits for the same write.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -172,7 +176,8 @@ def add_PlacementServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class PlacementService(object):
-    """Decides where an item goes, takes the room, and assigns it. "Nothing fits" is an answer, never an error.
+    """Chooses a candidate for an item, reserves capacity, and assigns the item. "Nothing fits" is a normal response, never
+    an error.
     """
 
     @staticmethod

@@ -13,26 +13,34 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class PlacementServiceStub:
-    """Decides where an item goes, takes the room, and assigns it. "Nothing fits" is an answer, never an error."""
+    """Chooses a candidate for an item, reserves capacity, and assigns the item. "Nothing fits" is a normal response, never
+    an error.
+    """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     Filter: _aio.UnaryUnaryMultiCallable[_placement_service_pb2.FilterRequest, _placement_service_pb2.FilterResponse]
-    """Filter says for every candidate whether it could take the item, and if not, why. Changes nothing."""
+    """Filter reports whether each candidate can take the item and, if not, why. It changes nothing."""
     Score: _aio.UnaryUnaryMultiCallable[_placement_service_pb2.ScoreRequest, _placement_service_pb2.ScoreResponse]
-    """Score ranks the feasible candidates, plugin by plugin, and names the one that the cycle would take. Changes nothing."""
+    """Score ranks the feasible candidates, with each plugin's score, and names the one that Plan would choose. It changes
+    nothing.
+    """
     Plan: _aio.UnaryUnaryMultiCallable[_placement_service_pb2.PlanRequest, _placement_service_pb2.PlanResponse]
-    """Plan filters, scores and reserves in one step with no gap between; with dry_run it changes nothing."""
+    """Plan filters, scores and reserves in one atomic step. With dry_run it changes nothing."""
     PlanBatch: _aio.UnaryUnaryMultiCallable[_placement_service_pb2.PlanBatchRequest, _placement_service_pb2.PlanBatchResponse]
-    """PlanBatch plans strictly one after another, each its own transaction; a failed one does not end the others."""
+    """PlanBatch runs plans in order, each as its own transaction. A failed plan does not stop the others."""
     Reserve: _aio.UnaryUnaryMultiCallable[_placement_service_pb2.ReserveRequest, _placement_service_pb2.ReserveResponse]
-    """Reserve takes room on one named candidate after asking every filter again. The same call again renews the hold."""
+    """Reserve runs the filters again and reserves capacity on the named candidate. Repeating the call renews the hold."""
     Release: _aio.UnaryUnaryMultiCallable[_placement_service_pb2.ReleaseRequest, _placement_service_pb2.ReleaseResponse]
-    """Release gives the room of a held reservation back."""
+    """Release frees the capacity of a held reservation."""
     Bind: _aio.UnaryUnaryMultiCallable[_placement_service_pb2.BindRequest, _placement_service_pb2.BindResponse]
-    """Bind looks again, writes the assignment, and answers when its outcome is known. The same call again joins it."""
+    """Bind checks the reservation again, writes the assignment, and returns when the outcome is known. A repeated call
+    waits for the same write.
+    """
 
 class PlacementServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Decides where an item goes, takes the room, and assigns it. "Nothing fits" is an answer, never an error."""
+    """Chooses a candidate for an item, reserves capacity, and assigns the item. "Nothing fits" is a normal response, never
+    an error.
+    """
 
     @_abc_1.abstractmethod
     def Filter(
@@ -40,7 +48,7 @@ class PlacementServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _placement_service_pb2.FilterRequest,
         context: _aio.ServicerContext[_placement_service_pb2.FilterRequest, _abc.Awaitable[_placement_service_pb2.FilterResponse]],
     ) -> _abc.Awaitable[_placement_service_pb2.FilterResponse]:
-        """Filter says for every candidate whether it could take the item, and if not, why. Changes nothing."""
+        """Filter reports whether each candidate can take the item and, if not, why. It changes nothing."""
 
     @_abc_1.abstractmethod
     def Score(
@@ -48,7 +56,9 @@ class PlacementServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _placement_service_pb2.ScoreRequest,
         context: _aio.ServicerContext[_placement_service_pb2.ScoreRequest, _abc.Awaitable[_placement_service_pb2.ScoreResponse]],
     ) -> _abc.Awaitable[_placement_service_pb2.ScoreResponse]:
-        """Score ranks the feasible candidates, plugin by plugin, and names the one that the cycle would take. Changes nothing."""
+        """Score ranks the feasible candidates, with each plugin's score, and names the one that Plan would choose. It changes
+        nothing.
+        """
 
     @_abc_1.abstractmethod
     def Plan(
@@ -56,7 +66,7 @@ class PlacementServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _placement_service_pb2.PlanRequest,
         context: _aio.ServicerContext[_placement_service_pb2.PlanRequest, _abc.Awaitable[_placement_service_pb2.PlanResponse]],
     ) -> _abc.Awaitable[_placement_service_pb2.PlanResponse]:
-        """Plan filters, scores and reserves in one step with no gap between; with dry_run it changes nothing."""
+        """Plan filters, scores and reserves in one atomic step. With dry_run it changes nothing."""
 
     @_abc_1.abstractmethod
     def PlanBatch(
@@ -64,7 +74,7 @@ class PlacementServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _placement_service_pb2.PlanBatchRequest,
         context: _aio.ServicerContext[_placement_service_pb2.PlanBatchRequest, _abc.Awaitable[_placement_service_pb2.PlanBatchResponse]],
     ) -> _abc.Awaitable[_placement_service_pb2.PlanBatchResponse]:
-        """PlanBatch plans strictly one after another, each its own transaction; a failed one does not end the others."""
+        """PlanBatch runs plans in order, each as its own transaction. A failed plan does not stop the others."""
 
     @_abc_1.abstractmethod
     def Reserve(
@@ -72,7 +82,7 @@ class PlacementServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _placement_service_pb2.ReserveRequest,
         context: _aio.ServicerContext[_placement_service_pb2.ReserveRequest, _abc.Awaitable[_placement_service_pb2.ReserveResponse]],
     ) -> _abc.Awaitable[_placement_service_pb2.ReserveResponse]:
-        """Reserve takes room on one named candidate after asking every filter again. The same call again renews the hold."""
+        """Reserve runs the filters again and reserves capacity on the named candidate. Repeating the call renews the hold."""
 
     @_abc_1.abstractmethod
     def Release(
@@ -80,7 +90,7 @@ class PlacementServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _placement_service_pb2.ReleaseRequest,
         context: _aio.ServicerContext[_placement_service_pb2.ReleaseRequest, _abc.Awaitable[_placement_service_pb2.ReleaseResponse]],
     ) -> _abc.Awaitable[_placement_service_pb2.ReleaseResponse]:
-        """Release gives the room of a held reservation back."""
+        """Release frees the capacity of a held reservation."""
 
     @_abc_1.abstractmethod
     def Bind(
@@ -88,6 +98,8 @@ class PlacementServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _placement_service_pb2.BindRequest,
         context: _aio.ServicerContext[_placement_service_pb2.BindRequest, _abc.Awaitable[_placement_service_pb2.BindResponse]],
     ) -> _abc.Awaitable[_placement_service_pb2.BindResponse]:
-        """Bind looks again, writes the assignment, and answers when its outcome is known. The same call again joins it."""
+        """Bind checks the reservation again, writes the assignment, and returns when the outcome is known. A repeated call
+        waits for the same write.
+        """
 
 def add_PlacementServiceServicer_to_server(servicer: PlacementServiceServicer, server: _aio.Server) -> None: ...

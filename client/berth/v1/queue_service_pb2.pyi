@@ -24,7 +24,7 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class PopRequest(_message.Message):
-    """Takes items."""
+    """The options of Pop."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -32,15 +32,16 @@ class PopRequest(_message.Message):
     WAIT_FIELD_NUMBER: _builtins.int
     LEASE_FIELD_NUMBER: _builtins.int
     max_items: _builtins.int
-    """0: one. At most 256."""
+    """The most items to return. Defaults to 1; at most 256."""
     @_builtins.property
     def wait(self) -> _duration_pb2.Duration:
-        """How long to wait for the first one. 0: not at all. At most 60 s, and never past the deadline of the call."""
+        """How long to wait for the first item. Defaults to no wait; at most 60 s, and never past the call's deadline."""
 
     @_builtins.property
     def lease(self) -> _duration_pb2.Duration:
-        """How long the attempts may last. 0: 60 s. At most 300 s. When a lease ends without Done, what the attempt holds and
-        has not bound is given back, and the item is tried again; a late Plan, Bind or Done of it answers ATTEMPT_OVER.
+        """How long the attempts may last. Defaults to 60 s; at most 300 s. If a lease ends before Done, the server releases
+        the attempt's unbound reservations and requeues the item. A later Plan, Bind or Done of that attempt fails with
+        ATTEMPT_OVER.
         """
 
     def __init__(
@@ -60,7 +61,7 @@ Global___PopRequest: _TypeAlias = PopRequest  # noqa: Y015
 
 @_typing.final
 class PoppedItem(_message.Message):
-    """One item, or one tree of groups, and the attempt under which it is placed."""
+    """An item or a tree of groups, and its scheduling attempt."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -72,7 +73,7 @@ class PoppedItem(_message.Message):
     COMPOSITE_POD_GROUP_FIELD_NUMBER: _builtins.int
     INDEPENDENT_FIELD_NUMBER: _builtins.int
     attempt_id: _builtins.str
-    """For `attempt_id` of Plan and Bind, and for Done."""
+    """Pass this as `attempt_id` to Plan, Bind and Done."""
     attempt: _builtins.int
     """As in status.attempt of a Run."""
     independent: _builtins.bool
@@ -81,13 +82,13 @@ class PoppedItem(_message.Message):
     """
     @_builtins.property
     def item(self) -> _resources_pb2.Item:
-        """With its uid."""
+        """The item, with its uid."""
 
     @_builtins.property
     def lease_until(self) -> _timestamp_pb2.Timestamp: ...
     @_builtins.property
     def pod_group(self) -> _resources_pb2.ObjectKey:
-        """In place of `item`: a whole tree of groups, by its root, with its uid. GroupService places it."""
+        """Set instead of `item` for a tree of groups: the root, with its uid. Place it with GroupService."""
 
     @_builtins.property
     def composite_pod_group(self) -> _resources_pb2.ObjectKey: ...
@@ -112,7 +113,7 @@ Global___PoppedItem: _TypeAlias = PoppedItem  # noqa: Y015
 
 @_typing.final
 class PopResponse(_message.Message):
-    """Empty if nothing was there in time."""
+    """The popped items. Empty if none became ready in time."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -180,7 +181,7 @@ class WatchQueueStatsRequest(_message.Message):
     INTERVAL_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def interval(self) -> _duration_pb2.Duration:
-        """The shortest time between two answers. 0: 1 s. At most 60 s."""
+        """The shortest time between two responses. Defaults to 1 s; at most 60 s."""
 
     def __init__(
         self,
@@ -226,13 +227,13 @@ class WatchQueueStatsResponse(_message.Message):
     DONE_FIELD_NUMBER: _builtins.int
     BRAKE_FIELD_NUMBER: _builtins.int
     popped: _builtins.int
-    """Attempts that were begun and ended since the server started."""
+    """The attempts begun since the server started. `done` counts those that have ended."""
     done: _builtins.int
     brake: _builtins.str
-    """Why no item is handed out at present, if so."""
+    """Why the queue has paused handing out items, or empty if it has not."""
     @_builtins.property
     def items(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
-        """Items in each state, by the names that ListPending uses: active, backoff, unschedulable, in_flight, retry_delay."""
+        """The number of items in each state of ListPending: active, backoff, unschedulable, in_flight and retry_delay."""
 
     def __init__(
         self,
@@ -252,14 +253,16 @@ Global___WatchQueueStatsResponse: _TypeAlias = WatchQueueStatsResponse  # noqa: 
 
 @_typing.final
 class DriveRequest(_message.Message):
-    """Some calls. Put together what is there to be asked: a message costs more than a call in it."""
+    """A batch of calls. Send all ready calls in one message, because a message costs more than a call inside it."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
     CALLS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def calls(self) -> _containers.RepeatedCompositeFieldContainer[Global___DriveCall]:
-        """At most 256. If there are more, each is refused; more than 1024 end the stream with INVALID_ARGUMENT."""
+        """At most 256. In a larger batch every call is refused, and more than 1024 calls end the stream with
+        INVALID_ARGUMENT.
+        """
 
     def __init__(
         self,
@@ -276,7 +279,7 @@ Global___DriveRequest: _TypeAlias = DriveRequest  # noqa: Y015
 
 @_typing.final
 class DriveCall(_message.Message):
-    """One call. Rights, quotas and answers are those of the RPC of the same name."""
+    """One call on the stream. It has the same permissions, quotas and response as the RPC of the same name."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -291,10 +294,10 @@ class DriveCall(_message.Message):
     RELEASE_FIELD_NUMBER: _builtins.int
     BIND_FIELD_NUMBER: _builtins.int
     id: _builtins.int
-    """Chosen by the caller, to know the answer by."""
+    """An ID that the caller chooses, to match the answer with the call."""
     @_builtins.property
     def timeout(self) -> _duration_pb2.Duration:
-        """How long the answer may take, from the moment at which the server reads the call. 0: 30 s. At most 300 s."""
+        """The time limit, counted from when the server reads the call. Defaults to 30 s; at most 300 s."""
 
     @_builtins.property
     def pop(self) -> Global___PopRequest: ...
@@ -306,8 +309,8 @@ class DriveCall(_message.Message):
     def score(self) -> _placement_service_pb2.ScoreRequest: ...
     @_builtins.property
     def plan(self) -> _placement_service_pb2.PlanRequest:
-        """Plans that stand next to each other in one message are decided one after another, and answered together.
-        Plans with an `attempt_id` are decided in the order of the stream.
+        """Adjacent plans in one message are decided one after another and answered together. Plans with an `attempt_id` are
+        decided in stream order.
         """
 
     @_builtins.property
@@ -342,7 +345,7 @@ Global___DriveCall: _TypeAlias = DriveCall  # noqa: Y015
 
 @_typing.final
 class DriveResponse(_message.Message):
-    """Some answers, each as soon as it is there."""
+    """A batch of answers. Each answer is sent as soon as it is ready."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -380,12 +383,12 @@ class DriveAnswer(_message.Message):
     BIND_FIELD_NUMBER: _builtins.int
     STATUS_DETAILS_FIELD_NUMBER: _builtins.int
     id: _builtins.int
-    """That of the call."""
+    """The `id` of the call."""
     status_details: _builtins.bytes
-    """Of a failure: a google.rpc.Status in binary, as in the trailer grpc-status-details-bin."""
+    """For a failure, a serialized google.rpc.Status, as in the trailer grpc-status-details-bin."""
     @_builtins.property
     def failure(self) -> _placement_service_pb2.Failure:
-        """The call failed, as the RPC of that name would have."""
+        """The error that the RPC of the same name would have returned."""
 
     @_builtins.property
     def pop(self) -> Global___PopResponse: ...

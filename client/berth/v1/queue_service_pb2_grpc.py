@@ -26,8 +26,8 @@ if _version_not_supported:
 
 
 class QueueServiceStub(object):
-    """Hands out what is to be placed next. The loop of a driver: Pop; Plan; if reserved, Bind; Done. It keeps no state, and
-    several drivers share one queue.
+    """Hands out the next items to schedule. A driver loops over Pop, Plan, Bind (if Plan reserved) and Done. Drivers keep
+    no state, and several can share one queue.
     """
 
     def __init__(self, channel):
@@ -59,36 +59,37 @@ class QueueServiceStub(object):
 
 
 class QueueServiceServicer(object):
-    """Hands out what is to be placed next. The loop of a driver: Pop; Plan; if reserved, Bind; Done. It keeps no state, and
-    several drivers share one queue.
+    """Hands out the next items to schedule. A driver loops over Pop, Plan, Bind (if Plan reserved) and Done. Drivers keep
+    no state, and several can share one queue.
     """
 
     def Pop(self, request, context):
-        """Pop takes the items that are next, waiting for some to be there. No item is taken twice at once.
+        """Pop takes the next items from the queue, waiting if it is empty. An item is in at most one attempt at a time.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Done(self, request, context):
-        """Done ends an attempt. It carries no result: the server knows what Plan and Bind of that attempt came to.
+        """Done ends an attempt. It carries no result, because the server has recorded the results of the attempt's Plan and
+        Bind.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def WatchQueueStats(self, request, context):
-        """WatchQueueStats tells how many items are in each state, now and whenever that has changed.
+        """WatchQueueStats streams the number of items in each state: once at the start, then after each change.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Drive(self, request_iterator, context):
-        """Drive answers the calls of a driver, or of any busy caller, as messages on one stream: each costs a fraction of what
-        it costs by itself. What concerns one item is answered in the order in which it was asked; of different items
-        whatever is ready first. A call that fails is answered, and the stream goes on. While 256 calls are in progress the
-        server reads no further. When the stream ends, so do the leases of what was popped on it and is not done.
+        """Drive carries many calls on one stream, at a fraction of the cost of unary calls. It suits drivers and other busy
+        callers. Calls for one item are answered in the order sent; calls for different items are answered as they finish.
+        A failed call does not end the stream. The server stops reading while 256 calls are in progress. When the stream
+        ends, so do the leases of the unfinished attempts that were popped on it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -126,8 +127,8 @@ def add_QueueServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class QueueService(object):
-    """Hands out what is to be placed next. The loop of a driver: Pop; Plan; if reserved, Bind; Done. It keeps no state, and
-    several drivers share one queue.
+    """Hands out the next items to schedule. A driver loops over Pop, Plan, Bind (if Plan reserved) and Done. Drivers keep
+    no state, and several can share one queue.
     """
 
     @staticmethod

@@ -13,27 +13,29 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class QueueServiceStub:
-    """Hands out what is to be placed next. The loop of a driver: Pop; Plan; if reserved, Bind; Done. It keeps no state, and
-    several drivers share one queue.
+    """Hands out the next items to schedule. A driver loops over Pop, Plan, Bind (if Plan reserved) and Done. Drivers keep
+    no state, and several can share one queue.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     Pop: _aio.UnaryUnaryMultiCallable[_queue_service_pb2.PopRequest, _queue_service_pb2.PopResponse]
-    """Pop takes the items that are next, waiting for some to be there. No item is taken twice at once."""
+    """Pop takes the next items from the queue, waiting if it is empty. An item is in at most one attempt at a time."""
     Done: _aio.UnaryUnaryMultiCallable[_queue_service_pb2.DoneRequest, _queue_service_pb2.DoneResponse]
-    """Done ends an attempt. It carries no result: the server knows what Plan and Bind of that attempt came to."""
+    """Done ends an attempt. It carries no result, because the server has recorded the results of the attempt's Plan and
+    Bind.
+    """
     WatchQueueStats: _aio.UnaryStreamMultiCallable[_queue_service_pb2.WatchQueueStatsRequest, _queue_service_pb2.WatchQueueStatsResponse]
-    """WatchQueueStats tells how many items are in each state, now and whenever that has changed."""
+    """WatchQueueStats streams the number of items in each state: once at the start, then after each change."""
     Drive: _aio.StreamStreamMultiCallable[_queue_service_pb2.DriveRequest, _queue_service_pb2.DriveResponse]
-    """Drive answers the calls of a driver, or of any busy caller, as messages on one stream: each costs a fraction of what
-    it costs by itself. What concerns one item is answered in the order in which it was asked; of different items
-    whatever is ready first. A call that fails is answered, and the stream goes on. While 256 calls are in progress the
-    server reads no further. When the stream ends, so do the leases of what was popped on it and is not done.
+    """Drive carries many calls on one stream, at a fraction of the cost of unary calls. It suits drivers and other busy
+    callers. Calls for one item are answered in the order sent; calls for different items are answered as they finish.
+    A failed call does not end the stream. The server stops reading while 256 calls are in progress. When the stream
+    ends, so do the leases of the unfinished attempts that were popped on it.
     """
 
 class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Hands out what is to be placed next. The loop of a driver: Pop; Plan; if reserved, Bind; Done. It keeps no state, and
-    several drivers share one queue.
+    """Hands out the next items to schedule. A driver loops over Pop, Plan, Bind (if Plan reserved) and Done. Drivers keep
+    no state, and several can share one queue.
     """
 
     @_abc_1.abstractmethod
@@ -42,7 +44,7 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queue_service_pb2.PopRequest,
         context: _aio.ServicerContext[_queue_service_pb2.PopRequest, _abc.Awaitable[_queue_service_pb2.PopResponse]],
     ) -> _abc.Awaitable[_queue_service_pb2.PopResponse]:
-        """Pop takes the items that are next, waiting for some to be there. No item is taken twice at once."""
+        """Pop takes the next items from the queue, waiting if it is empty. An item is in at most one attempt at a time."""
 
     @_abc_1.abstractmethod
     def Done(
@@ -50,7 +52,9 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queue_service_pb2.DoneRequest,
         context: _aio.ServicerContext[_queue_service_pb2.DoneRequest, _abc.Awaitable[_queue_service_pb2.DoneResponse]],
     ) -> _abc.Awaitable[_queue_service_pb2.DoneResponse]:
-        """Done ends an attempt. It carries no result: the server knows what Plan and Bind of that attempt came to."""
+        """Done ends an attempt. It carries no result, because the server has recorded the results of the attempt's Plan and
+        Bind.
+        """
 
     @_abc_1.abstractmethod
     def WatchQueueStats(
@@ -58,7 +62,7 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queue_service_pb2.WatchQueueStatsRequest,
         context: _aio.ServicerContext[_queue_service_pb2.WatchQueueStatsRequest, _abc.AsyncIterator[_queue_service_pb2.WatchQueueStatsResponse]],
     ) -> _abc.AsyncIterator[_queue_service_pb2.WatchQueueStatsResponse]:
-        """WatchQueueStats tells how many items are in each state, now and whenever that has changed."""
+        """WatchQueueStats streams the number of items in each state: once at the start, then after each change."""
 
     @_abc_1.abstractmethod
     def Drive(
@@ -66,10 +70,10 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         request_iterator: _abc.AsyncIterator[_queue_service_pb2.DriveRequest],
         context: _aio.ServicerContext[_abc.AsyncIterator[_queue_service_pb2.DriveRequest], _abc.AsyncIterator[_queue_service_pb2.DriveResponse]],
     ) -> _abc.AsyncIterator[_queue_service_pb2.DriveResponse]:
-        """Drive answers the calls of a driver, or of any busy caller, as messages on one stream: each costs a fraction of what
-        it costs by itself. What concerns one item is answered in the order in which it was asked; of different items
-        whatever is ready first. A call that fails is answered, and the stream goes on. While 256 calls are in progress the
-        server reads no further. When the stream ends, so do the leases of what was popped on it and is not done.
+        """Drive carries many calls on one stream, at a fraction of the cost of unary calls. It suits drivers and other busy
+        callers. Calls for one item are answered in the order sent; calls for different items are answered as they finish.
+        A failed call does not end the stream. The server stops reading while 256 calls are in progress. When the stream
+        ends, so do the leases of the unfinished attempts that were popped on it.
         """
 
 def add_QueueServiceServicer_to_server(servicer: QueueServiceServicer, server: _aio.Server) -> None: ...

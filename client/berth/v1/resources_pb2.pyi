@@ -30,24 +30,24 @@ class _ReservationStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Rese
     DESCRIPTOR: _descriptor.EnumDescriptor
     RESERVATION_STATE_UNSPECIFIED: _ReservationState.ValueType  # 0
     RESERVATION_STATE_HELD: _ReservationState.ValueType  # 1
-    """Decided; no write is out, by anybody."""
+    """The capacity is reserved, and no write has been sent."""
     RESERVATION_STATE_BINDING: _ReservationState.ValueType  # 2
-    """One write is on its way to the API server."""
+    """A write to the API server is in flight."""
     RESERVATION_STATE_UNCONFIRMED: _ReservationState.ValueType  # 3
-    """A write was sent and its outcome is unknown; it is being settled."""
+    """The outcome of a write is unknown, and the server is resolving it."""
     RESERVATION_STATE_BOUND: _ReservationState.ValueType  # 4
     """The write succeeded; the watch has not shown it yet."""
 
 class ReservationState(_ReservationState, metaclass=_ReservationStateEnumTypeWrapper):
-    """Where a reservation stands. Only HELD ends by time."""
+    """The state of a reservation. Only a HELD reservation expires."""
 
 RESERVATION_STATE_UNSPECIFIED: ReservationState.ValueType  # 0
 RESERVATION_STATE_HELD: ReservationState.ValueType  # 1
-"""Decided; no write is out, by anybody."""
+"""The capacity is reserved, and no write has been sent."""
 RESERVATION_STATE_BINDING: ReservationState.ValueType  # 2
-"""One write is on its way to the API server."""
+"""A write to the API server is in flight."""
 RESERVATION_STATE_UNCONFIRMED: ReservationState.ValueType  # 3
-"""A write was sent and its outcome is unknown; it is being settled."""
+"""The outcome of a write is unknown, and the server is resolving it."""
 RESERVATION_STATE_BOUND: ReservationState.ValueType  # 4
 """The write succeeded; the watch has not shown it yet."""
 Global___ReservationState: _TypeAlias = ReservationState  # noqa: Y015
@@ -59,9 +59,9 @@ class _Consistency:
 class _ConsistencyEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Consistency.ValueType], _builtins.type):
     DESCRIPTOR: _descriptor.EnumDescriptor
     CONSISTENCY_UNSPECIFIED: _Consistency.ValueType  # 0
-    """Read as LEADER."""
+    """The same as LEADER."""
     CONSISTENCY_LEADER: _Consistency.ValueType  # 1
-    """Only the leader, whose view holds the reservations."""
+    """Only the leader, whose view includes the reservations."""
     CONSISTENCY_ANY: _Consistency.ValueType  # 2
     """Any replica that is in sync; see Snapshot.reservations_included."""
 
@@ -69,9 +69,9 @@ class Consistency(_Consistency, metaclass=_ConsistencyEnumTypeWrapper):
     """Which replica may answer a read."""
 
 CONSISTENCY_UNSPECIFIED: Consistency.ValueType  # 0
-"""Read as LEADER."""
+"""The same as LEADER."""
 CONSISTENCY_LEADER: Consistency.ValueType  # 1
-"""Only the leader, whose view holds the reservations."""
+"""Only the leader, whose view includes the reservations."""
 CONSISTENCY_ANY: Consistency.ValueType  # 2
 """Any replica that is in sync; see Snapshot.reservations_included."""
 Global___Consistency: _TypeAlias = Consistency  # noqa: Y015
@@ -87,15 +87,15 @@ class ObjectKey(_message.Message):
     UID_FIELD_NUMBER: _builtins.int
     MIN_RESOURCE_VERSION_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
-    """Empty: `default`."""
+    """Defaults to `default`."""
     name: _builtins.str
     uid: _builtins.str
-    """Optional in reads. A call that changes something requires it, so that an object recreated under the same name
-    is never bound by mistake.
+    """Optional in reads. Calls that change state require it, so that an object recreated under the same name is never
+    bound by mistake.
     """
     min_resource_version: _builtins.str
-    """The answer waits, within the deadline, until the server's view of this kind is at least here: to read one's own
-    write. An integer, as in metadata.resourceVersion.
+    """Wait, within the call's deadline, until the server has seen this metadata.resourceVersion (an integer) of the
+    object's kind. Use it to read your own writes.
     """
     def __init__(
         self,
@@ -115,7 +115,7 @@ Global___ObjectKey: _TypeAlias = ObjectKey  # noqa: Y015
 
 @_typing.final
 class Item(_message.Message):
-    """What is placed."""
+    """The Run or Pod to place."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -128,13 +128,13 @@ class Item(_message.Message):
 
     @_builtins.property
     def pod(self) -> Global___ObjectKey:
-        """A Pod that exists in the cluster. Needs `kinds.pod` in the server's configuration."""
+        """A Pod that exists in the cluster. Requires `kinds.pod` in the server's configuration."""
 
     @_builtins.property
     def manifest(self) -> _struct_pb2.Struct:
-        """A hypothetical object: the JSON that kubectl would take. Reads and dry runs only. A Run, a Pod, or what makes
-        Pods of a template (Deployment, ReplicaSet, StatefulSet, DaemonSet, Job, CronJob, PodTemplate): then it is one
-        of these Pods.
+        """A hypothetical object, as the JSON that kubectl accepts; for reads and dry runs only. It is a Run, a Pod, or an
+        object with a Pod template (Deployment, ReplicaSet, StatefulSet, DaemonSet, Job, CronJob, PodTemplate). For a
+        template, the item is one Pod made from it.
         """
 
     def __init__(
@@ -181,7 +181,7 @@ Global___CandidateRef: _TypeAlias = CandidateRef  # noqa: Y015
 
 @_typing.final
 class Pool(_message.Message):
-    """The candidates that one item may be compared on: the Runtime Pods of one runtime in one namespace, or all Nodes."""
+    """The set of candidates for an item: the Runtime Pods of one runtime in one namespace, or all Nodes."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -191,7 +191,7 @@ class Pool(_message.Message):
     namespace: _builtins.str
     runtime: _builtins.str
     kind: _builtins.str
-    """Of its items: Run or Pod. The pool of Pods, all Nodes, has neither namespace nor runtime."""
+    """The kind of item that the pool takes: Run or Pod. The pool for Pods has no namespace or runtime."""
     def __init__(
         self,
         *,
@@ -209,7 +209,7 @@ Global___Pool: _TypeAlias = Pool  # noqa: Y015
 
 @_typing.final
 class Snapshot(_message.Message):
-    """What an answer was computed on."""
+    """Identifies the state that a response was computed from."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -221,17 +221,17 @@ class Snapshot(_message.Message):
     LEADER_FIELD_NUMBER: _builtins.int
     RESERVATIONS_INCLUDED_FIELD_NUMBER: _builtins.int
     instance: _builtins.str
-    """The server process. `generation` orders the answers of one instance only."""
+    """Identifies the server process. Values of `generation` are comparable only within one instance."""
     generation: _builtins.int
     pool_epoch: _builtins.str
-    """Changes only when candidates of the pool come or go; page tokens are bound to it."""
+    """Changes only when candidates join or leave the pool. A page token is valid for one epoch."""
     leader: _builtins.bool
     reservations_included: _builtins.bool
     @_builtins.property
     def evaluated_at(self) -> _timestamp_pb2.Timestamp: ...
     @_builtins.property
     def view_age(self) -> _duration_pb2.Duration:
-        """How long ago the view was last known to be complete."""
+        """The time since the server's view of the cluster was last known to be complete."""
 
     def __init__(
         self,
@@ -254,7 +254,7 @@ Global___Snapshot: _TypeAlias = Snapshot  # noqa: Y015
 
 @_typing.final
 class ReadOptions(_message.Message):
-    """How a read is to be answered."""
+    """Options for a read."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -262,11 +262,11 @@ class ReadOptions(_message.Message):
     MAX_VIEW_AGE_FIELD_NUMBER: _builtins.int
     CONSISTENCY_FIELD_NUMBER: _builtins.int
     profile: _builtins.str
-    """A profile of the server's configuration. Empty: the default one."""
+    """A profile from the server's configuration, or empty for the default profile."""
     consistency: Global___Consistency.ValueType
     @_builtins.property
     def max_view_age(self) -> _duration_pb2.Duration:
-        """Older views are refused with VIEW_TOO_OLD. Unset: any age."""
+        """Fail with VIEW_TOO_OLD if the server's view is older than this. If unset, there is no limit."""
 
     def __init__(
         self,
@@ -285,7 +285,7 @@ Global___ReadOptions: _TypeAlias = ReadOptions  # noqa: Y015
 
 @_typing.final
 class Rejection(_message.Message):
-    """Why one candidate can't take the item."""
+    """Why a filter rejects one candidate."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -294,9 +294,9 @@ class Rejection(_message.Message):
     DETAIL_FIELD_NUMBER: _builtins.int
     plugin: _builtins.str
     reason: _builtins.str
-    """From a closed list, safe as a metric label."""
+    """A reason from a closed list, so it is safe as a metric label."""
     detail: _builtins.str
-    """Names and numbers, for people."""
+    """Human-readable details, with names and numbers."""
     def __init__(
         self,
         *,
@@ -314,9 +314,7 @@ Global___Rejection: _TypeAlias = Rejection  # noqa: Y015
 
 @_typing.final
 class Lack(_message.Message):
-    """One resource that a candidate has too little of, in whole units; the cpu of Nodes in thousandths of a core, as in
-    "3920m".
-    """
+    """A resource that a candidate has too little of. Amounts are in whole units, except that a Node's cpu is in millicores."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -343,7 +341,7 @@ Global___Lack: _TypeAlias = Lack  # noqa: Y015
 
 @_typing.final
 class ReasonCount(_message.Message):
-    """One reason, and how many candidates it rejects."""
+    """A rejection reason and the number of candidates rejected for it."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -357,12 +355,12 @@ class ReasonCount(_message.Message):
     reason: _builtins.str
     count: _builtins.int
     nearest_miss: _builtins.str
-    """What the nearest of them lacks, for people: `memory: needs 64Gi, free 16Gi`."""
+    """What the rejected candidate that is closest to fitting lacks, such as `memory: needs 64Gi, free 16Gi`."""
     @_builtins.property
     def nearest(self) -> Global___CandidateRef: ...
     @_builtins.property
     def lacks(self) -> _containers.RepeatedCompositeFieldContainer[Global___Lack]:
-        """The same as numbers, of the nearest one."""
+        """`nearest_miss` as numbers."""
 
     def __init__(
         self,
@@ -384,7 +382,7 @@ Global___ReasonCount: _TypeAlias = ReasonCount  # noqa: Y015
 
 @_typing.final
 class Diagnosis(_message.Message):
-    """The verdict on a whole pool."""
+    """The result of filtering a whole pool."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -396,17 +394,17 @@ class Diagnosis(_message.Message):
     considered: _builtins.int
     feasible: _builtins.int
     message: _builtins.str
-    """The text that a waiting item's status carries: reason words and counts only. Empty when something is feasible."""
+    """The status message of a waiting item, with reasons and counts only. Empty if a candidate is feasible."""
     @_builtins.property
     def reasons(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReasonCount]:
         """Most frequent first."""
 
     @_builtins.property
     def caveats(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """What bears on where the item may go and is not judged here, so that `feasible` promises less:
-        `not_judged: VolumeBinding (1 unbound claim)`. The words after `not_judged:` are from a closed list: VolumeBinding,
-        DynamicResources, VolumeRestrictions, NodeVolumeLimits, InterPodAffinity, Extenders. A missing right is named in
-        the parentheses: `not_judged: VolumeBinding (cannot list persistentvolumes)`.
+        """Scheduling constraints of the item that Berth does not evaluate, so a `feasible` candidate may still not fit.
+        Example: `not_judged: VolumeBinding (1 unbound claim)`. The word after `not_judged:` is one of VolumeBinding,
+        DynamicResources, VolumeRestrictions, NodeVolumeLimits, InterPodAffinity and Extenders. If the server lacks a
+        permission, the parentheses name it: `not_judged: VolumeBinding (cannot list persistentvolumes)`.
         """
 
     def __init__(
@@ -428,7 +426,7 @@ Global___Diagnosis: _TypeAlias = Diagnosis  # noqa: Y015
 
 @_typing.final
 class PluginScore(_message.Message):
-    """One plugin's opinion of one candidate."""
+    """One plugin's score for one candidate."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -439,9 +437,9 @@ class PluginScore(_message.Message):
     WEIGHTED_FIELD_NUMBER: _builtins.int
     plugin: _builtins.str
     raw: _builtins.int
-    """In the plugin's own unit; saturates at 2^63-1."""
+    """The score in the plugin's own unit. It saturates at 2^63-1."""
     normalized: _builtins.int
-    """0..100."""
+    """From 0 to 100."""
     weight: _builtins.int
     weighted: _builtins.int
     """normalized * weight."""
@@ -464,7 +462,7 @@ Global___PluginScore: _TypeAlias = PluginScore  # noqa: Y015
 
 @_typing.final
 class ScoredCandidate(_message.Message):
-    """One candidate with its scores, or with the reason why it has none."""
+    """A candidate with its scores, or with the reason why it was rejected."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -479,7 +477,7 @@ class ScoredCandidate(_message.Message):
     def scores(self) -> _containers.RepeatedCompositeFieldContainer[Global___PluginScore]: ...
     @_builtins.property
     def rejection(self) -> Global___Rejection:
-        """Set when the candidate is not feasible; then there are no scores."""
+        """Set if the candidate is not feasible, in which case it has no scores."""
 
     def __init__(
         self,
@@ -499,7 +497,7 @@ Global___ScoredCandidate: _TypeAlias = ScoredCandidate  # noqa: Y015
 
 @_typing.final
 class Reservation(_message.Message):
-    """Room that is taken for one item."""
+    """Capacity reserved for one item on one candidate."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -537,9 +535,9 @@ class Reservation(_message.Message):
     state: Global___ReservationState.ValueType
     owner: _builtins.str
     kind: _builtins.str
-    """Of the item: Run or Pod."""
+    """The kind of the item: Run or Pod."""
     decision_id: _builtins.str
-    """The decision that made it; see WatchDecisions."""
+    """The decision that made the reservation; see WatchDecisions."""
     @_builtins.property
     def item(self) -> Global___ObjectKey: ...
     @_builtins.property
@@ -548,7 +546,7 @@ class Reservation(_message.Message):
     def requests(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]: ...
     @_builtins.property
     def held_until(self) -> _timestamp_pb2.Timestamp:
-        """Set while HELD."""
+        """When the reservation expires. Set only in the state HELD."""
 
     @_builtins.property
     def created_at(self) -> _timestamp_pb2.Timestamp: ...

@@ -22,7 +22,7 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class SimulateRequest(_message.Message):
-    """Asks what would happen if the cluster were changed, and then these things were submitted one after another."""
+    """Describes a simulation: hypothetical changes to the cluster, then items and groups to submit in order."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -31,7 +31,7 @@ class SimulateRequest(_message.Message):
     READ_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def steps(self) -> _containers.RepeatedCompositeFieldContainer[Global___SimulationStep]:
-        """1 to 100. Each is tried once, and sees the earlier ones as placed."""
+        """From 1 to 100 steps. Each step is tried once, and sees the placements of earlier steps."""
 
     @_builtins.property
     def changes(self) -> _containers.RepeatedCompositeFieldContainer[Global___ClusterChange]:
@@ -56,7 +56,7 @@ Global___SimulateRequest: _TypeAlias = SimulateRequest  # noqa: Y015
 
 @_typing.final
 class SimulationStep(_message.Message):
-    """Something to place."""
+    """An item or a tree of groups to place."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -67,11 +67,11 @@ class SimulationStep(_message.Message):
     COUNT_FIELD_NUMBER: _builtins.int
     FILL_FIELD_NUMBER: _builtins.int
     count: _builtins.int
-    """How many new copies of the item or of the inline group, at most 50000. 0: the object itself, or the replicas or
-    parallelism of its manifest.
+    """The number of new copies of the item or inline group, at most 50000. If 0, the step places the object itself, or as
+    many copies as its manifest's replicas or parallelism.
     """
     fill: _builtins.bool
-    """Place copies until one does not fit. Not together with `count`."""
+    """Place copies until one does not fit. Cannot be combined with `count`."""
     @_builtins.property
     def item(self) -> _resources_pb2.Item: ...
     @_builtins.property
@@ -110,9 +110,9 @@ class CandidateKey(_message.Message):
     NAMESPACE_FIELD_NUMBER: _builtins.int
     NAME_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
-    """Of the items that it takes: Run (or empty) for a Runtime Pod, Pod for a Node."""
+    """The kind of item that the candidate takes: Run (the default) for a Runtime Pod, Pod for a Node."""
     namespace: _builtins.str
-    """Of a Runtime Pod. Empty: `default`."""
+    """The namespace of a Runtime Pod. Defaults to `default`."""
     name: _builtins.str
     def __init__(
         self,
@@ -162,13 +162,13 @@ class AddCandidates(_message.Message):
     """At least 1, and at most 5000 in one request."""
     @_builtins.property
     def like(self) -> Global___CandidateKey:
-        """The one whose capacity, labels and topology domains they get. Without a name: one with the most common capacity in
-        the pool that the steps use.
+        """The candidate whose capacity, labels and topology domains are copied. If it has no name, the server picks a
+        candidate with the most common capacity in the pool that the steps use.
         """
 
     @_builtins.property
     def capacity(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
-        """Quantities by resource name that replace those of `like`."""
+        """Quantities by resource name, which override the capacity of `like`."""
 
     def __init__(
         self,
@@ -187,7 +187,7 @@ Global___AddCandidates: _TypeAlias = AddCandidates  # noqa: Y015
 
 @_typing.final
 class ResizeCandidate(_message.Message):
-    """Gives a candidate another capacity. Its items stay."""
+    """Changes a candidate's capacity. Its items stay."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -217,7 +217,7 @@ class ResizeCandidate(_message.Message):
     def candidate(self) -> Global___CandidateKey: ...
     @_builtins.property
     def capacity(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
-        """Quantities by resource name. Other resources keep theirs."""
+        """Quantities by resource name. Other resources are unchanged."""
 
     def __init__(
         self,
@@ -235,7 +235,7 @@ Global___ResizeCandidate: _TypeAlias = ResizeCandidate  # noqa: Y015
 
 @_typing.final
 class ClusterChange(_message.Message):
-    """One hypothetical change of the cluster."""
+    """One hypothetical change to the cluster."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -252,23 +252,23 @@ class ClusterChange(_message.Message):
     def resize(self) -> Global___ResizeCandidate: ...
     @_builtins.property
     def cordon(self) -> Global___CandidateKey:
-        """It takes nothing new; its items stay."""
+        """Mark a candidate unschedulable. Its items stay."""
 
     @_builtins.property
     def without_candidate(self) -> Global___CandidateKey:
-        """It is gone, with everything that runs on it."""
+        """Remove a candidate and everything that runs on it."""
 
     @_builtins.property
     def without_item(self) -> _resources_pb2.Item:
-        """A Run or Pod of the cluster is gone."""
+        """Remove a Run or Pod."""
 
     @_builtins.property
     def without_pod_group(self) -> _resources_pb2.ObjectKey:
-        """The group is gone, with its members."""
+        """Remove a PodGroup and its members."""
 
     @_builtins.property
     def without_composite_pod_group(self) -> _resources_pb2.ObjectKey:
-        """The group is gone, with all groups and members below it."""
+        """Remove a CompositePodGroup with all groups and members below it."""
 
     def __init__(
         self,
@@ -317,7 +317,7 @@ Global___CandidateCount: _TypeAlias = CandidateCount  # noqa: Y015
 
 @_typing.final
 class SimulationResult(_message.Message):
-    """What became of one step."""
+    """The result of one step."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -331,15 +331,15 @@ class SimulationResult(_message.Message):
     DIAGNOSIS_FIELD_NUMBER: _builtins.int
     GROUP_FIELD_NUMBER: _builtins.int
     title: _builtins.str
-    """What was placed, for people: `Run data/train`."""
+    """A human-readable name for the step, such as `Run data/train`."""
     fits: _builtins.bool
-    """Every copy has a place; with `fill`, at least one has."""
+    """True if every copy was placed or, with `fill`, if at least one was."""
     requested: _builtins.int
-    """Copies of the item, or of the whole tree. `requested` is 0 with `fill`."""
+    """The number of copies of the item or tree that were requested; 0 with `fill`."""
     placed: _builtins.int
     reason: _builtins.str
-    """Why the next copy has no place, in the words of Explain and PlanGroup; empty if none is left. LimitReached: the
-    simulation stopped at its limit of time or size, and more may fit. Assigned: the item had a place already.
+    """Why the next copy was not placed, or empty if all were. It is a reason of Explain or PlanGroup, or LimitReached
+    (the simulation hit its time or size limit, and more may fit), or Assigned (the item was already placed).
     """
     message: _builtins.str
     @_builtins.property
@@ -348,11 +348,11 @@ class SimulationResult(_message.Message):
 
     @_builtins.property
     def diagnosis(self) -> _resources_pb2.Diagnosis:
-        """Of an item: the verdict on the first copy that does not fit. Its caveats are there even if all copies fit."""
+        """For an item, the diagnosis of the first copy that does not fit. Its caveats are set even if all copies fit."""
 
     @_builtins.property
     def group(self) -> _group_service_pb2.PlanGroupResponse:
-        """Of a tree: the decision on the last copy that was tried."""
+        """For a tree of groups, the decision for the last copy that was tried."""
 
     def __init__(
         self,
@@ -377,7 +377,7 @@ Global___SimulationResult: _TypeAlias = SimulationResult  # noqa: Y015
 
 @_typing.final
 class SimulateResponse(_message.Message):
-    """What would happen."""
+    """The result of a simulation."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -385,7 +385,7 @@ class SimulateResponse(_message.Message):
     FITS_FIELD_NUMBER: _builtins.int
     RESULTS_FIELD_NUMBER: _builtins.int
     fits: _builtins.bool
-    """Every step fits."""
+    """True if every step fits."""
     @_builtins.property
     def snapshot(self) -> _resources_pb2.Snapshot:
         """The state that the simulation started from."""
