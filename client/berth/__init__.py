@@ -1,7 +1,6 @@
-"""Berth: where a Run or a Pod would go, and why. Client SDK, command line and Workload API library.
+"""Berth's client SDK, command line and Workload API library.
 
-The client comes with gRPC, which takes longer to import than the command line and the library to do their work; so it
-is imported when it is first asked for.
+The client is imported on first use, because importing gRPC takes longer than most commands and library calls.
 """
 
 from importlib import import_module

@@ -1,4 +1,4 @@
-"""How the SDK reaches a server: what is retried, what is kept alive, how large an answer may be."""
+"""The SDK's gRPC channel settings: retries, keepalive and the maximum response size."""
 
 import json
 from collections.abc import Sequence
@@ -10,8 +10,8 @@ import grpc.aio
 DEFAULT_TARGET: Final = "127.0.0.1:50051"
 MAX_RESPONSE_BYTES: Final = 16 * 2**20
 
-# Calls are idempotent by their natural keys (an item is reserved or assigned once), so all of them may be repeated, but
-# only when the server was not there: every other code says something about the request.
+# Every call is idempotent (an item is reserved or assigned only once), so any call may be retried. Only UNAVAILABLE is
+# retried, because the other codes are answers to the request.
 SERVICE_CONFIG: Final = {
     "methodConfig": [
         {
@@ -31,7 +31,7 @@ OPTIONS: Final = (
     ("grpc.service_config", json.dumps(SERVICE_CONFIG)),
     ("grpc.enable_retries", 1),
     ("grpc.max_receive_message_length", MAX_RESPONSE_BYTES),
-    # Half-open connections are noticed; the server allows a ping every 10 s.
+    # Keepalive detects half-open connections. The server allows one ping every 10 s.
     ("grpc.keepalive_time_ms", 30_000),
     ("grpc.keepalive_timeout_ms", 10_000),
 )
@@ -49,10 +49,10 @@ def open_channel(
     credentials: grpc.ChannelCredentials | None = None,
     options: Sequence[tuple[str, Any]] = (),
 ) -> grpc.aio.Channel:
-    """Open a channel to `host:port` or `unix:///path`. `options` win over those of the SDK.
+    """Open a channel to `host:port` or `unix:///path`. `options` override the SDK's defaults.
 
-    `credentials`: for TLS, as `grpc.ssl_channel_credentials` gives them; None: no encryption, and always on a socket.
-    Needs a running event loop; connects with the first call.
+    `credentials` enable TLS; see `grpc.ssl_channel_credentials`. A Unix socket never uses TLS. This needs a running
+    event loop, and the channel connects on the first call.
     """
     merged = list({**dict(OPTIONS), **dict(options)}.items())
     if credentials is None or target.startswith("unix:"):

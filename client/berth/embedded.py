@@ -1,6 +1,6 @@
-"""The only way from the client to the server's code: a server inside this program, where its package is installed.
+"""Runs a Berth server in this process, for querying a cluster that has none and for `berth.testing`.
 
-For asking a cluster without a server, and for tests (`berth.testing`).
+This is the only SDK module that imports the server's package, which must be installed.
 """
 
 from collections.abc import AsyncIterator, Callable, Collection
@@ -12,15 +12,15 @@ MISSING: Final = "this needs the server's package: pip install 'berth-scheduler[
 
 
 class EmbeddedError(Exception):
-    """A server can't be started inside of this program; one sentence says why, and what to do."""
+    """The embedded server cannot start. The message gives the reason and the fix."""
 
 
 @asynccontextmanager
 async def serving(cluster: str, *, driver: bool = False) -> AsyncIterator[str]:
-    """Serve a cluster from files until the block ends; give the target to call.
+    """Serve a cluster loaded from files until the block ends, and yield the server's address.
 
-    `cluster`: a file, a folder, or `-` for standard input. With `driver` what can be placed is placed before the block
-    begins. Raises EmbeddedError.
+    `cluster` is a file, a folder, or `-` for standard input. With `driver`, the server places all schedulable items
+    before the block begins. Raises EmbeddedError.
     """
     async with running(cluster, driver=driver) as served:
         yield served.target
@@ -28,7 +28,7 @@ async def serving(cluster: str, *, driver: bool = False) -> AsyncIterator[str]:
 
 @asynccontextmanager
 async def running(cluster: str, *, driver: bool) -> AsyncIterator[Any]:
-    """Do the same, but give the server's `EmbeddedCluster`, through which `berth.testing` changes objects."""
+    """Like `serving`, but yield the server's `EmbeddedCluster`, which `berth.testing` uses to change objects."""
     server = _server_module("server")
     async with AsyncExitStack() as stack:
         try:
@@ -39,7 +39,7 @@ async def running(cluster: str, *, driver: bool) -> AsyncIterator[Any]:
 
 
 def context_namespace(kubeconfig: str, context: str) -> str:
-    """Return the namespace of a kubeconfig context; empty if it has none. Raises EmbeddedError."""
+    """Return the namespace of a kubeconfig context, or "" if it has none. Raises EmbeddedError."""
     server = _server_module("kubernetes")
     try:
         return str(server.namespace_of(kubeconfig, context))
@@ -57,16 +57,16 @@ async def snapshot(
     seconds: float,
     progress: Callable[[str], None],
 ) -> AsyncIterator[tuple[str, list[str]]]:
-    """List a real cluster once and serve it read-only; give the target to call, and warnings for the user.
+    """List a real cluster once and serve it read-only. Yield the server's address and warnings for the user.
 
     Args:
-        kubeconfig: The file; empty for the one that kubectl would use.
-        context: Its context; empty for the current one.
+        kubeconfig: The kubeconfig file; empty for the one that kubectl would use.
+        context: The kubeconfig context; empty for the current one.
         namespace: Where to list a resource that the user may not list in all namespaces; empty for no fallback.
-        subjects: What the caller asks about: the placement of a `Run`, a `Pod` or `members` of either kind, or the
-            list of `runs`, `pods` or `groups`. A missing right that one needs raises EmbeddedError.
+        subjects: What the caller will query: the placement of a `Run`, a `Pod` or group `members`, or the list of
+            `runs`, `pods` or `groups`. Raises EmbeddedError if the user lacks a permission that a subject needs.
         seconds: The timeout of each list request.
-        progress: Called with a line that describes the current step; with an empty one if nothing may be shown.
+        progress: Called with a line that describes the current step, or with "" to clear that line.
     """
     server = _server_module("kubernetes")
     opened = server.serving(
@@ -87,9 +87,9 @@ async def replay(
     progress: Callable[[int, int], None] = lambda _done, _total: None,
     warn: Callable[[str], None] = lambda _note: None,
 ) -> list[dict[str, Any]]:
-    """Make the decisions of a dump (a file, or `-`) again; return the rows of `berth replay -o json`, oldest first.
+    """Replay the decisions of a dump (a file, or `-`), and return the rows of `berth replay -o json`, oldest first.
 
-    `config`: a server configuration whose profiles replace those of the dump. `warn`: called with a note if another
+    `config` is a server configuration whose profiles replace those of the dump. `warn` is called with a note if another
     version of Berth wrote the dump. Raises EmbeddedError.
     """
     server = _server_module("dumps")

@@ -1,6 +1,6 @@
-"""What a call came to when it did not come to an answer: google.rpc details as plain values.
+"""The exceptions for failed calls, with the google.rpc error details as plain attributes.
 
-"Nothing fits" is an answer, never an error.
+"Nothing fits" is a normal response, never an error.
 """
 
 from collections.abc import Mapping, Sequence
@@ -20,24 +20,28 @@ _CODES: Final = {code.value[0]: code for code in grpc.StatusCode}
 
 @dataclass(frozen=True, slots=True)
 class FieldViolation:
-    """One wrong field of the request: its path as in the proto, and what it must be."""
+    """An invalid request field: its path in the proto message, and what a valid value is."""
 
     field: str
     description: str
 
 
 class BerthError(Exception):
-    """A call that failed. `str()` is one sentence that a person can act on.
+    """A failed call. `str()` gives one sentence that the user can act on.
 
-    `code` is gRPC's. `reason` is Berth's, from a closed list such as UNKNOWN_ITEM; it is empty when the failure is not
-    the server's word but that of the way to it (no connection, out of time). `metadata` holds the values that the
-    sentence speaks of; `violations` every wrong field; `retry_after` seconds, where the server says when to try again.
+    As with OSError, the constructor returns the subclass for the status code, if there is one.
 
-    As with OSError, the constructor returns the subclass that belongs to the code, if there is one.
+    Attributes:
+        code: The gRPC status code.
+        reason: Berth's reason from a closed list, such as UNKNOWN_ITEM. Empty for transport failures, such as a lost
+            connection or a timeout.
+        metadata: The values that the message mentions.
+        violations: Every invalid field of the request.
+        retry_after: Seconds to wait before a retry, if the server suggests a delay.
     """
 
     def __new__(cls, code: grpc.StatusCode, *_args: object, **_kwargs: object) -> "BerthError":  # noqa: PYI034 - may be a subclass
-        """Choose the class."""
+        """Choose the subclass for the status code."""
         return super().__new__(_CLASSES.get(code, cls) if cls is BerthError else cls)
 
     def __init__(
@@ -59,18 +63,18 @@ class BerthError(Exception):
         self.retry_after = retry_after
 
     def __reduce__(self) -> tuple[Any, ...]:
-        # Exception's own would call the constructor with the message alone.
+        # Exception.__reduce__ would call the constructor with only the message.
         return type(self), (self.code, self.message), vars(self)
 
     @classmethod
     def from_rpc_error(cls, error: grpc.aio.AioRpcError) -> "BerthError":
-        """Read what gRPC raised. Details that are missing or unreadable leave their attributes empty."""
+        """Convert a gRPC error. Missing or unreadable details leave their attributes empty."""
         raw = next((value for key, value in error.trailing_metadata() or () if key == DETAILS_KEY), b"")
         return cls._with_details(error.code(), error.details() or error.code().name, raw)
 
     @classmethod
     def from_status(cls, code: int, message: str, details: bytes) -> "BerthError":
-        """Read what stands for a failed call inside a message; `details`: a google.rpc.Status in binary."""
+        """Convert a failure reported inside a batch or stream. `details` is a serialized google.rpc.Status."""
         return cls._with_details(_CODES.get(code, grpc.StatusCode.UNKNOWN), message, details)
 
     @classmethod
@@ -93,7 +97,7 @@ class BerthError(Exception):
 
 
 class InvalidArgumentError(BerthError):
-    """The request is wrong; `violations` names every field."""
+    """The request is invalid; `violations` lists the fields."""
 
 
 class NotFoundError(BerthError):
@@ -105,7 +109,7 @@ class FailedPreconditionError(BerthError):
 
 
 class AbortedError(BerthError):
-    """The cluster changed under the call; read again and decide again."""
+    """The cluster changed during the call. Read the state again, then retry."""
 
 
 class ResourceExhaustedError(BerthError):
@@ -117,7 +121,7 @@ class UnauthenticatedError(BerthError):
 
 
 class PermissionDeniedError(BerthError):
-    """The caller lacks a right, which the message names."""
+    """The caller lacks a permission, which the message names."""
 
 
 class UnavailableError(BerthError):

@@ -1,4 +1,4 @@
-"""What is to be placed, in the forms in which callers have it."""
+"""Builds the messages that identify items and groups from names, manifests and stored objects."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -14,23 +14,23 @@ GroupLike = str | pb.Item | inspection_pb.GroupSummary | queue_pb.PoppedItem | g
 
 
 def run(name: str, *, namespace: str = "", uid: str = "", min_resource_version: str = "") -> pb.Item:
-    """Name a Run of the cluster. An empty namespace is `default`.
+    """Refer to an existing Run. The namespace defaults to `default`.
 
-    `uid` is required where something changes, so that a Run recreated under the same name is not taken for this one.
-    `min_resource_version`: wait until the server has seen the Run at least at this version (to read one's own write).
+    Calls that change state require `uid`, so that a Run recreated under the same name is not mistaken for this one.
+    With `min_resource_version`, the call waits until the server has seen that version; use it to read your own write.
     """
     return pb.Item(run=_key(name, namespace, uid, min_resource_version))
 
 
 def pod(name: str, *, namespace: str = "", uid: str = "", min_resource_version: str = "") -> pb.Item:
-    """Name a Pod of the cluster; see `run`."""
+    """Refer to an existing Pod. The arguments are those of `run`."""
     return pb.Item(pod=_key(name, namespace, uid, min_resource_version))
 
 
 def ref(stored: Mapping[str, Any]) -> pb.Item:
-    """Name a Run or Pod as the API server returned it: with its uid, and not older than its resourceVersion.
+    """Refer to a Run or Pod that the API server returned, with its uid and resourceVersion.
 
-    A call with this item waits until Berth has seen the caller's own write. Raises ValueError for any other object.
+    A call with this item waits until Berth has seen that version. Raises ValueError for any other object.
     """
     kind, metadata = stored.get("kind"), stored.get("metadata") or {}
     if kind not in ("Run", "Pod") or not all(metadata.get(key) for key in ("name", "uid", "resourceVersion")):
@@ -42,21 +42,21 @@ def ref(stored: Mapping[str, Any]) -> pb.Item:
 def pod_group(
     name: str, *, namespace: str = "", uid: str = "", min_resource_version: str = ""
 ) -> group_pb.PlanGroupRequest:
-    """Name the tree of groups that a PodGroup belongs to; the arguments are as of `run`."""
+    """Refer to the tree of groups that contains a PodGroup. The arguments are those of `run`."""
     return group_pb.PlanGroupRequest(pod_group=_key(name, namespace, uid, min_resource_version))
 
 
 def composite_pod_group(
     name: str, *, namespace: str = "", uid: str = "", min_resource_version: str = ""
 ) -> group_pb.PlanGroupRequest:
-    """Name the tree of groups that a CompositePodGroup belongs to; see `pod_group`."""
+    """Refer to the tree of groups that contains a CompositePodGroup. The arguments are those of `run`."""
     return group_pb.PlanGroupRequest(composite_pod_group=_key(name, namespace, uid, min_resource_version))
 
 
 def inline_group(*objects: Mapping[str, Any] | tuple[Mapping[str, Any], int]) -> group_pb.PlanGroupRequest:
-    """Ask about the tree that these manifests would make: groups, and their Runs, Pods or templates of Pods.
+    """Describe a hypothetical tree by its manifests: the groups, and their Runs, Pods or objects with a Pod template.
 
-    `(manifest, 8)` stands for eight copies of a member. Raises ValueError as `manifest` does.
+    `(manifest, 8)` means eight copies of a member. Raises ValueError as `manifest` does.
     """
     request = group_pb.PlanGroupRequest(inline_group=group_pb.InlineGroup())
     for each in objects:
@@ -66,7 +66,7 @@ def inline_group(*objects: Mapping[str, Any] | tuple[Mapping[str, Any], int]) ->
 
 
 def to_group(group: GroupLike) -> group_pb.PlanGroupRequest:
-    """Take `name` or `namespace/name` of a PodGroup, a member, a listed or popped group, or what `pod_group` gives."""
+    """Convert any GroupLike to a new PlanGroupRequest. A string is the `name` or `namespace/name` of a PodGroup."""
     match group:
         case str():
             namespace, _, name = group.rpartition("/")
@@ -83,22 +83,23 @@ def to_group(group: GroupLike) -> group_pb.PlanGroupRequest:
 
 
 def manifest(content: Mapping[str, Any]) -> pb.Item:
-    """Describe a Run or Pod that does not exist, or what makes Pods, as kubectl would take it, for reads and dry runs.
+    """Describe a hypothetical Run, Pod or object with a Pod template by its manifest, for reads and dry runs.
 
-    Numbers are doubles on the wire: write integers from 2^53 up as strings. Raises ValueError for what JSON can't hold.
+    Numbers are sent as doubles, so write integers of 2^53 or more as strings. Raises ValueError for a value that JSON
+    cannot represent.
     """
     item = pb.Item()
     try:
         item.manifest.update(content)
     except UnicodeEncodeError:
-        raise ValueError(f"{half_of_a_pair(content)}: half of a surrogate pair is no character") from None
+        raise ValueError(f"{half_of_a_pair(content)}: a lone surrogate is not a valid character") from None
     except OverflowError as error:
         raise ValueError("a number in the manifest is too large; write it as a string") from error
     return item
 
 
 def to_item(item: ItemLike) -> pb.Item:
-    """Take `name`, `namespace/name`, a manifest, or a ready Item."""
+    """Convert any ItemLike to an Item. A string is the `name` or `namespace/name` of a Run."""
     if isinstance(item, pb.Item):
         return item
     if isinstance(item, str):

@@ -1,7 +1,7 @@
-"""Lists without pages: `async for` over everything that a list has.
+"""Async iterators over the paginated list RPCs.
 
-The next page is asked for when the last one is used up; what changes meanwhile may be shown as it was. Nothing is held
-open between pages, so a loop may be left at any time.
+Pages are fetched on demand, so a row may be stale when it is yielded. Nothing stays open between pages, so it is safe
+to leave a loop early.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -34,7 +34,7 @@ def runs(
     names: Sequence[str] = (),
     label_selector: str = "",
 ) -> "AsyncIterator[inspection_pb.RunSummary]":
-    """Yield the Runs in view, by namespace and name; what is empty selects all."""
+    """Yield Runs, ordered by namespace and name. An empty filter selects all."""
     return _rows(
         lambda token: client.list_runs(
             namespace=namespace,
@@ -56,7 +56,7 @@ def pods(
     names: Sequence[str] = (),
     label_selector: str = "",
 ) -> "AsyncIterator[inspection_pb.PodSummary]":
-    """Yield the Pods in view, by namespace and name; what is empty selects all."""
+    """Yield Pods, ordered by namespace and name. An empty filter selects all."""
     return _rows(
         lambda token: client.list_pods(
             namespace=namespace,
@@ -73,7 +73,7 @@ def pods(
 def groups(
     client: "Client", *, namespace: str = "", names: Sequence[str] = (), label_selector: str = ""
 ) -> "AsyncIterator[inspection_pb.GroupSummary]":
-    """Yield PodGroups and CompositePodGroups, by namespace and name; what is empty selects all."""
+    """Yield PodGroups and CompositePodGroups, ordered by namespace and name. An empty filter selects all."""
     return _rows(
         lambda token: client.list_groups(
             namespace=namespace, names=names, label_selector=label_selector, page_size=PAGE, page_token=token
@@ -91,7 +91,7 @@ def candidates(
     names: Sequence[str] = (),
     label_selector: str = "",
 ) -> "AsyncIterator[inspection_pb.CandidateSummary]":
-    """Yield Runtime Pods, for `kind` Pod Nodes, by namespace and name; what is empty selects all."""
+    """Yield Runtime Pods, or Nodes if `kind` is "Pod", ordered by namespace and name. An empty filter selects all."""
     return _rows(
         lambda token: client.list_candidates(
             namespace=namespace,
@@ -107,7 +107,7 @@ def candidates(
 
 
 def reservations(client: "Client", *, namespace: str = "", label_selector: str = "") -> "AsyncIterator[pb.Reservation]":
-    """Yield the reservations, oldest first; of all namespaces if it is empty."""
+    """Yield reservations, oldest first. An empty `namespace` selects all."""
     return _rows(
         lambda token: client.list_reservations(
             namespace=namespace, label_selector=label_selector, page_size=PAGE, page_token=token
@@ -119,7 +119,7 @@ def reservations(client: "Client", *, namespace: str = "", label_selector: str =
 def pending(
     client: "Client", *, namespace: str = "", label_selector: str = ""
 ) -> "AsyncIterator[inspection_pb.PendingItem]":
-    """Yield what waits in the queue, next first; of all namespaces if it is empty."""
+    """Yield the entries of the scheduling queue, next first. An empty `namespace` selects all."""
     return _rows(
         lambda token: client.list_pending(
             namespace=namespace, label_selector=label_selector, page_size=PAGE, page_token=token
@@ -131,9 +131,9 @@ def pending(
 def verdicts(
     client: "Client", item: "ItemLike", *, all_plugins: bool = False, profile: str = ""
 ) -> "AsyncIterator[placement_pb.FilterRow]":
-    """Yield the verdict on every candidate, in name order.
+    """Yield the filter result of every candidate, in name order.
 
-    Raises BerthError STALE_EPOCH if candidates come or go between two pages.
+    Raises BerthError with the reason STALE_EPOCH if candidates join or leave the pool between two pages.
     """
     return _rows(
         lambda token: client.filter(item, all_plugins=all_plugins, profile=profile, page_size=PAGE, page_token=token),

@@ -1,4 +1,4 @@
-"""An event loop in a thread of its own, so that blocking code can use async code. It knows no RPC."""
+"""Runs an event loop in a background thread, so that blocking code can call async code."""
 
 import asyncio
 from collections.abc import Coroutine
@@ -9,7 +9,7 @@ R = TypeVar("R")
 
 
 class LoopThread:
-    """Runs from its creation until `close`. Any other thread may use it."""
+    """An event loop that runs from construction until `close`. Any other thread may submit work to it."""
 
     def __init__(self, name: str) -> None:
         self._loop = asyncio.new_event_loop()
@@ -30,7 +30,7 @@ class LoopThread:
         asyncio.run_coroutine_threadsafe(work, self._loop)
 
     def close(self) -> None:
-        """Wait for the remaining tasks, so that the threads that wait for them get their results; then stop."""
+        """Stop the loop after its remaining tasks finish, so that waiting threads get their results."""
         self.run(_drain())
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()

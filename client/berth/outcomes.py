@@ -1,4 +1,4 @@
-"""What a Plan came to, as one value to `match` on, so that nobody reads a oneof by hand.
+"""The results of Plan as dataclasses, so that callers can use `match` instead of reading a protobuf oneof.
 
 match berth.outcome(answer):
     case berth.Reserved(reservation): ...
@@ -16,21 +16,26 @@ from berth.v1 import resources_pb2 as pb
 
 @dataclass(frozen=True, slots=True)
 class Reserved:
-    """Room was taken by this call."""
+    """This call reserved capacity for the item."""
 
     reservation: pb.Reservation
 
 
 @dataclass(frozen=True, slots=True)
 class AlreadyReserved:
-    """This owner held room for it already."""
+    """This owner already held a reservation for the item."""
 
     reservation: pb.Reservation
 
 
 @dataclass(frozen=True, slots=True)
 class Fits:
-    """A dry run: there is room. `reservation`, `group`: what a real plan would meet first, if anything."""
+    """A dry run found that the item fits on `candidate`.
+
+    Attributes:
+        reservation: The item's existing reservation, if any, which the dry run does not count as used capacity.
+        group: The item's group, if any. A member is only placed together with its group.
+    """
 
     candidate: pb.CandidateRef
     reservation: pb.Reservation | None = None
@@ -39,7 +44,7 @@ class Fits:
 
 @dataclass(frozen=True, slots=True)
 class Unschedulable:
-    """Nothing fits at present; the answer's diagnosis says why. `reservation`, `group`: as in Fits."""
+    """Nothing fits at present; the response's `diagnosis` has the reasons. The fields are those of Fits."""
 
     reservation: pb.Reservation | None = None
     group: str = ""
@@ -47,7 +52,13 @@ class Unschedulable:
 
 @dataclass(frozen=True, slots=True)
 class Ineligible:
-    """It takes part in no cycle. `why` as in the enum, without its prefix: RETRY_DELAY; `until` in UTC."""
+    """The item is not being scheduled.
+
+    Attributes:
+        why: The IneligibleReason without its prefix, such as RETRY_DELAY.
+        detail: Details, such as the path and value of an unsupported field.
+        until: When a retry delay ends, in UTC.
+    """
 
     why: str
     detail: str = ""
@@ -56,14 +67,14 @@ class Ineligible:
 
 @dataclass(frozen=True, slots=True)
 class AlreadyAssigned:
-    """It is there already."""
+    """The item is already assigned to `candidate`."""
 
     candidate: pb.CandidateRef
 
 
 @dataclass(frozen=True, slots=True)
 class Invalid:
-    """The spec is wrong by every rule known: each with reason, field and message."""
+    """The item's spec is invalid. Each violation has a reason, a field and a message."""
 
     violations: tuple[placement_pb.Violation, ...]
 
@@ -80,7 +91,7 @@ _PREFIX = "INELIGIBLE_REASON_"
 
 
 def outcome(answer: placement_pb.PlanResponse) -> Outcome:
-    """Return what the answer to a Plan came to."""
+    """Return the result of a Plan as an Outcome."""
     match answer.WhichOneof("result"):
         case "reserved":
             return Reserved(answer.reserved)
@@ -101,7 +112,7 @@ def outcome(answer: placement_pb.PlanResponse) -> Outcome:
 
 
 def batch_results(batch: placement_pb.PlanBatchResponse) -> list[placement_pb.PlanResponse | BerthError]:
-    """Return for each plan of a batch its answer, or the error that a single call would have raised."""
+    """Return, for each plan of a batch, its response or the error that a single call would have raised."""
     return [_error(each.failure) if each.HasField("failure") else each.response for each in batch.results]
 
 

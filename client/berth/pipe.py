@@ -1,7 +1,7 @@
-"""Calls as messages on one stream of QueueService.Drive: what is asked at the same time goes out together.
+"""Multiplexes calls over one QueueService.Drive stream. Concurrent calls are batched into one message.
 
-It knows which answer belongs to which call, and what becomes of both when the stream ends. What is asked, and where, is
-for `berth.stream`.
+This module matches answers to calls, and fails the open calls when the stream ends. `berth.stream` decides which RPCs
+use it.
 """
 
 import asyncio
@@ -18,22 +18,22 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 MAX_CALLS: Final = 64
-"""Calls in one message: the server takes 256, and the first of them should not wait for the last."""
+"""The most calls in one message. The server accepts 256, but a smaller batch gets its first answer sooner."""
 LATE_SECONDS: Final = 1.0
-"""The server says itself that it is out of time; after this long it is not there."""
+"""Grace after a call's timeout. The server reports timeouts itself, so a longer silence means it is unreachable."""
 _NANO: Final = 10**9
 _Call = grpc.aio.StreamStreamCall[pb.DriveRequest, pb.DriveResponse]
 
 
 class Pipe:
-    """Opens a stream when something is asked and none is open. Belongs to one event loop."""
+    """Sends calls on a stream, and opens a new one on demand. Use it from one event loop only."""
 
     def __init__(self, open_stream: "Callable[[], _Call]") -> None:
         self._open_stream = open_stream
         self._stream: _Stream | None = None
 
     async def ask(self, verb: str, request: Any, seconds: float) -> Any:
-        """Return the answer to `request`, the `verb` of a DriveCall. Raises BerthError."""
+        """Send `request` in the DriveCall field named `verb`, and return the response. Raises BerthError."""
         stream = self._stream
         if stream is None or stream.ended:
             stream = self._stream = _Stream(self._open_stream())
@@ -41,7 +41,7 @@ class Pipe:
 
 
 class _Stream:
-    """One stream, from its opening to its end."""
+    """One Drive stream and the calls that wait for an answer on it."""
 
     def __init__(self, call: _Call) -> None:
         self.ended = False
@@ -56,7 +56,7 @@ class _Stream:
         )
 
     async def ask(self, verb: str, request: Any, seconds: float) -> Any:
-        """See Pipe. An answer that nobody waits for any more is dropped."""
+        """See Pipe.ask. If the caller is cancelled or times out, a late answer is dropped."""
         self._number += 1
         number, call = self._number, pb.DriveCall(id=self._number)
         getattr(call, verb).CopyFrom(request)
@@ -82,7 +82,7 @@ class _Stream:
                     calls, self._outgoing = self._outgoing[:MAX_CALLS], self._outgoing[MAX_CALLS:]
                     await self._call.write(pb.DriveRequest(calls=calls))
         except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
-            pass  # the stream is over, and whoever reads it knows why
+            pass  # the stream has ended; _read reports the reason
 
     async def _read(self) -> None:
         end = BerthError(grpc.StatusCode.UNAVAILABLE, "the server has ended the stream")
@@ -93,7 +93,7 @@ class _Stream:
         except grpc.aio.AioRpcError as error:
             end = BerthError.from_rpc_error(error)
         except asyncio.CancelledError:
-            end = BerthError(grpc.StatusCode.CANCELLED, "the client was closed while the call was on its way")
+            end = BerthError(grpc.StatusCode.CANCELLED, "the client was closed during the call")
             raise
         finally:
             self._end(end)
@@ -115,5 +115,5 @@ class _Stream:
         self._call.cancel()
         for waiting in self._waiting.values():
             if not waiting.done():
-                # One for each: an exception that is raised twice keeps the traces of both.
+                # Each call gets its own copy, because raising one exception twice would merge the tracebacks.
                 waiting.set_exception(copy(why))

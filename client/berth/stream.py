@@ -1,9 +1,10 @@
-"""The async client with its calls on one stream, for a driver or anybody else who asks all the time.
+"""An async client that sends its calls over one stream, for drivers and other busy callers.
 
     async with berth.StreamClient("127.0.0.1:50051") as client:
         answers = await asyncio.gather(*(client.plan(run) for run in runs))
 
-Methods, answers and errors are those of `Client`; a call costs a fraction, the less the more are asked at once.
+It has the methods, responses and errors of `Client`. A call costs a fraction of a unary call, and less the more calls
+are concurrent.
 """
 
 from collections.abc import Awaitable, Callable
@@ -28,15 +29,17 @@ VERBS: Final = MappingProxyType(
         "Bind": "bind",
     }
 )
-"""RPC -> the verb of a DriveCall. Everything else is called by itself."""
+"""The DriveCall field for each RPC that the stream carries. Other RPCs are called directly."""
 
 
 class StreamClient(Client):
-    """A Client whose calls of QueueService and PlacementService share one stream, opened by the first of them.
+    """A Client whose QueueService and PlacementService calls share one stream, which the first call opens.
 
-    What concerns one item is answered in the order in which it was asked. When the stream ends, its calls end with
-    BerthError, the leases of what was popped on it end too, and the next call opens another one. A call that its caller
-    gives up is not taken back from the server: what a pop takes then waits for the end of its lease, or of the stream.
+    Calls for one item are answered in the order sent. When the stream ends, its open calls raise BerthError, the leases
+    of the items popped on it end, and the next call opens a new stream.
+
+    Cancelling a call does not cancel it on the server. The items of a cancelled `pop` stay leased until the lease or
+    the stream ends.
     """
 
     def _connect(self, target: str) -> Connection:
@@ -44,7 +47,7 @@ class StreamClient(Client):
 
 
 class _Streamed(Connection):
-    """Stubs whose calls go through one pipe, where it takes them."""
+    """A Connection whose stubs send the RPCs of VERBS through one Pipe."""
 
     __slots__ = ()
 
@@ -56,7 +59,7 @@ class _Streamed(Connection):
 
 
 class _Stub:
-    """Stands for a stub."""
+    """Wraps a stub: the RPCs of VERBS go through the pipe, and all others go to the stub."""
 
     def __init__(self, pipe: Pipe, stub: Any) -> None:
         self._stub = stub

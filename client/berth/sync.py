@@ -1,10 +1,10 @@
-"""The same client for programs without an event loop: the methods of `berth.Client`, each waiting for its answer.
+"""A blocking version of `berth.Client`, for programs without an event loop.
 
     with berth.SyncClient("127.0.0.1:50051") as client:
         print(client.score("team-a/train-7").chosen.name)
         for run in client.each(berth.listing.runs, namespace="team-a"): ...
 
-One thread behind it has a loop on which the async client runs. Nothing is added here.
+It runs the async client on an event loop in a background thread.
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterator, Sequence
@@ -36,9 +36,9 @@ def _waiting(
 
 
 class SyncClient:
-    """A connection to one server, open inside `with`. Any number of threads may call it at once.
+    """A blocking connection to one server. Open it with `with`; it is thread-safe.
 
-    Arguments, answers and errors are those of `Client`.
+    Arguments, responses and errors are those of `Client`.
     """
 
     def __init__(
@@ -75,7 +75,7 @@ class SyncClient:
     def ask(
         self, question: Callable[Concatenate[Client, P], Coroutine[Any, Any, R]], *args: P.args, **kwargs: P.kwargs
     ) -> R:
-        """Await what a function of the async client comes to: `client.ask(ready, "train-7")`."""
+        """Run `question(async_client, *args, **kwargs)` and return its result, as in `client.ask(ready, "train-7")`."""
         if self._loop is None:
             raise RuntimeError("the client is not open: use it inside `with`")
         return self._loop.run(question(self._client, *args, **kwargs))
@@ -83,11 +83,11 @@ class SyncClient:
     def each(
         self, rows: Callable[Concatenate[Client, P], AsyncIterator[R]], *args: P.args, **kwargs: P.kwargs
     ) -> Iterator[R]:
-        """Go through a list of `berth.listing`, or a stream; a loop that is left ends it."""
+        """Iterate over a function of `berth.listing` or a streaming method. Leaving the loop early closes it."""
         found = rows(self._client, *args, **kwargs)
 
         async def following(_: Client) -> tuple[R, ...]:
-            # An end is no exception here: StopAsyncIteration does not pass through a Future.
+            # An empty tuple marks the end, because StopAsyncIteration cannot pass through a Future.
             async for row in found:
                 return (row,)
             return ()
@@ -100,7 +100,7 @@ class SyncClient:
             while row := self.ask(following):
                 yield row[0]
         finally:
-            # Not waited for: a loop that was left may be collected in any thread, the client's own among them.
+            # Do not wait: an abandoned generator may be garbage-collected in any thread, including the loop's own.
             if self._loop is not None:
                 self._loop.spawn(end())
 

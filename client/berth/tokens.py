@@ -1,4 +1,4 @@
-"""Credentials from files: TLS, a client certificate, and a token that kubelet renews. Nothing is decided here."""
+"""Builds gRPC credentials from files: a CA, a client certificate, and a token that the kubelet renews."""
 
 import time
 from collections.abc import Callable
@@ -8,11 +8,11 @@ from typing import Final
 import grpc
 
 READ_AGAIN_SECONDS: Final = 60.0
-"""kubelet renews a token when a fifth of its life is left, two minutes at least."""
+"""The kubelet renews a token when a fifth of its lifetime is left, which is at least two minutes."""
 
 
 class _Token(grpc.AuthMetadataPlugin):
-    """Gives the token of a file to each call. gRPC asks it from threads of its own."""
+    """Adds the bearer token from a file to each call. gRPC calls this plugin from its own threads."""
 
     def __init__(self, path: Path, now: Callable[[], float]) -> None:
         self._path = path
@@ -25,7 +25,7 @@ class _Token(grpc.AuthMetadataPlugin):
         context: grpc.AuthMetadataContext,  # noqa: ARG002 -- gRPC passes it
         callback: grpc.AuthMetadataPluginCallback,
     ) -> None:
-        """Add the token, or let the call fail with why there is none."""
+        """Add the token to the call, or fail the call if the file cannot be read."""
         try:
             callback((("authorization", f"Bearer {self._fresh()}"),), None)
         except OSError as error:
@@ -33,7 +33,7 @@ class _Token(grpc.AuthMetadataPlugin):
 
     def _fresh(self) -> str:
         if self._now() - self._read_at >= READ_AGAIN_SECONDS:
-            # Read first: if that fails the next call tries again.
+            # Update the time only after a successful read, so that the next call retries a failed one.
             self._token = self._path.read_text(encoding="utf-8").strip()
             self._read_at = self._now()
         return self._token
@@ -42,10 +42,10 @@ class _Token(grpc.AuthMetadataPlugin):
 def with_token_file(
     credentials: grpc.ChannelCredentials, path: str | Path, *, now: Callable[[], float] = time.monotonic
 ) -> grpc.ChannelCredentials:
-    """Return TLS credentials that send the token of a file with each call, and read it again every minute.
+    """Return TLS credentials that also send a bearer token with each call. The token file is reread every minute.
 
-    For `Client(credentials=...)`. A token never goes over a connection without TLS. A file that can't be read fails the
-    call with UNAVAILABLE.
+    Pass the result to `Client(credentials=...)`. The token is never sent without TLS. If the file cannot be read, the
+    call fails with UNAVAILABLE.
     """
     return grpc.composite_channel_credentials(credentials, grpc.metadata_call_credentials(_Token(Path(path), now)))
 

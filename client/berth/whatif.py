@@ -1,4 +1,4 @@
-"""The steps and the hypothetical changes that `Client.simulate` takes. Nothing here calls a server.
+"""Builds the steps and hypothetical changes that `Client.simulate` takes. Nothing here calls a server.
 
 more = whatif.add(whatif.node("worker-1"), 2)
 answer = client.simulate(whatif.step(manifest, "max"), changes=[more])
@@ -16,9 +16,9 @@ Quantities = Mapping[str, str | int]
 
 
 def step(what: ItemLike | PlanGroupRequest, count: int | Literal["max"] | None = None) -> pb.SimulationStep:
-    """Place an item, or a tree from `berth.pod_group` or `berth.inline_group`; with `count`, that many new copies.
+    """Return a step that places an item, or a tree from `berth.pod_group` or `berth.inline_group`.
 
-    Raises ValueError for a count below 1.
+    With `count`, it places that many new copies; "max" places as many as fit. Raises ValueError for a count below 1.
     """
     if isinstance(count, int) and count < 1:
         raise ValueError(f"count must be at least 1 or 'max', not {count}")
@@ -32,12 +32,12 @@ def step(what: ItemLike | PlanGroupRequest, count: int | Literal["max"] | None =
 
 
 def node(name: str = "") -> pb.CandidateKey:
-    """Name a Node. `add` also takes one without a name, and copies a typical Node."""
+    """Refer to a Node. Without a name, `add` copies a typical Node."""
     return pb.CandidateKey(kind="Pod", name=name)
 
 
 def runtime_pod(name: str = "", *, namespace: str = "") -> pb.CandidateKey:
-    """Name a Runtime Pod. `add` also takes one without a name, and copies a typical one of the steps' runtime."""
+    """Refer to a Runtime Pod. Without a name, `add` copies a typical Runtime Pod of the runtime that the steps use."""
     return pb.CandidateKey(kind="Run", namespace=namespace, name=name)
 
 
@@ -52,7 +52,7 @@ def resize(candidate: pb.CandidateKey, capacity: Quantities) -> pb.ClusterChange
 
 
 def cordon(candidate: pb.CandidateKey) -> pb.ClusterChange:
-    """Let a candidate take nothing new."""
+    """Mark a candidate unschedulable. Its items stay."""
     return pb.ClusterChange(cordon=candidate)
 
 

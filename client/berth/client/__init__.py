@@ -1,10 +1,10 @@
-"""The async client: one method for each RPC, plain arguments in, the API's own messages out.
+"""The async client. It has one method for each RPC, which takes plain arguments and returns the API's messages.
 
     async with berth.Client("127.0.0.1:50051") as client:
         answer = await client.score("team-a/train-7")
         print(answer.chosen.name)
 
-Nothing is decided here, and nothing is remembered between calls.
+The client makes no scheduling decisions and caches no results.
 """
 
 from berth.client.groups import GroupCalls
@@ -14,9 +14,14 @@ from berth.client.queue import QueueCalls
 
 
 class Client(PlacementCalls, GroupCalls, InspectionCalls, QueueCalls):
-    """A connection to one server, open inside `async with`. Safe for any number of concurrent calls on one loop.
+    """A connection to one server. Open it with `async with`; concurrent calls on one event loop are safe.
 
-    Every method raises BerthError and nothing else for a call that fails. `deadline`: seconds for one call, retries
-    included. `max_view_age`: seconds; an older view is refused. `any_replica`: also a replica that does not lead may
-    answer a read. A replica that does not lead names the leader, and is followed once.
+    A failed call always raises BerthError. If a replica that is not the leader redirects a call, the client follows the
+    redirect once.
+
+    Reads take these options:
+
+    - `profile`: a profile from the server's configuration; empty for the default.
+    - `max_view_age`: fail if the server's view of the cluster is older than this many seconds.
+    - `any_replica`: allow a replica that is not the leader to answer.
     """

@@ -13,10 +13,10 @@ class GroupCalls(Transport):
     async def plan_group(
         self, group: GroupLike, *, profile: str = "", max_view_age: float | None = None, any_replica: bool = False
     ) -> group_pb.PlanGroupResponse:
-        """Say where every member of a whole tree of groups would go, and what is in its way. Changes nothing.
+        """Return where each member of a tree of groups would go, or why the tree does not fit. Changes nothing.
 
-        `group`: name or namespace/name of a PodGroup, a member, a row of `list_groups`, or what `berth.pod_group`,
-        `berth.composite_pod_group` or `berth.inline_group` gives.
+        `group` is the name or namespace/name of a PodGroup, a member, a row of `list_groups`, or the result of
+        `berth.pod_group`, `berth.composite_pod_group` or `berth.inline_group`.
         """
         request = to_group(group)
         request.read.CopyFrom(read_options(profile, max_view_age, any_replica=any_replica))
@@ -32,9 +32,10 @@ class GroupCalls(Transport):
         profile: str = "",
         brief: bool = False,
     ) -> group_pb.ReserveGroupResponse:
-        """Hold room for a whole tree for `hold` seconds (30); the same call again renews it. The group needs its uid.
+        """Reserve capacity for a whole tree for `hold` seconds (default 30). Repeating the call renews the hold.
 
-        `held` is 0 if it does not fit, and `plan` says why. `brief`: leave out the tree and the reservations.
+        The group needs its uid. If the tree does not fit, the response's `held` is 0 and its `plan` has the reason.
+        `brief` omits the tree and the reservations from the response.
         """
         request = group_pb.ReserveGroupRequest(
             **_named(group), attempt_id=attempt_id, owner_token=owner_token, brief=brief
@@ -47,23 +48,23 @@ class GroupCalls(Transport):
     async def bind_group(
         self, group: GroupLike, *, attempt_id: str = "", owner_token: str = ""
     ) -> group_pb.BindGroupResponse:
-        """Assign the members that `reserve_group` holds room for. Check `failed`: a failed write raises nothing.
+        """Assign the members that `reserve_group` reserved. A failed write does not raise, so check `failed`.
 
-        The writes go on past the deadline; calling again joins them.
+        The writes continue after the deadline, and a repeated call waits for the same writes.
         """
         request = group_pb.BindGroupRequest(**_named(group), attempt_id=attempt_id, owner_token=owner_token)
         return await self._call(lambda to: to.groups.BindGroup, request)
 
     async def release_group(self, group: GroupLike, *, owner_token: str = "") -> int:
-        """Give the hold of a tree back; return how many members it had, 0 if there was none."""
+        """Release the reservations held for a tree, and return how many there were."""
         request = group_pb.ReleaseGroupRequest(**_named(group), owner_token=owner_token)
         return (await self._call(lambda to: to.groups.ReleaseGroup, request)).released
 
 
 def _named(group: GroupLike) -> dict[str, Any]:
-    """Return the field of a request that names a group of the cluster. Raises ValueError for an inline group."""
+    """Return the request field that names an existing group. Raises ValueError for an inline group."""
     request = to_group(group)
     field = request.WhichOneof("what")
     if field == "inline_group":
-        raise ValueError("an inline group can only be planned: create its objects, and name it")
+        raise ValueError("an inline group can only be planned: create its objects, then pass the group's name")
     return {field: getattr(request, field)} if field else {}

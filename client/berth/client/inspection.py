@@ -22,9 +22,10 @@ class InspectionCalls(Transport):
         max_view_age: float | None = None,
         any_replica: bool = False,
     ) -> inspection_pb.ExplainResponse:
-        """Say why an item is where it is, or where a manifest would go: one reason, its turn, and what would help.
+        """Explain the scheduling status of an item or manifest: one reason, its queue position, and remedies.
 
-        `berth.outcome(answer.plan)` is the verdict. `matrix_rows`: show what every plugin says of so many candidates.
+        `berth.outcome(answer.plan)` gives the result of the dry run. `matrix_rows` adds each plugin's result for that
+        many candidates.
         """
         request = inspection_pb.ExplainRequest(
             item=to_item(item),
@@ -62,7 +63,7 @@ class InspectionCalls(Transport):
         page_size: int = 0,
         page_token: str = "",
     ) -> inspection_pb.ListRunsResponse:
-        """List the Runs in view, one page; empty `namespace`, `phases` and `names` mean all."""
+        """List one page of Runs. An empty `namespace`, `phases` or `names` selects all."""
         request = inspection_pb.ListRunsRequest(
             namespace=namespace,
             phases=phases,
@@ -83,7 +84,7 @@ class InspectionCalls(Transport):
         page_size: int = 0,
         page_token: str = "",
     ) -> inspection_pb.ListPodsResponse:
-        """List the Pods in view, one page; empty `namespace`, `phases` and `names` mean all."""
+        """List one page of Pods. An empty `namespace`, `phases` or `names` selects all."""
         request = inspection_pb.ListPodsRequest(
             namespace=namespace,
             phases=phases,
@@ -103,7 +104,7 @@ class InspectionCalls(Transport):
         page_size: int = 0,
         page_token: str = "",
     ) -> inspection_pb.ListGroupsResponse:
-        """List PodGroups and CompositePodGroups with their state, one page; empty `namespace` and `names` mean all."""
+        """List one page of PodGroups and CompositePodGroups. An empty `namespace` or `names` selects all."""
         request = inspection_pb.ListGroupsRequest(
             namespace=namespace, names=names, label_selector=label_selector, page_size=page_size, page_token=page_token
         )
@@ -120,9 +121,9 @@ class InspectionCalls(Transport):
         page_size: int = 0,
         page_token: str = "",
     ) -> inspection_pb.ListCandidatesResponse:
-        """List the Runtime Pods in view with capacity and use, one page; for `kind` Pod the Nodes.
+        """List one page of Runtime Pods, or of Nodes if `kind` is "Pod", with their capacity and use.
 
-        Empty `namespace`, `runtime` and `names` mean all.
+        An empty `namespace`, `runtime` or `names` selects all.
         """
         request = inspection_pb.ListCandidatesRequest(
             namespace=namespace,
@@ -138,7 +139,7 @@ class InspectionCalls(Transport):
     async def list_reservations(
         self, *, namespace: str = "", label_selector: str = "", page_size: int = 0, page_token: str = ""
     ) -> inspection_pb.ListReservationsResponse:
-        """List the room that is taken and not yet seen as assigned, oldest first, one page."""
+        """List one page of the reservations whose assignment the server has not seen yet, oldest first."""
         request = inspection_pb.ListReservationsRequest(
             namespace=namespace, label_selector=label_selector, page_size=page_size, page_token=page_token
         )
@@ -147,14 +148,14 @@ class InspectionCalls(Transport):
     async def list_pending(
         self, *, namespace: str = "", label_selector: str = "", page_size: int = 0, page_token: str = ""
     ) -> inspection_pb.ListPendingResponse:
-        """List what waits in the queue, next first, one page."""
+        """List one page of the scheduling queue, next entry first."""
         request = inspection_pb.ListPendingRequest(
             namespace=namespace, label_selector=label_selector, page_size=page_size, page_token=page_token
         )
         return await self._call(lambda to: to.inspection.ListPending, request)
 
     async def server_info(self) -> inspection_pb.GetServerInfoResponse:
-        """Tell version, role, ages of the views, profiles and counts of the server that answers."""
+        """Return the server's version, role, view ages, profiles and counts."""
         return await self._call(lambda to: to.inspection.GetServerInfo, inspection_pb.GetServerInfoRequest())
 
     def watch_decisions(
@@ -169,5 +170,5 @@ class InspectionCalls(Transport):
         return self._stream(lambda to: to.inspection.WatchDecisions, request)
 
     def dump(self, *, redact: bool = True) -> AsyncGenerator[history_pb.DumpResponse, None]:
-        """Yield the whole state in parts; their `chunk`s, concatenated, are the file that `berth replay` reads."""
+        """Yield a dump of the server's state. Concatenate the `chunk` fields to get the file for `berth replay`."""
         return self._stream(lambda to: to.inspection.Dump, history_pb.DumpRequest(unredacted=not redact))

@@ -22,7 +22,7 @@ class PlacementCalls(Transport):
         max_view_age: float | None = None,
         any_replica: bool = False,
     ) -> placement_pb.FilterResponse:
-        """Say for every candidate whether it could take the item, and if not, why. Changes nothing."""
+        """Report whether each candidate can take the item and, if not, why. Changes nothing."""
         request = placement_pb.FilterRequest(
             item=to_item(item),
             read=read_options(profile, max_view_age, any_replica=any_replica),
@@ -42,7 +42,7 @@ class PlacementCalls(Transport):
         max_view_age: float | None = None,
         any_replica: bool = False,
     ) -> placement_pb.ScoreResponse:
-        """Rank the feasible candidates, or those named, and name the one that would be taken. Changes nothing."""
+        """Rank the feasible or named candidates, and report which one `plan` would choose. Changes nothing."""
         request = placement_pb.ScoreRequest(
             item=to_item(item),
             read=read_options(profile, max_view_age, any_replica=any_replica),
@@ -62,10 +62,10 @@ class PlacementCalls(Transport):
         profile: str = "",
         max_view_age: float | None = None,
     ) -> placement_pb.PlanResponse:
-        """Decide where the item goes and reserve the room for `hold` seconds (30); a dry run changes nothing.
+        """Choose a candidate for the item and reserve capacity for `hold` seconds (default 30).
 
-        The outcome is the response's `result`: "nothing fits" is one of them, not an error. Needs the item's uid
-        unless it is a dry run.
+        Read the result with `berth.outcome`; "nothing fits" is a result, not an error. The item needs its uid, except
+        in a dry run, which changes nothing.
         """
         request = placement_pb.PlanRequest(
             item=to_item(item),
@@ -81,9 +81,9 @@ class PlacementCalls(Transport):
     async def plan_batch(
         self, plans: Sequence[placement_pb.PlanRequest], *, independent: bool = False
     ) -> placement_pb.PlanBatchResponse:
-        """Plan strictly one after another; one result each, in order. A failed one does not end the others.
+        """Run plans in order and return one result for each. A failed plan does not stop the others.
 
-        A dry run sees the dry runs before it in this batch, unless they are `independent`.
+        A dry run sees the placements of earlier dry runs in the batch, unless `independent` is set.
         """
         request = placement_pb.PlanBatchRequest(plans=plans, independent=independent)
         return await self._call(lambda to: to.placement.PlanBatch, request)
@@ -97,9 +97,9 @@ class PlacementCalls(Transport):
         owner_token: str = "",
         profile: str = "",
     ) -> placement_pb.ReserveResponse:
-        """Take room on that candidate for `hold` seconds (30); the same call again renews it.
+        """Reserve capacity on a candidate for `hold` seconds (default 30). Repeating the call renews the hold.
 
-        Item and candidate need their uid, as a score or filter gave them.
+        Both the item and the candidate need their uid. `score` and `filter` return the candidate's.
         """
         request = placement_pb.ReserveRequest(
             item=to_item(item), candidate=candidate, owner_token=owner_token, profile=profile
@@ -109,7 +109,7 @@ class PlacementCalls(Transport):
         return await self._call(lambda to: to.placement.Reserve, request)
 
     async def release(self, reservation_id: str, *, owner_token: str = "") -> bool:
-        """Give the room of a held reservation back; False if there was none."""
+        """Release a held reservation. Return False if it did not exist."""
         request = placement_pb.ReleaseRequest(reservation_id=reservation_id, owner_token=owner_token)
         return (await self._call(lambda to: to.placement.Release, request)).released
 
@@ -120,9 +120,10 @@ class PlacementCalls(Transport):
         attempt_id: str = "",
         owner_token: str = "",
     ) -> placement_pb.BindResponse:
-        """Assign what a reservation (by id) names, or an item to a candidate, which is reserved first.
+        """Assign an item. `what` is a reservation ID, or an item and a candidate, which are reserved first.
 
-        Answers when the outcome is known. Past the deadline the write goes on being settled; calling again joins it.
+        Returns when the outcome is known. The server continues the write after the deadline, and a repeated call waits
+        for the same write.
         """
         request = placement_pb.BindRequest(attempt_id=attempt_id, owner_token=owner_token)
         if isinstance(what, str):

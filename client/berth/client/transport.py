@@ -1,4 +1,4 @@
-"""How a call reaches a server: the channel, the deadline, one redirect to the leader. It builds no request."""
+"""Sends the client's requests: manages the channel, applies the deadline, and follows one redirect to the leader."""
 
 import asyncio
 import time
@@ -37,10 +37,14 @@ class Transport:
         credentials: grpc.ChannelCredentials | None = None,
         options: Sequence[tuple[str, Any]] = (),
     ) -> None:
-        """Remember where to connect; `options` are gRPC channel arguments.
+        """Store the connection settings. `async with` opens the connection.
 
-        `credentials`: for TLS, with a certificate of the caller's own where the server wants one. A leader that is
-        followed to gets the same.
+        Args:
+            target: `host:port` or `unix:///path`.
+            deadline: The time limit of one call in seconds, retries included.
+            credentials: TLS credentials, with a client certificate if the server requires one. They are also used after
+                a redirect to the leader.
+            options: gRPC channel arguments.
         """
         self.target = target
         self._deadline = deadline
@@ -69,7 +73,7 @@ class Transport:
             await leader[1].channel.close()
 
     async def _call(self, method: "_Method[Request, Response]", request: Request, wait: float = 0.0) -> Response:
-        """Call; where another replica leads, call that one, once. `wait`: seconds that the server may wait itself."""
+        """Make a unary call, following one redirect to the leader. `wait` extends the deadline for a long poll."""
         began = time.monotonic()
         try:
             with self._as_berth_errors():
@@ -115,25 +119,25 @@ class Transport:
         except grpc.aio.AioRpcError as error:
             raise BerthError.from_rpc_error(error) from error
         except asyncio.CancelledError:
-            # gRPC says the same when the channel is closed under a call as when the caller itself is cancelled.
+            # gRPC raises CancelledError both when the caller is cancelled and when the channel is closed.
             task = asyncio.current_task()
             if self._connection is not None or (task is not None and task.cancelling()):
                 raise
-            raise BerthError(grpc.StatusCode.CANCELLED, "the client was closed while the call was on its way") from None
+            raise BerthError(grpc.StatusCode.CANCELLED, "the client was closed during the call") from None
 
     def _connect(self, target: str) -> "Connection":
         options = [*self._options]
         if target != self.target and self._credentials is not None:
-            # Replicas share the certificate of the name that callers know; where they are has no name in it.
+            # The replicas share a certificate for the target's name, which does not cover the leader's own address.
             options.append(("grpc.ssl_target_name_override", host_of(self.target)))
         return Connection(open_channel(target, credentials=self._credentials, options=options))
 
     def _to(self, address: str) -> "Connection":
-        """Return a connection to the leader, the same one for as long as it is at that address."""
+        """Return a connection to the leader, reusing the last one if the address is unchanged."""
         if self._leader is None or self._leader[0] != address:
             before, self._leader = self._leader, (address, self._connect(address))
             if before is not None:
-                # Calls that it still answers go on; nobody waits for them here.
+                # Close the old channel in the background, so that its calls in progress can finish.
                 closing = asyncio.create_task(before[1].channel.close(grace=self._deadline))
                 self._closing.add(closing)
                 closing.add_done_callback(self._closing.discard)
@@ -141,7 +145,7 @@ class Transport:
 
 
 class Connection:
-    """A channel and the stubs on it, made once."""
+    """A channel and its service stubs."""
 
     __slots__ = ("channel", "groups", "inspection", "placement", "queue")
 

@@ -1,5 +1,5 @@
-"""Judging manifests of groups without a cluster: what an API server would refuse, and what would surprise afterwards.
+"""Lints group manifests without a cluster: finds what an API server would reject, and mistakes that it would accept.
 
-It reads through `berth.manifests` and judges by `berth.workload`; rules about fields belong there, not here. What is
-not judged is counted, never passed over in silence.
+`berth.manifests` reads the input, and `berth.workload` has the rules for fields. Objects without rules are counted as
+skipped.
 """

@@ -1,6 +1,6 @@
-"""PriorityClasses of the input: each read once, and few of them passed on with each object.
+"""Decodes the input's PriorityClasses once, and selects the ones that each object needs.
 
-A class that is not in the input is taken to exist, with the number and policy that the group states.
+A class that is not in the input is assumed to exist, with the priority and preemption policy that the group states.
 """
 
 from collections.abc import Iterable
@@ -13,7 +13,7 @@ _SYSTEM: Final = frozenset(item.name for item in SYSTEM_CLASSES)
 
 
 class Classes:
-    """The classes by name, and the defaults among them."""
+    """The input's PriorityClasses, indexed by name, and its global defaults."""
 
     __slots__ = ("_by_name", "_defaults")
 
@@ -24,12 +24,12 @@ class Classes:
                 part = {name: value for name, value in body.items() if name not in ("apiVersion", "kind")}
                 found = read_part(PriorityClass, part, unknown="drop")
             except DecodeError:
-                continue  # the review of the class says so
+                continue  # reported when the class itself is reviewed
             self._by_name.setdefault(found.name, found)
         self._defaults = [each for each in self._by_name.values() if each.global_default]
 
     def concerning(self, body: dict[str, Any]) -> tuple[list[PriorityClass], list[str]]:
-        """Return the classes that an object's review needs, and the names that are not in the input."""
+        """Return the classes needed to review an object, and the names of those that are not in the input."""
         spec = body.get("spec")
         if not isinstance(spec, dict):
             return self._defaults, []
@@ -56,7 +56,7 @@ def _assumed(name: str, part: dict[str, Any]) -> PriorityClass:
 
 
 def _parts(spec: dict[str, Any]) -> Iterable[dict[str, Any]]:
-    """A spec, and the templates in it, however deep."""
+    """Yield a spec and all templates nested in it."""
     pending = [spec]
     while pending:
         part = pending.pop()

@@ -1,4 +1,4 @@
-"""What a lint run says: findings, and the count of what became of every object."""
+"""The results of a lint run: findings and a summary."""
 
 from collections import Counter
 from dataclasses import dataclass, field
@@ -9,16 +9,16 @@ Severity: TypeAlias = Literal["error", "warning"]
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One thing to say about one field of one object.
+    """An error or warning about one field of one object.
 
     Attributes:
-        source: the file.
-        line: the line of the field, 0 for the file as a whole.
-        label: the object, as `PodGroup/workers`; empty for the file as a whole.
-        field: the path of the field, empty for the object as a whole.
-        message: what is wrong, and what to write where that is known. One line.
-        severity: an error is refused by a server; a warning is not.
-        unreadable: there was no object to judge.
+        source: The file.
+        line: The line of the field, or 0 for the whole file.
+        label: The object, such as `PodGroup/workers`; empty for the whole file.
+        field: The path of the field; empty for the whole object.
+        message: One line with the problem and, if known, the fix.
+        severity: An error makes the object count as refused; a warning does not.
+        unreadable: True if the input could not be read as an object.
     """
 
     source: str
@@ -32,7 +32,7 @@ class Finding:
 
 @dataclass(slots=True)
 class Summary:
-    """What became of the objects. `skipped` counts by what there are no rules for."""
+    """Counts objects by result. `skipped` counts the objects without rules, by kind."""
 
     ok: int = 0
     refused: int = 0
@@ -41,7 +41,7 @@ class Summary:
 
     @property
     def objects(self) -> int:
-        """How many objects there were, those that could not be read included."""
+        """The total number of objects, including unreadable ones."""
         return self.ok + self.refused + self.unreadable + self.skipped.total()
 
     def __str__(self) -> str:

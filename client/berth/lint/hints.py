@@ -1,4 +1,4 @@
-"""What to write instead, for the mistakes that are made most. A hint is added to a message; it never judges."""
+"""Suggests fixes for common mistakes. A hint only extends a message; it never creates a finding."""
 
 import re
 from typing import Any, Final
@@ -17,8 +17,8 @@ _UNIONS: Final = {
     "gang": "`{gang: {minCount: NUMBER}}`",
     "single": "`{single: {}}`",
     "all": "`{all: {}}`",
-    "pod": "`{single: {}}`, as v1alpha2's Pod is called now",
-    "podgroup": "`{all: {}}`, as v1alpha2's PodGroup is called now",
+    "pod": "`{single: {}}`, which replaces v1alpha2's Pod",
+    "podgroup": "`{all: {}}`, which replaces v1alpha2's PodGroup",
 }
 _ELSEWHERE: Final = {
     "minCount": "it belongs in `schedulingPolicy: {gang: {minCount: NUMBER}}`",
@@ -32,12 +32,12 @@ _ELSEWHERE: Final = {
 
 
 def path_of(field: str) -> Path:
-    """Return a field path such as `spec.a[0].b` in parts."""
+    """Split a field path such as `spec.a[0].b` into keys and indexes."""
     return tuple(int(index) if index.isdigit() else index or name for index, name in _PART.findall(field))
 
 
 def unknown(field: str) -> str:
-    """Return what is meant by a field that does not exist, as the end of a message."""
+    """Return a message suffix that suggests the intended name of an unknown field, or ""."""
     name = str(path_of(field)[-1:][0]) if path_of(field) else ""
     if name in _ELSEWHERE:
         return f"; {_ELSEWHERE[name]}"
@@ -46,7 +46,7 @@ def unknown(field: str) -> str:
 
 
 def instead(field: str, body: dict[str, Any]) -> str:
-    """Return what to write in a field that is refused, as the end of a message."""
+    """Return a message suffix that suggests a valid value for a rejected field, or ""."""
     path = path_of(field)
     value = _at(body, path)
     name = path[-1] if path else ""

@@ -1,7 +1,7 @@
-"""Which kind of ours an object is, is nearly, or is not. Only what is surely somebody else's is skipped.
+"""Identifies an object's kind and apiVersion, and detects typos in them.
 
-A server answers 404 to a kind or version that it does not serve, and kubectl does not even ask; so a slip in two words
-would hide everything else in the object.
+An object is skipped only if it clearly is of a kind without rules. Otherwise a typo in one of these two fields would
+hide every other error in the object: an API server returns only 404, and kubectl does not even send the request.
 """
 
 from collections.abc import Iterator
@@ -15,8 +15,8 @@ from berth.workload.versions import GROUP
 
 OURS: Final = ("Workload", "PodGroup", "CompositePodGroup", "PriorityClass", "Pod")
 _IN_GROUP: Final = OURS[:4]
-_GONE: Final = {"v1alpha1": "1.35", "v1alpha2": "1.36"}  # the last Kubernetes that served it
-# The kinds of the core group (v1), which is as good as closed.
+_GONE: Final = {"v1alpha1": "1.35", "v1alpha2": "1.36"}  # the last Kubernetes release that served each version
+# The kinds of the core group (v1), which almost never gains new ones.
 _CORE: Final = frozenset(
     {
         *("Binding", "ComponentStatus", "ConfigMap", "Endpoints", "Event", "LimitRange", "Namespace", "Node"),
@@ -24,13 +24,13 @@ _CORE: Final = frozenset(
         *("ResourceQuota", "Secret", "Service", "ServiceAccount"),
     }
 )
-# Other projects' groups that are near to ours, or under Kubernetes' domain.
+# Other projects' API groups that look like a typo of scheduling.k8s.io.
 _OTHERS: Final = frozenset({"scheduling.x-k8s.io"})
 
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """A kind of ours in a version that is served; or, with `known` false, a kind that there are no rules for."""
+    """An object's kind and apiVersion. `known` is false if the linter has no rules for the kind."""
 
     kind: str
     api_version: str
@@ -39,28 +39,28 @@ class Identity:
 
 @dataclass(frozen=True, slots=True)
 class Mistake:
-    """Why an object is no object that a server takes."""
+    """An error in the field that identifies an object, such as its kind or apiVersion."""
 
     field: str
     message: str
 
 
 def identify(body: dict[str, Any], target: Target) -> Identity | Mistake:
-    """Return what an object is, or what is wrong with its apiVersion or kind."""
+    """Return an object's Identity, or the Mistake in its apiVersion or kind."""
     kind, api_version = body.get("kind"), body.get("apiVersion")
     for field, value in (("kind", kind), ("apiVersion", api_version)):
         if value is not None and not isinstance(value, str):
             return Mistake(field, f"must be a string, not {_type(value)}")
     if not kind:
         return Mistake("kind", _missing("kind", body, _kinds_of(api_version or "", target)))
-    if kind == "List" or (kind.endswith("List") and "items" in body):  # one with a list in it was taken apart
+    if kind == "List" or (kind.endswith("List") and "items" in body):  # valid lists are already flattened
         return Mistake("items", "must be a list of objects")
     if not api_version:
         meant = kind if kind in OURS else nearest(kind, OURS)
         return Mistake("apiVersion", _missing("apiVersion", body, target.served(meant)[:1] if meant else ()))
     group, slash, version = api_version.rpartition("/")
     if "/" in group or not version or (slash and not group):
-        return Mistake("apiVersion", f"{_quoted(api_version)} is no group/version{_write(kind, target)}")
+        return Mistake("apiVersion", f"{_quoted(api_version)} is not of the form group/version{_write(kind, target)}")
     return _in_group(kind, api_version, group, target)
 
 
@@ -71,7 +71,8 @@ def _in_group(kind: str, api_version: str, group: str, target: Target) -> Identi
         return _core(kind, api_version, target)
     if group not in _OTHERS and (distance(group, GROUP) < 3 or group.casefold() == "scheduling"):
         return Mistake("apiVersion", f"no API group {_quoted(group)}{_write(kind, target, GROUP)}")
-    # Groups without a dot, or below k8s.io, are Kubernetes' own: none has a kind of ours. Any other may.
+    # Groups without a dot or under k8s.io belong to Kubernetes, and no other of them has these kinds. A third-party
+    # group may.
     if ("." not in group or group.endswith(".k8s.io")) and nearest(kind, OURS):
         return Mistake("apiVersion", f"{_quoted(group)} has no kind {_quoted(kind)}{_write(kind, target)}")
     return Identity(f"{kind}.{group}" if kind in OURS else kind, api_version, known=False)
@@ -88,7 +89,7 @@ def _ours(kind: str, api_version: str, target: Target) -> Identity | Mistake:
     version = api_version.rpartition("/")[2]
     if not served:
         return Mistake("kind", f"a server with these feature gates does not serve {kind}")
-    gone = f", {_GONE[version]} was the last that did" if version in _GONE else ""
+    gone = f" (last served by {_GONE[version]})" if version in _GONE else ""
     return Mistake(
         "apiVersion",
         f"Kubernetes {target.release.name} does not serve {kind} in {_quoted(version)}{gone}; write "
@@ -109,7 +110,7 @@ def _core(kind: str, api_version: str, target: Target) -> Identity | Mistake:
 
 
 def _write(kind: str, target: Target, group: str = "") -> str:
-    """Return the end of a message that says which apiVersion to write, if that can be known."""
+    """Return a message suffix that suggests the apiVersion to write, or "" if it is unknown."""
     meant = kind if kind in OURS else nearest(kind, OURS)
     if meant and target.served(meant) and (not group or meant != "Pod"):
         return f"; write `apiVersion: {target.served(meant)[0]}`" + (f" and `kind: {meant}`" if meant != kind else "")

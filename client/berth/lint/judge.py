@@ -1,4 +1,4 @@
-"""One object beside the rules: every refusal and warning as a finding, with its line."""
+"""Validates one object, and turns each error and warning into a finding with a line number."""
 
 from collections.abc import Iterator
 from typing import Any, Final
@@ -17,15 +17,15 @@ _DECODING: Final = "cannot decode: "
 
 
 def judged(one: Object, identity: Identity, classes: Classes, target: Target) -> Iterator[Finding]:
-    """Yield what a server would say to the creation of an object of a kind that has rules."""
+    """Yield the errors and warnings that an API server would return for creating the object."""
     body = creatable(one.body)
     known, missing = classes.concerning(body)
     for name in missing:
-        message = f"PriorityClass {name} is not in the input, and taken to suit"
+        message = f"PriorityClass {name} is not in the input; assuming that it exists and matches"
         yield finding(one, "spec.priorityClassName", message, "warning")
     answer = target.create(body, identity.api_version, known)
     for warning in answer.warnings:
-        if warning.startswith(_UNKNOWN):  # a server drops the field; kubectl has it refuse the object
+        if warning.startswith(_UNKNOWN):  # an error, because kubectl requests strict field validation
             field = warning.removeprefix(_UNKNOWN).removesuffix('"')
             yield finding(one, field, f"unknown field{hints.unknown(field)}")
         else:
@@ -39,9 +39,9 @@ def judged(one: Object, identity: Identity, classes: Classes, target: Target) ->
 
 
 def creatable(body: dict[str, Any]) -> dict[str, Any]:
-    """Return the object as kubectl create sends one that was taken from a cluster: of no version.
+    """Return the object without its resourceVersion, as `kubectl create` would send it.
 
-    What else a server has filled in it sets anew, whatever is sent.
+    Other server-set fields can stay, because the API server overwrites them.
     """
     metadata = body.get("metadata")
     if not isinstance(metadata, dict) or "resourceVersion" not in metadata:
@@ -64,14 +64,14 @@ def _refusal(one: Object, answer: Answer, body: dict[str, Any]) -> Finding:
 
 
 def _dropped(one: Object, identity: Identity, answer: Answer, classes: list[Any], target: Target) -> Iterator[Finding]:
-    """Yield a warning for each field that a closed gate takes out of the object without a word."""
+    """Yield a warning for each field that the API server silently drops because its feature gate is disabled."""
     whole = target.with_all_gates().create(creatable(one.body), identity.api_version, classes)
     for path in _lost(one.body, whole.object, answer.object, ""):
-        yield finding(one, path, "is dropped without a word: its feature gate is closed", "warning")
+        yield finding(one, path, "is silently dropped: its feature gate is disabled", "warning")
 
 
 def _lost(sent: Any, whole: Any, left: Any, path: str) -> Iterator[str]:
-    """Yield the fields that were sent and are in the one object but not in the other."""
+    """Yield the paths of the fields that are set in `sent` and in `whole`, but not in `left`."""
     if isinstance(sent, dict) and isinstance(whole, dict) and isinstance(left, dict):
         for name, value in sent.items():
             below = f"{path}.{name}" if path else str(name)

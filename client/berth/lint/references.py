@@ -1,7 +1,7 @@
-"""Objects of one input beside each other: what a group, a Pod or a Job names is there, and agrees.
+"""Checks the references between the input's objects: what a group, Pod or Job names must exist and be consistent.
 
-Only what the input holds is judged. What it does not hold may be in the cluster, which is worth a warning. A server
-checks none of this: it takes the objects, and the Pods wait for ever.
+An object missing from the input is only a warning, because it may exist in the cluster. An API server makes none of
+these checks: it accepts the objects, and the Pods wait forever.
 """
 
 from collections.abc import Iterable, Iterator
@@ -20,7 +20,7 @@ Found = tuple[Object, Finding]
 
 
 def cross_checks(objects: Iterable[Object]) -> Iterator[Found]:
-    """Yield what does not agree among the objects of an input, each with the object that it is about."""
+    """Yield each inconsistency between the objects, with the object that it concerns."""
     everything = [one for one in objects if _concerned(one)]
     by_key: dict[Key, Object] = {}
     for one in everything:
@@ -52,12 +52,12 @@ def cross_checks(objects: Iterable[Object]) -> Iterator[Found]:
             yield _found(
                 by_key[key],
                 "spec.schedulingPolicy.gang.minCount",
-                f"needs {least} Pods at once, and the input makes {pods[key]} for it",
+                f"needs {least} Pods at once, but the input creates only {pods[key]}",
             )
 
 
 def _concerned(one: Object) -> bool:
-    """Whether these checks are about an object: other projects have a PodGroup and a Workload of their own."""
+    """Return whether these checks apply. Other projects also have kinds named PodGroup and Workload."""
     if not isinstance(one.body, dict):
         return False
     prefix = f"{GROUP}/" if one.kind in _IN_GROUP else ""
@@ -100,7 +100,7 @@ def _differing(spec: Any, template: Any) -> Iterator[str]:
     ours, theirs = _at(spec, "schedulingPolicy"), _at(template, "schedulingPolicy")
     if isinstance(ours, dict) and isinstance(theirs, dict) and ours.keys() != theirs.keys():
         yield "schedulingPolicy"
-    # What is filled in on the way, such as a default mode, is no difference.
+    # Compare only the fields that the template sets, so that defaults do not count as differences.
     yield from (each for each in _COPIED if _at(template, each) and _at(spec, each) != _at(template, each))
 
 
@@ -115,7 +115,7 @@ def _templates(spec: Any, field: str) -> Iterator[Any]:
 
 
 def _members(one: Object) -> tuple[str, int]:
-    """Return the group that an object's Pods belong to, and how many Pods it makes at once."""
+    """Return the PodGroup of an object's Pods, and how many Pods the object runs at once."""
     match one.kind:
         case "Pod":
             group, count = _at(one.body, "spec", "schedulingGroup", "podGroupName"), 1
@@ -138,7 +138,7 @@ def _parallelism(one: Object) -> int:
 
 
 def _gang_of_job(one: Object) -> Iterator[Found]:
-    """Kubernetes refuses a Job whose own gang is larger than its parallelism (feature gate WorkloadWithJob)."""
+    """Report a Job whose minCount exceeds its parallelism, which Kubernetes rejects (feature gate WorkloadWithJob)."""
     least = _at(one.body, "spec", "scheduling", "schedulingPolicy", "gang", "minCount")
     at_once = _at(one.body, "spec", "parallelism")
     most = at_once if isinstance(at_once, int) else 1

@@ -1,4 +1,4 @@
-"""Findings as text, JSON or GitHub's workflow commands. One finding is one line in each but JSON."""
+"""Formats findings as text, JSON or GitHub workflow commands. Except in JSON, each finding is one line."""
 
 import json
 from collections.abc import Iterable, Iterator
@@ -14,7 +14,7 @@ _ESCAPES_IN_PROPERTIES: Final = {**_ESCAPES, ":": "%3A", ",": "%2C"}
 
 
 def line_of_text(finding: Finding, *, colour: bool = False) -> str:
-    """Return `FILE:LINE: OBJECT: FIELD: MESSAGE`, without what there is not; a warning says that it is one."""
+    """Return `FILE:LINE: OBJECT: FIELD: MESSAGE`, omitting empty parts. Warnings are marked as such."""
     severity = f"{_COLOURS[finding.severity]}{finding.severity}\x1b[0m" if colour else finding.severity
     marked = "" if finding.severity == "error" and not colour else severity
     place = f"{finding.source}:{finding.line}" if finding.line else finding.source
@@ -32,7 +32,7 @@ def line_for_github(finding: Finding) -> str:
 
 
 def json_report(findings: Iterable[Finding], summary: Summary) -> Iterator[str]:
-    """Yield one JSON object: `findings`, and `summary`, which is read when the findings are at an end."""
+    """Yield one JSON object with `findings` and `summary`. The summary is read after the findings are consumed."""
     shown: list[dict[str, Any]] = [
         {
             "file": each.source,

@@ -1,4 +1,4 @@
-"""A whole lint run: sources in, findings and a summary out."""
+"""Runs the linter: takes documents, and produces findings and a summary."""
 
 from collections.abc import Iterable, Iterator
 
@@ -16,13 +16,13 @@ from berth.manifests.objects import Object, objects
 def lint(
     documents: Iterable[Document | Fault], target: Target, summary: Summary, *, strict: bool = False
 ) -> Iterator[Finding]:
-    """Judge everything that was read. `summary` is complete when the last finding has been taken.
+    """Yield the findings for all documents.
 
     Args:
-        documents: of the whole input.
-        target: the cluster that they are for.
-        summary: counts what becomes of each object.
-        strict: what there are no rules for is an error.
+        documents: The whole input, including its read errors.
+        target: The cluster that the manifests are meant for.
+        summary: Updated with each object's result. It is complete once the iterator is exhausted.
+        strict: Report an object without rules as an error instead of skipping it.
     """
     found: list[Object] = []
     for each in documents:
@@ -32,7 +32,7 @@ def lint(
         else:
             found += objects(each)
     if not found and not summary.unreadable:
-        yield Finding("input", 0, "", "", "there is no object in it", unreadable=True)
+        yield Finding("input", 0, "", "", "contains no objects", unreadable=True)
     classes = Classes(one.body for one in found if one.kind == "PriorityClass" and isinstance(one.body, dict))
     related: dict[int, list[Finding]] = {}
     for one, about in cross_checks(found):
@@ -51,7 +51,7 @@ def lint(
 
 def _identity(one: Object, target: Target) -> Identity | Mistake:
     if not isinstance(one.body, dict):
-        return Mistake("", "is no object")
+        return Mistake("", "is not an object")
     return identify(one.body, target)
 
 

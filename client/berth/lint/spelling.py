@@ -1,4 +1,4 @@
-"""Words that are nearly others. Nothing here knows which words there are."""
+"""Edit distance, for "did you mean" suggestions."""
 
 from collections.abc import Iterable
 from functools import lru_cache
@@ -9,9 +9,9 @@ _FAR: Final = 3
 
 @lru_cache(maxsize=4096)
 def distance(word: str, other: str) -> int:
-    """Return how many letters have to be put in, left out, changed or swapped with their neighbour; 3 for 3 and more.
+    """Return the number of insertions, deletions, substitutions and adjacent swaps between two words, capped at 3.
 
-    Upper and lower case are one change for the whole word.
+    Words that differ only in case have a distance of 1.
     """
     if word == other:
         return 0
@@ -33,7 +33,7 @@ def distance(word: str, other: str) -> int:
 
 
 def nearest(word: str, words: Iterable[str]) -> str | None:
-    """Return the word that was meant, if one is near: two letters at most, and not most of a short word."""
+    """Return the closest of `words` within two edits (one for a word of up to four letters), or None."""
     reach = 2 if len(word) > 4 else 1
     found = min(((distance(word, each), each) for each in words), default=(_FAR, ""))
     return found[1] if found[0] <= reach else None

@@ -1,4 +1,4 @@
-"""The cluster that a lint run has in mind: its Kubernetes version, gates and rules, and what it serves."""
+"""The cluster that manifests are linted for: its Kubernetes version, feature gates and rules."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
@@ -11,14 +11,14 @@ from berth.workload.resources import RESOURCES
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Target:
-    """What the manifests are for. `gates`: those that are open; None is all that concern groups."""
+    """The target cluster. `gates` has the enabled feature gates; None enables all gates that concern groups."""
 
     release: Release = NEWEST
     rules: Rules = DOCUMENTED
     gates: frozenset[Gate] | None = None
 
     def served(self, kind: str) -> tuple[str, ...]:
-        """Return the apiVersions in which it serves a kind of ours; none if a gate is closed."""
+        """Return the apiVersions in which the cluster serves a kind, or none if its feature gate is disabled."""
         resource = RESOURCES[kind]
         if resource.api_version is not None:
             return (resource.api_version,)
@@ -26,7 +26,7 @@ class Target:
         return tuple(resource.api_version_in(version) for version in versions)
 
     def create(self, body: dict[str, Any], api_version: str, classes: Iterable[PriorityClass]) -> Answer:
-        """Return its answer to the creation of an object of ours."""
+        """Return the API server's answer to creating the object."""
         return review(
             "create",
             body,
@@ -38,5 +38,5 @@ class Target:
         )
 
     def with_all_gates(self) -> "Target":
-        """Return the same cluster with every gate open."""
+        """Return the same cluster with every feature gate enabled."""
         return replace(self, gates=None)

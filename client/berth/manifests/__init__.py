@@ -1,6 +1,6 @@
-"""Manifests to values: the one reader of the linter, the SDK and the server.
+"""The manifest reader that the linter, the SDK and the server share.
 
-It reads what kubectl reads, with kubectl's idea of every scalar, and says the line of what cannot be read. Only
-`exact` works without PyYAML, which the SDK does not require; so nothing is re-exported here. Nothing in this package
-may know what an object means.
+It accepts what kubectl accepts, resolves scalars as kubectl does, and reports errors with their line. It must not
+interpret objects. Nothing is re-exported here, because PyYAML is optional for the SDK and only `exact` works without
+it.
 """

@@ -1,7 +1,6 @@
-"""A source to its documents: bytes decoded, documents told apart as kubectl does, each read by itself.
+"""Decodes a source, splits it into documents as kubectl does, and parses each one separately.
 
-A document that cannot be read becomes a fault, and those after it are read nevertheless. Nothing here knows an object's
-fields.
+An unreadable document becomes a Fault, and the documents after it are still read.
 """
 
 import codecs
@@ -26,7 +25,7 @@ _MARKS: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Document:
-    """One document. `number` is its place among those of the source, `line` where its text begins; both from 1."""
+    """One parsed document. `number` is its position in the source and `line` is its first line; both start at 1."""
 
     source: str
     number: int
@@ -37,23 +36,23 @@ class Document:
 
     @property
     def where(self) -> str:
-        """Its source and place, to begin a message with."""
+        """The source and document number, as a prefix for messages."""
         return f"{self.source}: document {self.number}"
 
     def line_of(self, path: Path) -> int:
-        """Return the line of a field in the source, or of the nearest one above that is written."""
+        """Return the source line of a field, or of its nearest ancestor if the field is absent."""
         if not self._lines:
             self._lines.update(lines_of(self.text))
         return self.line + line_at(self._lines, path)
 
 
 def documents(source: str, data: bytes | str, *, json_only: bool = False) -> Iterator[Document | Fault]:
-    """Yield the documents of a source: YAML, or JSON values one after another. Empty ones are left out.
+    """Yield the non-empty documents of a source, which is YAML or a sequence of JSON values.
 
     Args:
-        source: its name, for messages.
-        data: its content; bytes are UTF-8, or UTF-16 with a byte order mark.
-        json_only: what is not JSON is a fault, as in a file that is named so.
+        source: The source's name, for messages.
+        data: The content. Bytes are UTF-8, or UTF-16 with a byte order mark.
+        json_only: Report anything but JSON as a Fault, as for a *.json file.
     """
     try:
         text = data if isinstance(data, str) else _decoded(data)
@@ -84,22 +83,22 @@ def _decoded(data: bytes) -> str:
 
 
 def _chunks(text: str) -> Iterator[tuple[int, str | UnreadableError]]:
-    """Yield what stands between the separators, with the line that it begins in."""
+    """Yield the first line number and the text of each chunk between `---` separators."""
     position, line = 0, 1
     for match in _SEPARATOR.finditer(text):
         yield line, text[position : match.start()].removeprefix("\ufeff")
         line += text.count("\n", position, match.start())
         rest = match[1].strip()
         if rest and not rest.startswith("#"):
-            yield line, UnreadableError(line, f"nothing may stand after `---` in its line, not {shown(rest[:60])!r}")
-        # The rest of the line belongs to the separator; a byte order mark may begin the next.
+            yield line, UnreadableError(line, f"unexpected text after `---`: {shown(rest[:60])!r}")
+        # The rest of the line belongs to the separator. The next line may start with a byte order mark.
         position = min(match.end() + 1, len(text))
         line += text.count("\n", match.start(), position)
     yield line, text[position:].removeprefix("\ufeff")
 
 
 def _values(chunk: str, *, json_only: bool) -> Iterator[tuple[int, Any, str]]:
-    """Yield each value with its line in the chunk, counted from 0, and its own text."""
+    """Yield each value of a chunk as (line within the chunk starting at 0, value, source text)."""
     bare = chunk.strip()
     if not bare:
         return
@@ -110,7 +109,7 @@ def _values(chunk: str, *, json_only: bool) -> Iterator[tuple[int, Any, str]]:
             if json_only:
                 raise
         except DuplicateKeyError:
-            yaml_value(chunk.replace("\t", " "))  # reads JSON too, and knows both lines
+            yaml_value(chunk.replace("\t", " "))  # the YAML parser reads JSON too, and reports both lines
             raise
         else:
             ends = [*(start for start, _ in found[1:]), len(chunk)]
@@ -121,8 +120,8 @@ def _values(chunk: str, *, json_only: bool) -> Iterator[tuple[int, Any, str]]:
                 yield line, value, chunk[start:end]
             return
     value = yaml_value(chunk)
-    if "\\u" in chunk or "\\U" in chunk:  # libyaml refuses them itself
+    if "\\u" in chunk or "\\U" in chunk:  # only needed without libyaml, which rejects lone surrogates
         half = half_of_a_pair(value)
         if half is not None:
-            raise UnreadableError(1, f"{half}: half of a surrogate pair is no character")
+            raise UnreadableError(1, f"{half}: a lone surrogate is not a valid character")
     yield 0, value, chunk

@@ -1,7 +1,7 @@
-"""Decoded YAML, JSON or a protobuf Struct as the JSON that was meant: exact numbers, string keys, nothing else.
+"""Normalizes decoded YAML, JSON or a protobuf Struct to plain JSON values, with exact numbers and string keys.
 
-A double is exact up to 2^53 only; a larger one may stand for another integer than the one that somebody wrote, and a
-capacity must not be off by a few bytes. This module must not know which field it looks at.
+A double is exact only up to 2^53. A larger one may differ from the integer that the user wrote, and a capacity must not
+be off by a few bytes, so it is rejected. This module treats all fields alike.
 """
 
 import math
@@ -15,19 +15,20 @@ _HALF: Final = re.compile(r"[\ud800-\udfff]")
 
 
 class InexactError(ValueError):
-    """A value that JSON can't say, or not exactly. The message is one clause that starts with the value's path."""
+    """A value that JSON cannot represent exactly. The message starts with the value's path."""
 
 
 def plain(value: Any, path: str = "") -> Any:
-    """Return the value as maps with string keys, lists, strings, exact numbers, booleans and nulls.
+    """Return the value using only maps with string keys, lists, strings, exact numbers, booleans and nulls.
 
-    What is so already is returned as it is, not copied. Raises InexactError; RecursionError if it contains itself.
+    A value that is already plain is returned without copying. Raises InexactError, or RecursionError for a value that
+    contains itself.
     """
     return value if _is_plain(value) else _made_plain(value, path)
 
 
 def half_of_a_pair(value: Any) -> str | None:
-    """Return the path of a string or key that holds a lone surrogate, which no encoding of Unicode can say."""
+    """Return the path of a string or key with a lone surrogate, which Unicode encodings cannot represent, or None."""
     pending: list[tuple[str, Any]] = [("", value)]
     while pending:
         path, each = pending.pop()
@@ -45,7 +46,7 @@ def half_of_a_pair(value: Any) -> str | None:
 
 
 def _is_plain(value: Any) -> bool:
-    """Whether nothing has to be done, which is the rule: found out without making a path for every value."""
+    """Return whether the value needs no conversion. This fast path for the usual case builds no paths."""
     if type(value) is dict:
         for key, member in value.items():
             if type(key) is not str or not (type(member) in _SCALARS or _is_plain(member)):

@@ -1,10 +1,10 @@
-"""What cannot be read, and where. A fault ends one document, never those beside it."""
+"""Read errors and their locations. An error affects one document only."""
 
 from dataclasses import dataclass
 
 
 class UnreadableError(ValueError):
-    """A text is no value. `line` counts from 1 in that text, 0 if there is none; `problem` is one clause."""
+    """A text cannot be parsed. `line` starts at 1 within that text, and is 0 if unknown. `problem` is one clause."""
 
     def __init__(self, line: int, problem: str) -> None:
         self.line = line
@@ -14,7 +14,7 @@ class UnreadableError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """One thing that cannot be read: the name of its source, its line (0: the source as a whole), one clause."""
+    """A read error: the source's name, the line (0 for the whole source), and a one-clause description."""
 
     source: str
     line: int
@@ -25,7 +25,7 @@ class Fault:
 
 
 def shown(text: str) -> str:
-    """Return the text fit for one line of output: control characters, newlines and lone surrogates are escaped."""
+    """Escape control characters, newlines and lone surrogates, so that the text prints safely on one line."""
     if text.isprintable():
         return text
     return "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text)

@@ -1,6 +1,6 @@
-"""Names on a command line to sources: files, folders, standard input.
+"""Reads the sources named on a command line: files, folders and standard input.
 
-What cannot be read is a fault beside the rest. This module must not look into a source.
+An unreadable file yields a Fault, and the other files are still read. `documents` does the parsing.
 """
 
 import os
@@ -16,9 +16,10 @@ _SUFFIXES: Final = (".yaml", ".yml", ".json")
 
 
 def read(source: str, stdin: BinaryIO | None, *, recursive: bool = True) -> Iterator[Document | Fault]:
-    """Yield the documents of a file, of the manifests in a folder in order of path, or of standard input (`-`).
+    """Yield the documents of a file, of a folder's manifests in path order, or of standard input (`-`).
 
-    In a folder: *.yaml, *.yml and *.json in any case; what is hidden is left out. `stdin` may be closed or None.
+    In a folder it reads *.yaml, *.yml and *.json, ignoring case, and skips hidden files and folders. `stdin` may be
+    closed or None.
     """
     if source == STDIN:
         yield from _from_stdin(stdin)
@@ -41,7 +42,7 @@ def read(source: str, stdin: BinaryIO | None, *, recursive: bool = True) -> Iter
 def _from_stdin(stdin: BinaryIO | None) -> Iterator[Document | Fault]:
     try:
         data = stdin.read() if stdin is not None else None
-    except (OSError, ValueError) as error:  # ValueError: closed
+    except (OSError, ValueError) as error:  # a closed stream raises ValueError
         yield Fault("stdin", 0, str(error))
         return
     if data is None:
@@ -58,7 +59,7 @@ def _files(folder: str, *, recursive: bool) -> list[str | Fault]:
 
     found: list[Path] = []
     for parent, folders, names in os.walk(folder, onerror=refuse):
-        # A mounted ConfigMap has its files a second time, in hidden folders.
+        # Skip hidden folders: a mounted ConfigMap keeps a second copy of its files there.
         folders[:] = [name for name in folders if not name.startswith(".")] if recursive else []
         found += [Path(parent, name) for name in names if name.lower().endswith(_SUFFIXES) and name[0] != "."]
     if not found and not faults:

@@ -1,7 +1,4 @@
-"""JSON values one after another, each with its offset; exact numbers, no key twice, no half of a surrogate pair.
-
-This module must not know of files or of YAML.
-"""
+"""Parses a sequence of JSON values. Numbers stay exact, and duplicate keys and lone surrogates are rejected."""
 
 import json
 import re
@@ -18,13 +15,13 @@ _CONTAINERS: Final = frozenset({dict, list})
 
 
 class NotJsonError(UnreadableError):
-    """The text breaks JSON's grammar; it may be YAML."""
+    """The text is not valid JSON, but it may be YAML."""
 
 
 def json_values(text: str) -> list[tuple[int, Any]]:
-    """Return the values of the text with the offset of each.
+    """Return the offset and the value of each JSON value in the text.
 
-    Raises NotJsonError, and UnreadableError for what is JSON, but not to be taken.
+    Raises NotJsonError for invalid JSON, and UnreadableError for valid JSON that this module rejects.
     """
     values: list[tuple[int, Any]] = []
     position = _after_space(text, 0)
@@ -56,7 +53,7 @@ def _after_space(text: str, position: int) -> int:
 
 
 class DuplicateKeyError(UnreadableError):
-    """A key is there twice; only its name is known here, not the lines."""
+    """An object has a duplicate key. The JSON parser knows the key's name, but not its lines."""
 
 
 class _TwiceError(Exception):
@@ -68,7 +65,7 @@ class _RefusedError(Exception):
 
 
 class _ConstantError(Exception):
-    """NaN or Infinity: Python would take it, YAML makes text of it."""
+    """The text has NaN or Infinity, which Python's parser would accept and YAML reads as a string."""
 
 
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -105,11 +102,11 @@ _DECODER: Final = json.JSONDecoder(
 def _check_halves(value: Any, text: str, position: int) -> None:
     path = half_of_a_pair(value)
     if path is not None:
-        raise UnreadableError(_line(text, position), f"{path}: half of a surrogate pair is no character")
+        raise UnreadableError(_line(text, position), f"{path}: a lone surrogate is not a valid character")
 
 
 def _is_deeper(value: Any, levels: int) -> bool:
-    """Whether containers nest deeper than that. It goes level by level: recursion would not get down there."""
+    """Return whether containers nest more than `levels` deep. It iterates, because recursion could overflow."""
     level = [value] if type(value) in _CONTAINERS else []
     for _ in range(levels):
         level = [

@@ -1,4 +1,4 @@
-"""Labels and annotations: maps of text, where null is the empty text, as an API server has it."""
+"""Helpers for labels and annotations. Their values are strings, and the API server reads null as ""."""
 
 from collections.abc import Iterator
 from typing import Any, Final
@@ -7,7 +7,7 @@ _MAPS: Final = ("labels", "annotations")
 
 
 def with_texts(metadata: dict[str, Any]) -> dict[str, Any]:
-    """Return the metadata with the empty text for each null in its labels and annotations. The input is not changed."""
+    """Return the metadata with each null label or annotation replaced by "". The input is not modified."""
     changed: dict[str, Any] = {}
     for name in _MAPS:
         found = metadata.get(name)
@@ -17,7 +17,7 @@ def with_texts(metadata: dict[str, Any]) -> dict[str, Any]:
 
 
 def no_texts(metadata: dict[str, Any]) -> Iterator[tuple[str, Any]]:
-    """Yield name and value of each label and annotation that is no text, as `labels[version]`."""
+    """Yield the path, such as `labels[version]`, and the value of each label or annotation that is not a string."""
     for name in _MAPS:
         found = metadata.get(name)
         if isinstance(found, dict):

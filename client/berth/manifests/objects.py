@@ -1,4 +1,4 @@
-"""Documents to objects: lists taken apart as kubectl does. Nothing here judges an object."""
+"""Extracts the objects from documents, flattening lists as kubectl does. It validates nothing."""
 
 from collections.abc import Iterator
 from typing import Any
@@ -11,9 +11,13 @@ from berth.manifests.places import Path
 
 
 class Object(Struct, frozen=True):
-    """One object of a document: where in it, and its JSON, with the kind that its list gives it.
+    """One object of a document.
 
-    `lists` is how many lists it is in: kubectl takes one.
+    Attributes:
+        document: The document that contains the object.
+        path: The object's location within the document.
+        body: The object's JSON, including any apiVersion and kind that its list implies.
+        lists: How many lists enclose the object. kubectl accepts at most one.
     """
 
     document: Document
@@ -23,13 +27,13 @@ class Object(Struct, frozen=True):
 
     @property
     def kind(self) -> str:
-        """Its kind, empty if it has none."""
+        """The object's kind, or "" if it has none."""
         kind = self.body.get("kind") if isinstance(self.body, dict) else None
         return kind if isinstance(kind, str) else ""
 
     @property
     def name(self) -> str:
-        """Its name or generateName, empty if it has neither."""
+        """The object's name or generateName, or "" if it has neither."""
         metadata = self.body.get("metadata") if isinstance(self.body, dict) else None
         if not isinstance(metadata, dict):
             return ""
@@ -38,7 +42,7 @@ class Object(Struct, frozen=True):
 
     @property
     def label(self) -> str:
-        """How messages name it: by kind and name, without a name by its place in the source. One line."""
+        """A one-line label for messages: `Kind/name`, with the position in the source if there is no name."""
         place = f"#{self.document.number}" + "".join(f"[{each}]" for each in self.path if isinstance(each, int))
         return shown(f"{self.kind}/{self.name or place}") if self.kind else place
 
@@ -48,10 +52,10 @@ class Object(Struct, frozen=True):
 
 
 def objects(document: Document) -> Iterator[Object]:
-    """Yield the objects of a document: itself, or the items of a list at any depth.
+    """Yield the document's object or, if it is a list, its items at any depth.
 
-    An object with a kind and with a list in `items` is a list, whatever the kind. An item with neither apiVersion nor
-    kind has those that the list's say: an item of a `PodGroupList` is a PodGroup.
+    Any object with a kind and an `items` array is a list. An item with neither apiVersion nor kind inherits them from
+    its list: an item of a `PodGroupList` is a PodGroup.
     """
     pending = [Object(document, (), document.value)]
     while pending:

@@ -1,4 +1,4 @@
-"""The parser of YAML: libyaml's where PyYAML was built with it, else PyYAML's own, which is slower."""
+"""Selects the YAML parser: libyaml if PyYAML was built with it, else PyYAML's slower pure-Python parser."""
 
 try:
     from yaml import CSafeLoader as Parser

@@ -1,4 +1,4 @@
-"""The lines of fields, found only when somebody asks: reading does without, so that what is right stays fast."""
+"""Finds the source lines of fields. This is a separate pass, run on demand, so that reading valid input stays fast."""
 
 from collections.abc import Iterator
 from typing import Any, Final
@@ -20,21 +20,22 @@ _NO_KEY: Final[Any] = object()
 
 
 def lines_of(text: str) -> dict[Path, int]:
-    """Return the line of every field of the first document in `text`, YAML or JSON, counted from 0.
+    """Return the line, starting at 0, of every field of the first YAML or JSON document in `text`.
 
-    A field's line is that of its key. What comes by an alias has the line of its nearest field above.
+    A field's line is the line of its key. Fields that come from an alias are not listed, so they get their ancestor's
+    line.
     """
     found: dict[Path, int] = {}
     try:
-        for path, line in _fields(text.replace("\t", " ")):  # in JSON a tab is space, in YAML it is none of ours
+        for path, line in _fields(text.replace("\t", " ")):  # JSON allows tabs where YAML does not
             found.setdefault(path, line)
     except yaml.YAMLError:
-        pass  # what was found until there
+        pass  # keep the lines found before the error
     return found
 
 
 def line_at(lines: dict[Path, int], path: Path) -> int:
-    """Return the line of a field, or of the nearest one above that is written."""
+    """Return the line of a field, or of its nearest ancestor if the field is absent."""
     while path and path not in lines:
         path = path[:-1]
     return lines.get(path, 0)
@@ -68,7 +69,7 @@ def _fields(text: str) -> Iterator[tuple[Path, int]]:
             if kind in (MappingStartEvent, SequenceStartEvent):
                 stack.append([kind is MappingStartEvent, _NO_KEY if kind is MappingStartEvent else 0])
                 continue
-        # A value has ended: the next of a mapping is a key again.
+        # A value has ended, so the enclosing mapping expects a key next.
         if stack and path:
             path.pop()
             if stack[-1][0]:

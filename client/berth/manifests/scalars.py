@@ -1,7 +1,7 @@
-"""Scalars of YAML as kubectl reads them (sigs.k8s.io/yaml): what is a number, a boolean, null, or text.
+"""Resolves YAML scalars to numbers, booleans, null or strings, as kubectl does (sigs.k8s.io/yaml).
 
-Whole numbers are integers however they are written, as kubectl sends `4` for `4.0` and for `4e0`. Integers keep all
-their digits, where kubectl rounds those from 2^64 up. This module must not know of documents.
+Whole numbers become integers however they are written, because kubectl sends `4` for `4.0` and `4e0`. Unlike kubectl,
+this keeps all digits of integers of 2^64 or more.
 """
 
 import base64
@@ -13,9 +13,9 @@ from typing import Any, Final
 from berth.manifests.faults import UnreadableError
 
 EXACT: Final = 2**53
-"""From here up neighbouring integers share a double."""
+"""At and above this value, a double cannot distinguish adjacent integers."""
 
-_MOST_DIGITS: Final = 308  # a double ends there, and so does what kubectl takes for a number
+_MOST_DIGITS: Final = 308  # the range of a double, and so of kubectl's numbers
 _WORDS: Final[dict[str, Any]] = {
     **dict.fromkeys(("", "~", "null", "Null", "NULL")),
     **dict.fromkeys(("y", "Y", "yes", "Yes", "YES", "true", "True", "TRUE", "on", "On", "ON"), True),
@@ -43,12 +43,12 @@ def resolve(text: str) -> Any:
 
 
 def whole(number: float) -> int | float:
-    """Return the integer that a double stands for, as long as there is only one."""
+    """Return a double as an int if it is whole and below 2^53, else unchanged."""
     return int(number) if number.is_integer() and abs(number) < EXACT else number
 
 
 def tagged(tag: str, text: str) -> Any:
-    """Return the value of a scalar with an explicit tag; a tag that YAML does not know makes text of it.
+    """Return the value of a scalar with an explicit tag. With an unknown tag, the value is a string.
 
     Raises UnreadableError, without a line.
     """
@@ -72,7 +72,7 @@ _OF_TAG: Final[dict[str, type]] = {"int": int, "float": float, "bool": bool, "nu
 
 
 def shortened(text: str) -> str:
-    """Return the text as far as a message needs it."""
+    """Truncate the text to 60 characters for use in a message."""
     return text if len(text) <= 60 else f"{text[:60]}..."
 
 

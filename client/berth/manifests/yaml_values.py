@@ -1,7 +1,6 @@
-"""One YAML document to a value, straight from the parser's events, in bounded stack and bounded memory.
+"""Builds the value of one YAML document from the parser's events, with bounded stack and memory use.
 
-Keys become strings as kubectl makes them, a key given twice is refused, and what aliases add up to is limited. This
-module must not know of files or of several documents.
+Keys are converted to strings as kubectl does, duplicate keys are rejected, and alias expansion is limited.
 """
 
 from typing import Any, Final
@@ -22,7 +21,7 @@ from berth.manifests.parser import Parser
 from berth.manifests.scalars import resolve, shortened, tagged
 
 MAX_DEPTH: Final = 500
-"""Objects and lists within each other. Readers of what comes out may recurse this deep."""
+"""The maximum nesting of mappings and lists. Code that walks the result may recurse this deep."""
 
 _MOST_BY_ALIASES: Final = 400_000
 _NO_KEY: Final = object()
@@ -31,7 +30,7 @@ _UNFINISHED: Final = object()
 
 
 class _Open:
-    """A mapping or list that is being read. `size` is what had been read when it began."""
+    """A mapping or list that is being read. `size` is the number of values read before its contents."""
 
     __slots__ = ("anchor", "key", "lines", "size", "value")
 
@@ -44,7 +43,7 @@ class _Open:
 
 
 def yaml_value(text: str) -> Any:
-    """Return the document in `text`, None if there is none. Raises UnreadableError with the line."""
+    """Return the document in `text`, or None if there is none. Raises UnreadableError with the line."""
     try:
         return _Reading(text).document()
     except yaml.MarkedYAMLError as error:
@@ -72,11 +71,11 @@ class _Reading:
             return None
         value = self._value()
         next_event()  # the document ends
-        next_event()  # the stream ends, or what follows `...` is no document, which the parser raises
+        next_event()  # the stream ends; the parser raises if invalid text follows `...`
         return value
 
     def _value(self) -> Any:
-        """Read one value with all that is in it."""
+        """Read one value, including everything nested in it."""
         stack: list[_Open] = []
         next_event = self.parser.get_event
         while True:
@@ -150,7 +149,7 @@ def _put(into: _Open, value: Any, event: Any) -> None:
         sources = value if type(value) is list else [value]
         if not all(type(source) is dict for source in sources):
             raise UnreadableError(event.start_mark.line + 1, "broken YAML: << takes a mapping or a list of mappings")
-        for source in reversed(sources):  # as kubectl: over what stands before it, the first of several last
+        for source in reversed(sources):  # like kubectl: merges override earlier keys, and the first source wins
             into.value.update(source)
         into.key = _NO_KEY
     else:

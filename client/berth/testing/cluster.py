@@ -17,10 +17,10 @@ _NODE: Final = {"cpu": "4", "memory": "16Gi", "pods": "110"}
 
 
 class Cluster:
-    """A server and its cluster, running inside `with`. Heartbeats never expire, and nothing executes a Run or a Pod.
+    """A server with an in-memory cluster, running inside `with`. Heartbeats never expire, and Runs and Pods never run.
 
-    A method that changes an object returns when the server has seen the change and its driver, if any, is idle, so a
-    test needs no polling. Such methods raise ValueError for an object that is malformed, missing or there already.
+    A method that changes an object returns once the server has seen the change and its driver, if any, is idle, so
+    tests need no polling. These methods raise ValueError if the object is malformed, is missing, or already exists.
     """
 
     target: str
@@ -28,7 +28,7 @@ class Cluster:
     client: SyncClient
 
     def __init__(self, path: str | Path | None = None, *, driver: bool = False) -> None:
-        """`path`: a file or folder of manifests to start from. `driver`: the server places pending items itself."""
+        """Load the manifests in `path`, a file or folder. With `driver`, the server places pending items itself."""
         self._path = path
         self._driver = driver
 
@@ -52,7 +52,7 @@ class Cluster:
         self._stack.close()
 
     def create(self, manifest: Manifest) -> dict[str, Any]:
-        """Create an object, status included, and return it as it is afterwards. The default namespace is `default`."""
+        """Create an object, status included, and return the stored object. The namespace defaults to `default`."""
         self._loop.run(self._server.create(manifest))
         return self.get(manifest)
 
@@ -72,7 +72,7 @@ class Cluster:
     def add_runtime_pod(
         self, name: str, *, runtime: str, namespace: str = "default", capacity: Manifest | None = None, node: str = ""
     ) -> dict[str, Any]:
-        """Create a ready Runtime Pod with a fresh heartbeat. It takes two Runs unless `capacity` has `runs`."""
+        """Create a ready Runtime Pod with a fresh heartbeat. It takes two Runs unless `capacity` sets `runs`."""
         annotations = {f"kruntimes.io/capacity.{key}": str(value) for key, value in (capacity or {}).items()}
         metadata = {"name": name, "namespace": namespace, "labels": {"runtime": runtime}, "annotations": annotations}
         now = self.client.server_info().as_of.ToJsonString()
@@ -83,7 +83,7 @@ class Cluster:
     def add_node(
         self, name: str, *, capacity: Manifest | None = None, labels: Manifest | None = None
     ) -> dict[str, Any]:
-        """Create a Node with 4 CPUs, 16Gi of memory and room for 110 Pods, or what `capacity` says instead."""
+        """Create a Node with 4 CPUs, 16Gi of memory and a limit of 110 Pods. `capacity` overrides these values."""
         metadata = {"name": name, "labels": {"kubernetes.io/hostname": name, **(labels or {})}}
         allocatable = {key: str(value) for key, value in {**_NODE, **(capacity or {})}.items()}
         return self.create({"kind": "Node", "metadata": metadata, "status": {"allocatable": allocatable}})

@@ -1,6 +1,6 @@
 """The pytest fixture `berth_cluster`. Enable it with `pytest_plugins = ["berth.testing.plugin"]` in conftest.py.
 
-It is no entry point, so that installing the SDK does not make every pytest run import gRPC.
+It is not registered as an entry point, so that installing the SDK does not make every pytest run import gRPC.
 """
 
 from collections.abc import Iterator

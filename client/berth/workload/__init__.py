@@ -1,6 +1,6 @@
-"""The Workload API of Kubernetes (scheduling.k8s.io) for controller authors: models, versions, validation, review.
+"""The Kubernetes Workload API (scheduling.k8s.io) for controller authors: models, versions and validation.
 
-Make a group and write its manifest:
+Build a group and write its manifest:
 
     from berth.workload import ObjectMeta, PodGroup, PodGroupSpec, gang, topology, write
 
@@ -10,7 +10,7 @@ Make a group and write its manifest:
     )
     manifest = write(group)  # a dict, ready for any Kubernetes client
 
-Read any version into the same shape, or ask what an API server would say:
+Read any version into the same models, or predict an API server's answer:
 
     from berth.workload import normalise, review
 
@@ -19,9 +19,9 @@ Read any version into the same shape, or ask what an API server would say:
     for cause in answer.causes:
         print(cause.field, cause.reason, cause.message)
 
-Models are frozen structs that hold what an object says, right or wrong; `review` judges it, and
-`replace(group.spec, ...)` makes a changed copy. v1alpha2, the spelling of
-Kubernetes v1.36, is read and written from its documentation alone: no API server since v1.37 serves it.
+Models are frozen structs that can hold invalid values. `review` validates them, and `replace(group.spec, ...)` makes a
+changed copy. Support for v1alpha2 (Kubernetes v1.36) is based on its documentation alone, because no API server since
+v1.37 serves it.
 """
 
 from msgspec.structs import replace

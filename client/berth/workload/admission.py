@@ -1,7 +1,7 @@
-"""Admission of groups: the priority behind a class, and the finalizers that protect them.
+"""Admission of groups: resolves their PriorityClass and adds the protection finalizer.
 
-It runs on create, after defaulting and before validation, so its refusals (403, without causes) hide every error in the
-fields. Workloads are never resolved: their templates keep what they say.
+Admission runs on create, after defaulting and before validation, so its errors (403, without causes) hide all field
+errors. The templates of a Workload are never resolved.
 """
 
 from collections.abc import Iterable
@@ -21,23 +21,23 @@ COMPOSITE_FINALIZER = "scheduling.k8s.io/compositepodgroup-protection"
 
 
 class Forbidden(Exception):  # noqa: N818 - the name of the answer
-    """Admission refuses the object: 403 Forbidden."""
+    """Admission rejects the object with 403 Forbidden."""
 
 
 def _class(name: str, value: int) -> PriorityClass:
     return PriorityClass(metadata=ObjectMeta(name=name), value=value, preemption_policy=PREEMPT_LOWER_PRIORITY)
 
 
-# Every cluster has these. They are above what a user may define, so groups of v1.37 cannot use them; Pods can.
+# Every cluster has these. Their values exceed the limit for user classes, so in v1.37 only Pods can use them.
 SYSTEM_CLASSES = (_class("system-cluster-critical", 2_000_000_000), _class("system-node-critical", 2_000_001_000))
 
-# What holds where no class is named and none is the default.
+# Used when an object names no class and there is no default class.
 _NO_CLASS = _class("", 0)
 _OF_THE_SYSTEM = {item.name: item for item in SYSTEM_CLASSES}
 
 
 class PriorityClasses:
-    """The PriorityClasses of a cluster, the two of the system included."""
+    """The PriorityClasses of a cluster, including the two system classes."""
 
     def __init__(self, classes: Iterable[PriorityClass] = ()) -> None:
         self._by_name, self.default = _OF_THE_SYSTEM, _NO_CLASS
@@ -46,14 +46,14 @@ class PriorityClasses:
             return
         self._by_name = _OF_THE_SYSTEM | {item.name: item for item in own}
         defaults = [item for item in self._by_name.values() if item.global_default]
-        # Two defaults are possible after a race. The lowest value wins; of equals, the first name.
+        # A race can leave two defaults. The lowest value wins, and then the first name.
         self.default = min(defaults, key=lambda item: (item.value, item.name), default=_NO_CLASS)
 
     def __contains__(self, name: object) -> bool:
         return name in self._by_name
 
     def resolve(self, name: str) -> PriorityClass:
-        """The class of that name, for an empty name the default.
+        """Return the named class, or the default class if the name is empty.
 
         Raises:
             Forbidden: there is no such class.
@@ -66,10 +66,10 @@ class PriorityClasses:
 
 
 def admit(new: AnyObject, classes: PriorityClasses, release: Release, gates: frozenset[Gate]) -> AnyObject:
-    """Admit an object that is created, with what admission fills in.
+    """Run admission on a new object, and return the object with the fields that admission fills in.
 
     Raises:
-        Forbidden: the class is unknown or contradicts the object's number or policy.
+        Forbidden: the class is unknown, or conflicts with the object's priority or preemption policy.
     """
     match new:
         case PodGroup():
@@ -83,7 +83,7 @@ def admit(new: AnyObject, classes: PriorityClasses, release: Release, gates: fro
 
 
 def admit_update(new: AnyObject, old: AnyObject) -> AnyObject:
-    """A Pod's update that leaves out what admission once filled in keeps it; a group's does not."""
+    """Keep a Pod's stored priority and preemption policy if an update omits them. Other kinds are unchanged."""
     if not isinstance(new, Pod) or not isinstance(old, Pod):
         return new
     kept: dict[str, Any] = {
@@ -93,13 +93,13 @@ def admit_update(new: AnyObject, old: AnyObject) -> AnyObject:
 
 
 def resolve_priority(group: ResolvedT, classes: PriorityClasses, gates: frozenset[Gate]) -> ResolvedT:
-    """Fill in the class's name and number. A preset number or policy must be the class's; 0 is a number.
+    """Fill in the group's class name, priority and preemption policy from its PriorityClass.
 
-    The class's policy is filled in too. Where defaulting came first (v1.37), a group that says nothing says
-    PreemptLowerPriority, so a class of policy Never, be it the default, refuses it.
+    In v1.37, defaulting has already set an omitted policy to PreemptLowerPriority, so a class with the policy Never
+    rejects such a group, even if it is the default class.
 
     Raises:
-        Forbidden: see above.
+        Forbidden: the class is unknown, or the group sets a priority (even 0) or policy that differs from the class's.
     """
     spec = group.spec
     found = classes.resolve(spec.priority_class_name)
@@ -115,17 +115,17 @@ def resolve_priority(group: ResolvedT, classes: PriorityClasses, gates: frozense
 
 
 def admit_class(new: PriorityClass, classes: PriorityClasses) -> None:
-    """Refuse a second default class, on create and on update, after validation.
+    """Reject a second default class. This runs after validation, on create and on update.
 
     Raises:
-        Forbidden: another class is the default already.
+        Forbidden: another class is already the default.
     """
     if new.global_default and classes.default.name not in ("", new.name):
         raise Forbidden(f"PriorityClass {classes.default.name} is already marked as default")
 
 
 def _protected(group: ResolvedT, finalizer: str) -> ResolvedT:
-    """Every new group gets its finalizer, dry runs too."""
+    """Add the finalizer that every new group gets, even in a dry run."""
     meta: ObjectMeta = group.metadata
     if finalizer in meta.finalizers:
         return group
@@ -133,7 +133,7 @@ def _protected(group: ResolvedT, finalizer: str) -> ResolvedT:
 
 
 def _resolved_pod(pod: Pod, classes: PriorityClasses) -> Pod:
-    """Pods are resolved likewise, but have no default policy that could contradict the class."""
+    """Resolve a Pod's priority like a group's. A Pod has no default policy that could conflict with its class."""
     spec = pod.spec
     found = classes.resolve(spec.priority_class_name)
     if spec.priority is not None and spec.priority != found.value:

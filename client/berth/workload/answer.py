@@ -1,4 +1,4 @@
-"""What an API server answers: accepted with the object as stored, or refused with code, reason and causes."""
+"""An API server's answer: the stored object on success, or a code, reason and causes on failure."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -8,7 +8,7 @@ from berth.workload.codec import encode
 from berth.workload.errors import FieldError
 from berth.workload.models import AnyObject
 
-# metav1.StatusReason of the codes that can occur.
+# The metav1.StatusReason of each possible error code.
 REASONS = {
     400: "BadRequest",
     403: "Forbidden",
@@ -16,14 +16,14 @@ REASONS = {
     405: "MethodNotAllowed",
     409: "Conflict",
     422: "Invalid",
-    500: "",  # a server gives none
+    500: "",  # the API server sets no reason
 }
 _SHOWN = 8
 
 
 @dataclass(frozen=True, slots=True)
 class Stored:
-    """An object as it would be stored. `head`: its apiVersion and kind."""
+    """An object as it would be stored. `head` has its apiVersion and kind."""
 
     head: Mapping[str, str]
     model: AnyObject
@@ -35,11 +35,11 @@ class Answer:
 
     Attributes:
         code: the HTTP status: 201 created, 200 updated, or an error.
-        reason: `Status.reason` of an error, such as "Invalid"; empty when accepted, and of a 500.
-        message: a sentence for a person; empty when accepted.
-        causes: what is wrong with which field, of a 422 all of it; each has `field`, `reason` and `message`.
-        warnings: what a client should show although the object may be fine, such as unknown fields that were dropped.
-        stored: what `object` is made from; None if refused.
+        reason: `Status.reason` of an error, such as "Invalid"; empty on success and for a 500.
+        message: a human-readable description of the error; empty on success.
+        causes: the field errors of a 422, each with `field`, `reason` and `message`.
+        warnings: notes that a client should show even on success, such as unknown fields that were dropped.
+        stored: the source of the `object` property; None if the request was rejected.
     """
 
     code: int
@@ -51,9 +51,9 @@ class Answer:
 
     @property
     def object(self) -> dict[str, Any] | None:
-        """The object as it would be stored, as JSON, without what only a server knows (uid, times); None if refused.
+        """The JSON that would be stored, without server-generated fields (uid, times), or None if rejected.
 
-        Made anew each time, and the caller's own: most who ask for a verdict do not look at it.
+        It is built on each access, because most callers never need it. The caller may modify the result.
         """
         return None if self.stored is None else {**self.stored.head, **encode(self.stored.model, served=True)}
 
@@ -69,7 +69,7 @@ class Answer:
 
 
 class Refusal(Exception):  # noqa: N818 - an answer, not a failure
-    """The request ends here, with this code."""
+    """Ends a request with an error status."""
 
     def __init__(self, code: int, message: str, *, reason: str = "", causes: tuple[FieldError, ...] = ()) -> None:
         super().__init__(message)
@@ -79,12 +79,12 @@ class Refusal(Exception):  # noqa: N818 - an answer, not a failure
         self.causes = causes
 
     def answer(self, warnings: tuple[str, ...]) -> Answer:
-        """The answer that says so."""
+        """Return this error as an Answer."""
         return Answer(code=self.code, reason=self.reason, message=self.message, causes=self.causes, warnings=warnings)
 
 
 def invalid_object(kind: str, name: str, causes: tuple[FieldError, ...]) -> Refusal:
-    """422: the object breaks rules; all of them are in the causes, the first few in the message."""
+    """Return a 422 error. Its causes list all field errors, and its message shows the first few."""
     shown = [str(cause) for cause in causes[:_SHOWN]]
     if len(causes) > _SHOWN:
         shown.append(f"and {len(causes) - _SHOWN} more")

@@ -1,8 +1,8 @@
-"""JSON to models and back, as strictly and as leniently as the API server's decoder, and with its ideas of null.
+"""Converts JSON to models and back, following the rules of the API server's decoder.
 
-Decoding follows Kubernetes' JSON rules: field names are case-sensitive, `null` is an absent field, a `null` list item
-is an empty item, integers are JSON integers of their size, unknown fields are collected for the caller to judge. It
-must not judge values. Both directions are linear in the size of the object and use bounded stack.
+Field names are case-sensitive, a `null` field is absent, a `null` list item is an empty item, and integers must fit
+their type. Unknown fields are collected for the caller to handle. Values are not validated here. Both directions take
+linear time and bounded stack.
 """
 
 import types
@@ -19,16 +19,16 @@ from berth.workload.times import format_time, parse_time
 
 ModelT = TypeVar("ModelT", bound=Model)
 
-# Templates nest at most five levels deep in a valid Workload; a document that nests deeper than this is not looked at.
+# Deeper documents are rejected. In a valid Workload, templates nest at most five levels deep.
 MAX_NESTING = 64
 
 
 class DecodeError(ValueError):
-    """A value has another type than its field: JSON that makes no object, or an object that makes no JSON.
+    """A value has the wrong type for its field, in either decoding or encoding.
 
     Attributes:
-        field: where, as in `spec.podGroupTemplates[0].name`; empty for the object itself.
-        problem: what is wrong there.
+        field: the path, as in `spec.podGroupTemplates[0].name`; empty for the object itself.
+        problem: the message without the path.
     """
 
     def __init__(self, field: str, problem: str) -> None:
@@ -38,7 +38,7 @@ class DecodeError(ValueError):
 
 
 class Reading:
-    """One reading of one document: what to do with unknown fields, and those that were found."""
+    """The state of decoding one document: whether to keep unknown fields, and the paths of those found."""
 
     __slots__ = ("depth", "keep", "unknown")
 
@@ -61,16 +61,16 @@ class _Field(NamedTuple):
 
 
 def decode(model: type[ModelT], data: object, reading: Reading, path: str = "") -> ModelT:
-    """Make a model of parsed JSON.
+    """Build a model from parsed JSON.
 
     Args:
-        model: the type to make.
+        model: the type to build.
         data: dicts, lists, strings, numbers, booleans and None.
-        reading: collects the names of unknown fields; with `keep`, their values go into `extra`.
-        path: the field that `data` stands in, for messages.
+        reading: collects the paths of unknown fields; with `keep`, their values go into `extra`.
+        path: the field path of `data`, for messages.
 
     Raises:
-        DecodeError: a value has the wrong type, or the document nests too deeply. The first one found.
+        DecodeError: for the first value of the wrong type, or if the document nests too deeply.
     """
     if not isinstance(data, dict):
         raise DecodeError(path, f"expected an object, not {describe(data)}")
@@ -87,7 +87,7 @@ def decode(model: type[ModelT], data: object, reading: Reading, path: str = "") 
                 reading.unknown.append(_child(path, name))
             if model.partial or reading.keep:
                 extra[name] = value
-        elif type(value) is str and field.read is _read_string:  # most of all; no path is needed
+        elif type(value) is str and field.read is _read_string:  # fast path for the most common case
             values[field.attribute] = value
         elif value is not None:
             values[field.attribute] = field.read(value, _child(path, name), reading)
@@ -98,14 +98,14 @@ def decode(model: type[ModelT], data: object, reading: Reading, path: str = "") 
 
 
 def encode(model: Model, *, served: bool = False) -> dict[str, Any]:
-    """Make JSON of a model. Unset fields are left out.
+    """Convert a model to JSON, omitting unset fields.
 
     Args:
-        model: any model, also one that would not pass validation.
-        served: write the nulls and empty objects that an API server writes for unset fields.
+        model: any model, valid or not.
+        served: include the nulls and empty objects that an API server writes for unset fields.
 
     Raises:
-        DecodeError: a value is no model where there must be one, or no list, or no time.
+        DecodeError: a field that needs a model, a list or a time holds something else.
     """
     try:
         return _encode(model, served=served)
@@ -117,7 +117,7 @@ def encode(model: Model, *, served: bool = False) -> dict[str, Any]:
 
 
 def wrong_type(value: object, kind: Any, path: str) -> DecodeError | None:
-    """Find the first value in a model that has another type than its field; Python does not check them."""
+    """Return an error for the first value in a model that has the wrong type, or None. Models do not check types."""
     kind = _without_none(kind)
     origin = typing.get_origin(kind)
     if origin is tuple:
@@ -155,7 +155,7 @@ def _encode(model: Model, *, served: bool) -> dict[str, Any]:
 
 
 def field_names(model: type[Model]) -> frozenset[str]:
-    """The JSON names that a model knows."""
+    """Return the JSON names of a model's fields."""
     return frozenset(_by_name(model))
 
 
@@ -284,10 +284,10 @@ _SCALARS: dict[Any, _Reader] = {str: _read_string, bool: _read_bool, datetime: _
 
 
 def _child(path: str, name: object) -> str:
-    shown = name if isinstance(name, str) else f"<{type(name).__name__}>"  # YAML has keys that JSON has not
+    shown = name if isinstance(name, str) else f"<{type(name).__name__}>"  # YAML keys need not be strings
     return f"{path}.{shown}" if path else shown
 
 
 def describe(value: object) -> str:
-    """What a value is, for messages: JSON's name of its type, else Python's."""
+    """Return the name of a value's type for messages: the JSON name if there is one, else the Python name."""
     return _WORDS.get(type(value), type(value).__name__)

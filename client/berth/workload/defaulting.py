@@ -1,4 +1,4 @@
-"""What the API server fills in while it decodes, before admission. Templates get nothing."""
+"""The defaults that the API server applies while decoding, before admission. Templates get no defaults."""
 
 from msgspec.structs import replace
 
@@ -20,10 +20,9 @@ _SINGLE = DisruptionMode(single=Empty())
 
 
 def default(new: AnyObject, release: Release, gates: frozenset[Gate]) -> AnyObject:
-    """Fill in what is unset: in groups `disruptionMode: {single: {}}` and, in v1.37, `PreemptLowerPriority`.
+    """Fill in unset fields. A group gets `disruptionMode: {single: {}}` and, in v1.37, `PreemptLowerPriority`.
 
-    Decoding an update and a stored object do the same, so leaving such a field out of an update is no change as long as
-    the stored value is the default.
+    Updates and stored objects are defaulted too, so an update may omit such a field if its stored value is the default.
     """
     if isinstance(new, Workload | Pod):
         return new

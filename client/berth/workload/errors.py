@@ -1,4 +1,4 @@
-"""What is wrong with an object, in the words of the Kubernetes API: a kind, a field path and a sentence."""
+"""Field errors as the Kubernetes API reports them: a reason, a field path and a message."""
 
 from dataclasses import dataclass
 from enum import StrEnum
@@ -31,13 +31,13 @@ _WORDS = {
 
 @dataclass(frozen=True, slots=True)
 class FieldError:
-    """One thing that is wrong.
+    """One validation error.
 
     Attributes:
-        reason: what sort of thing.
+        reason: the type of error.
         field: the exact path, as in `spec.podGroupTemplates[0].name`.
-        detail: a sentence for a person; not part of the contract.
-        value: the offending value as shown, or None where showing it helps nobody.
+        detail: a human-readable explanation, whose wording may change.
+        value: the offending value as displayed, or None if it is not worth showing.
     """
 
     reason: CauseType
@@ -47,7 +47,7 @@ class FieldError:
 
     @property
     def message(self) -> str:
-        """The sentence without the field."""
+        """The error message without the field path."""
         words = _WORDS[self.reason]
         return ": ".join(part for part in (words, self.value, self.detail) if part)
 
@@ -56,43 +56,43 @@ class FieldError:
 
 
 def required(field: str, detail: str = "") -> FieldError:
-    """A value is missing, or empty where empty means missing."""
+    """Return the error for a missing value."""
     return FieldError(CauseType.REQUIRED, field, detail)
 
 
 def invalid(field: str, value: object, detail: str) -> FieldError:
-    """A value breaks a rule."""
+    """Return the error for a value that breaks a rule."""
     return FieldError(CauseType.INVALID, field, detail, _show(value))
 
 
 def frozen(field: str) -> FieldError:
-    """A value differs from the stored one and may not."""
+    """Return the error for a change to an immutable field."""
     return FieldError(CauseType.INVALID, field, "field is immutable")
 
 
 def duplicate(field: str, value: object) -> FieldError:
-    """A key is there already."""
+    """Return the error for a duplicate key."""
     return FieldError(CauseType.DUPLICATE, field, "", _show(value))
 
 
 def forbidden(field: str, detail: str) -> FieldError:
-    """The value may not be there at all."""
+    """Return the error for a field that may not be set."""
     return FieldError(CauseType.FORBIDDEN, field, detail)
 
 
 def not_supported(field: str, value: object, allowed: tuple[str, ...]) -> FieldError:
-    """A value is none of the words that there are."""
+    """Return the error for a value that is not one of `allowed`."""
     words = ", ".join(f'"{word}"' for word in allowed)
     return FieldError(CauseType.NOT_SUPPORTED, field, f"supported values: {words}", _show(value))
 
 
 def too_many(field: str, count: int, limit: int) -> FieldError:
-    """A list has more items than it may."""
+    """Return the error for a list with too many items."""
     return FieldError(CauseType.TOO_MANY, field, f"must have at most {limit} items", str(count))
 
 
 def too_long(field: str, limit: int) -> FieldError:
-    """A text has more bytes than it may."""
+    """Return the error for a string with too many bytes."""
     return FieldError(CauseType.TOO_LONG, field, f"may not be more than {limit} bytes")
 
 

@@ -1,8 +1,7 @@
-"""The feature gates that decide which fields and kinds of groups an API server knows.
+"""The feature gates that control which group kinds and fields an API server accepts.
 
-All are off by default in a cluster. A gate that is closed hides its fields without a word, so a manifest that is right
-everywhere else may lose its meaning; `review` shows what is left of it. Which gates a release of Kubernetes has is said
-in `releases`.
+All are disabled by default. The API server silently drops the fields of a disabled gate, which can change the meaning
+of a manifest; `review` shows what remains. `releases` lists the gates of each Kubernetes release.
 """
 
 from enum import StrEnum
@@ -17,7 +16,7 @@ class Gate(StrEnum):
     PREEMPTION_POLICY = "PodGroupPreemptionPolicy"
     RESOURCE_CLAIMS = "DRAWorkloadResourceClaims"
     WORKLOAD_WITH_JOB = "WorkloadWithJob"
-    # Not about groups, but it decides whether a Pod may have eviction responders, which exclude a group.
+    # Not a group feature, but it lets a Pod have eviction responders, and such a Pod cannot be in a group.
     EVICTION_REQUESTS = "EvictionRequestAPI"
 
 
@@ -28,4 +27,4 @@ NEEDS = {
     Gate.RESOURCE_CLAIMS: (Gate.GENERIC_WORKLOAD,),
     Gate.WORKLOAD_WITH_JOB: (Gate.GENERIC_WORKLOAD,),
 }
-"""A gate may be open only while those that it needs are (pkg/features: defaultKubernetesFeatureGateDependencies)."""
+"""The gates that each gate depends on (pkg/features: defaultKubernetesFeatureGateDependencies)."""

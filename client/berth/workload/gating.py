@@ -1,8 +1,7 @@
-"""What closed feature gates take out of an object before it is judged, silently, as the API server's strategies do.
+"""Drops the fields of disabled feature gates before validation, as the API server's strategies do.
 
-On update a field stays if the stored object uses it: then validation says what may happen to it. A leaf template is
-compared with the stored one *at the same place* of its list, a composite template with the stored one *of the same
-name*; both are what the API server does.
+On update, a field is kept if the stored object uses it, and validation then decides whether it may change. Like the API
+server, this matches leaf templates with stored ones by list index, and composite templates by name.
 """
 
 from collections.abc import Sequence
@@ -27,7 +26,7 @@ ModelT = TypeVar("ModelT", bound=Model)
 ParentT = TypeVar("ParentT", WorkloadSpec, CompositePodGroupTemplate)
 Gates = frozenset[Gate]
 
-# Which gate hides which field, wherever the field occurs.
+# The feature gate of each gated field, wherever the field occurs.
 _GATED = {
     "scheduling_constraints": Gate.TOPOLOGY,
     "resource_claims": Gate.RESOURCE_CLAIMS,
@@ -43,7 +42,7 @@ _POD = ("scheduling_group", "eviction_responders")
 
 
 def drop_hidden(new: AnyObject, old: AnyObject | None, gates: Gates) -> AnyObject:
-    """Take out the fields of closed gates that the stored object, of the same kind, does not use."""
+    """Drop the fields of disabled gates, except those that the stored object uses."""
     match new:
         case Workload():
             return replace(new, spec=_workload_spec(new.spec, old.spec if isinstance(old, Workload) else None, gates))
@@ -58,7 +57,7 @@ def drop_hidden(new: AnyObject, old: AnyObject | None, gates: Gates) -> AnyObjec
 
 
 def drop_hidden_status(new: PodGroup, gates: Gates) -> PodGroup:
-    """Take out claim statuses while the claims' gate is closed, unless the group has claims."""
+    """Drop the claim statuses if their gate is disabled, unless the group has claims."""
     if Gate.RESOURCE_CLAIMS in gates or new.spec.resource_claims:
         return new
     return replace(new, status=replace(new.status, resource_claim_statuses=()))

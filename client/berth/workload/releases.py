@@ -1,7 +1,7 @@
-"""The releases of Kubernetes that objects can be judged by, as data: what each serves, fills in and checks.
+"""The supported Kubernetes releases as data: what each one serves, defaults and validates.
 
-Nothing else in the library compares release numbers. A new release is a new entry here, a corpus of its verdicts, and
-code for what it does that none did before.
+No other module compares release numbers. To add a release, add an entry here, a corpus of its API server's answers, and
+code for any new behaviour.
 """
 
 from collections.abc import Collection, Mapping
@@ -17,22 +17,22 @@ _GROUPS = ("v1beta1", "v1alpha3")
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class Release:
-    """What a release does that another does not. There is one instance of each, so they compare by identity.
+    """The behaviour that differs between releases. Each release has one instance, and they compare by identity.
 
     Attributes:
         name: such as "1.38".
-        gates: the feature gates about groups that it has.
-        graduated: gates that it has no more, because what they opened is always there.
-        versions: of scheduling.k8s.io, by kind; the one that objects are stored in comes first.
-        rules: what its API server checks beyond the rules of all releases.
-        max_tree_depth: the levels that a tree of templates may have, its leaves included.
-        max_group_priority: the highest `priority` of groups and templates; None for any.
-        defaults_preemption_policy: groups that say nothing get `PreemptLowerPriority` before admission looks at them,
-            so a class of policy Never refuses them.
+        gates: the release's feature gates that concern groups.
+        graduated: gates that were removed because their feature is always enabled.
+        versions: the served versions of scheduling.k8s.io by kind, with the storage version first.
+        rules: the checks that its API server makes beyond those common to all releases.
+        max_tree_depth: the maximum depth of a tree of templates, including the leaves.
+        max_group_priority: the highest `priority` of groups and templates; None for no limit.
+        defaults_preemption_policy: a group without a policy gets `PreemptLowerPriority` before admission, so a class
+            with the policy Never rejects it.
         protects_composites: new CompositePodGroups get a finalizer, as PodGroups do.
         composite_counts_change: `minGroupCount` of a CompositePodGroup may change.
-        parent_needs_workload_always: `workloadRef` may not go from below a parent on update either.
-        class_value_changed: the reason of the error about a PriorityClass whose value changes.
+        parent_needs_workload_always: a group with a parent needs `workloadRef` on update, not only on create.
+        class_value_changed: the cause type of the error for changing a PriorityClass's value.
     """
 
     name: str
@@ -50,7 +50,7 @@ class Release:
 
     @property
     def all_gates(self) -> frozenset[Gate]:
-        """The gates to open in order to have all that there is for groups."""
+        """The gates that enable every group feature."""
         return self.gates - {Gate.EVICTION_REQUESTS}
 
 
@@ -75,17 +75,17 @@ _V1_38 = Release(
 )
 
 RELEASES: Mapping[str, Release] = {each.name: each for each in (_V1_37, _V1_38)}
-"""By name, the oldest first."""
+"""The releases by name, oldest first."""
 NEWEST = _V1_38
 ALL = NEWEST.all_gates
-"""The gates for groups in the newest release. As `gates=ALL`, it opens those of whichever release is reviewed for."""
+"""The group gates of the newest release. Passing `gates=ALL` enables those of whichever release is selected."""
 
 
 def release_of(kubernetes: str | Release) -> Release:
-    """The release of a name, or the one given.
+    """Return the release with this name. A Release is returned unchanged.
 
     Raises:
-        ValueError: its rules are not known.
+        ValueError: the release is not supported.
     """
     if isinstance(kubernetes, Release):
         return kubernetes
@@ -95,26 +95,26 @@ def release_of(kubernetes: str | Release) -> Release:
 
 
 def successor(release: Release) -> Release | None:
-    """The next release whose rules are known."""
+    """Return the next supported release, or None for the newest."""
     names = list(RELEASES)
     return RELEASES[following[0]] if (following := names[names.index(release.name) + 1 :]) else None
 
 
 def open_gates(names: Collection[str] | None, release: Release = NEWEST) -> frozenset[Gate]:
-    """Check a set of gates as a component of the release does when it starts; None and ALL open every gate for groups.
+    """Validate a set of gates as the release's components do at startup. None and ALL enable every group gate.
 
     Returns:
-        What is open, with the graduated gates.
+        The enabled gates, including the graduated ones.
 
     Raises:
-        ValueError: the release has no gate of that name, or one is open whose prerequisite is closed.
+        ValueError: the release has no gate of that name, or a gate depends on one that is disabled.
     """
     return _opened(None if names is None or names is ALL else frozenset(names), release)
 
 
 @lru_cache(maxsize=64)
 def rules_in(rules: Rules, release: Release) -> Rules:
-    """What an object is judged by: the rules of the release's own server, and those that were asked for."""
+    """Return the requested rules plus those that the release's API server enforces."""
     return rules | release.rules
 
 
@@ -130,7 +130,9 @@ def _opened(names: frozenset[str] | None, release: Release) -> frozenset[Gate]:
 
 def _known(name: str, release: Release) -> Gate:
     if name in release.graduated:
-        raise ValueError(f"Kubernetes {release.name} has no feature gate {name} any more: what it opened is always on")
+        raise ValueError(
+            f"Kubernetes {release.name} has no feature gate {name} any more: the feature is always enabled"
+        )
     if name not in release.gates:
         raise ValueError(f"Kubernetes {release.name} has no feature gate {name!r} for groups")
     return Gate(name)

@@ -1,6 +1,6 @@
-"""Reading a request: what kind it is about, where that is served, and the objects in it.
+"""Decodes a request: finds its kind, checks that the kind is served, and decodes the new and stored objects.
 
-Whatever does not make sense ends the request with a `Refusal`; nothing here looks at values.
+A malformed request raises `Refusal`. Values are not validated here.
 """
 
 from collections.abc import Mapping
@@ -24,7 +24,7 @@ FieldValidation: TypeAlias = Literal["Ignore", "Warn", "Strict"]
 
 
 class Request(Struct, frozen=True):
-    """What was asked, apart from the object itself."""
+    """The parameters of a request, without the object."""
 
     version: str
     status: bool
@@ -36,7 +36,7 @@ class Request(Struct, frozen=True):
 
 
 class StoredUnder(Struct, frozen=True):
-    """The server that the stored object comes from. `hides`: it took the fields of closed gates out of manifests."""
+    """The server that stored the old object. If `hides` is set, it dropped the fields of its disabled gates."""
 
     release: Release
     gates: frozenset[Gate]
@@ -46,10 +46,10 @@ class StoredUnder(Struct, frozen=True):
 def read_new(
     sent: object, request: Request, field_validation: FieldValidation, warnings: list[str]
 ) -> tuple[Resource, AnyObject]:
-    """Find the kind and decode the object, with defaults. What was unknown in it goes to the warnings.
+    """Find the kind, then decode and default the object. Under "Warn", unknown fields are added to `warnings`.
 
     Raises:
-        Refusal: 400 for what cannot be decoded or has unknown fields under Strict, 404 for what is not served.
+        Refusal: 400 if the object cannot be decoded or has unknown fields under "Strict"; 404 if it is not served.
     """
     kind, body = _kind_of(_as_json(sent))
     resource = _served(kind, request)
@@ -67,13 +67,13 @@ def read_new(
 
 
 def read_stored(stored: object, resource: Resource, request: Request, under: StoredUnder) -> AnyObject | None:
-    """Read the stored object as a server does: with defaults, without a word about unknown fields.
+    """Decode and default the stored object as an API server does, ignoring unknown fields.
 
-    One that has no resourceVersion and, being a group, no priority is a manifest, and is completed as its creation
-    would have done it on the server that it comes from.
+    An object with no resourceVersion (and, for a group, no priority) is treated as a manifest, and completed as if it
+    had been created on the server that `under` describes.
 
     Raises:
-        Refusal: 400, it is no object of the kind.
+        Refusal: 400 if it is not an object of the resource's kind.
     """
     if stored is None:
         return None
@@ -92,10 +92,10 @@ def read_stored(stored: object, resource: Resource, request: Request, under: Sto
 
 
 def read_class(item: PriorityClass | Mapping[str, Any]) -> PriorityClass:
-    """A PriorityClass that may come as JSON.
+    """Return a PriorityClass, decoding it if it is JSON.
 
     Raises:
-        DecodeError: it is none.
+        DecodeError: the JSON is not a PriorityClass.
     """
     if isinstance(item, PriorityClass):
         return item

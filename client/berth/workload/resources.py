@@ -1,4 +1,4 @@
-"""The kinds that can be reviewed: where each is served, how it is judged, and which half of it an update may touch."""
+"""The kinds that `review` supports: where each is served, how it is validated, and what an update may change."""
 
 from dataclasses import dataclass
 from typing import assert_never
@@ -17,7 +17,7 @@ from berth.workload.versions import GROUP
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Resource:
-    """One kind. `api_version` is None where the request's version decides."""
+    """One kind. `api_version` is None if the version of the request determines it."""
 
     model: type[AnyObject]
     api_version: str | None = None
@@ -31,15 +31,15 @@ class Resource:
         return self.model.__name__
 
     def api_version_in(self, version: str) -> str:
-        """The `apiVersion` of an object in a request of this version."""
+        """Return the `apiVersion` that an object has in a request for this version."""
         return self.api_version or f"{GROUP}/{version}"
 
     def versions(self, release: Release, gates: frozenset[Gate]) -> tuple[str, ...]:
-        """The versions of scheduling.k8s.io in which an API server knows the kind, if they decide; the stored first."""
+        """Return the versions of scheduling.k8s.io that serve the kind, storage version first. Empty for v1 kinds."""
         return release.versions.get(self.kind, ()) if set(self.gates) <= gates else ()
 
     def served(self, version: str, release: Release, gates: frozenset[Gate]) -> bool:
-        """Whether an API server with these gates knows the kind in this version."""
+        """Return whether an API server with these gates serves the kind in this version."""
         return self.api_version is not None or version in self.versions(release, gates)
 
 
@@ -55,7 +55,7 @@ RESOURCES = {
 
 
 def without_status(new: AnyObject) -> AnyObject:
-    """A status that comes along on create is dropped unjudged."""
+    """Drop the status of a new object without validating it."""
     match new:
         case PodGroup():
             return replace(new, status=PodGroup().status)
@@ -65,9 +65,9 @@ def without_status(new: AnyObject) -> AnyObject:
 
 
 def without_system_fields(new: AnyObject) -> AnyObject:
-    """Metadata that a server sets itself is wiped on create (apiserver's WipeObjectMetaSystemFields).
+    """Clear the server-set metadata of a new object (apiserver's WipeObjectMetaSystemFields).
 
-    The kinds of groups have no generation of their own, so theirs stays what it is; a PriorityClass has no namespace.
+    The API server does not manage the generation of group kinds, so it is kept. A PriorityClass loses its namespace.
     """
     meta = replace(
         new.metadata,
@@ -83,7 +83,7 @@ def without_system_fields(new: AnyObject) -> AnyObject:
 
 
 def with_stored_status(new: AnyObject, old: AnyObject) -> AnyObject:
-    """An update of the object leaves the stored status as it is."""
+    """Keep the stored status, which an update of the object cannot change."""
     if isinstance(new, PodGroup) and isinstance(old, PodGroup):
         return replace(new, status=old.status)
     if isinstance(new, CompositePodGroup) and isinstance(old, CompositePodGroup):
@@ -92,7 +92,7 @@ def with_stored_status(new: AnyObject, old: AnyObject) -> AnyObject:
 
 
 def with_stored_rest(new: AnyObject, old: AnyObject, gates: frozenset[Gate]) -> AnyObject:
-    """An update of the status leaves everything else as it is stored."""
+    """Keep the stored spec and metadata, which an update of the status cannot change."""
     meta = replace(old.metadata, resource_version=new.metadata.resource_version)
     if isinstance(new, PodGroup) and isinstance(old, PodGroup):
         return drop_hidden_status(replace(new, spec=old.spec, metadata=meta), gates)
@@ -102,7 +102,7 @@ def with_stored_rest(new: AnyObject, old: AnyObject, gates: frozenset[Gate]) -> 
 
 
 def with_stored_metadata(new: AnyObject, old: AnyObject) -> AnyObject:
-    """What an update takes from the stored metadata instead of judging it (apiserver's BeforeUpdate)."""
+    """Copy the metadata that an update inherits from the stored object (apiserver's BeforeUpdate)."""
     was = old.metadata
     meta = replace(
         new.metadata,
@@ -119,7 +119,7 @@ def with_stored_metadata(new: AnyObject, old: AnyObject) -> AnyObject:
 
 
 def judge(new: AnyObject, old: AnyObject | None, case: Case, *, status: bool) -> Errors:
-    """All that is wrong, on create (`old` is None), on update, or on an update of the status."""
+    """Return all validation errors of a create (`old` is None), an update, or a status update."""
     match new:
         case Workload():
             return objects.workload(new, old if isinstance(old, Workload) else None, case)

@@ -1,8 +1,8 @@
-"""`review`: the whole answer of an API server to a create or an update, without one.
+"""`review` predicts an API server's answer to a create or update, offline.
 
-The steps are those of Kubernetes, in its order: decode (400), default, admission (403), drop the fields of closed
-gates, on update bring back the other half from the stored object, validate (422, all errors at once), store (409).
-What only a running server knows is not here: other objects, quotas, webhooks, who may do what.
+It runs Kubernetes' steps in order: decode (400), default, admit (403), drop the fields of disabled gates, on update
+restore the stored status or spec, validate (422, with all errors at once), and store (409). It does not cover what
+needs a running server: other objects, quotas, webhooks and authorization.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -46,35 +46,34 @@ def review(
     old_gates: Collection[str] | None = None,
     old_kubernetes: str | Release | None = None,
 ) -> Answer:
-    """Answer a create or an update as a Kubernetes API server would. Never raises because of an object.
+    """Answer a create or an update as a Kubernetes API server would. An invalid object never raises.
 
     Args:
         operation: "create" or "update"; "status" is short for an update with `subresource="status"`.
-        object: Workload, PodGroup, CompositePodGroup or PriorityClass, or a Pod, of which only the group and the
-            priority are judged. Parsed JSON, or a model. It may leave out `apiVersion`, never `kind`.
-        version: of scheduling.k8s.io, such as "v1beta1"; a Pod and a PriorityClass are always v1.
-        old: the stored object, or the manifest that it was created from. An update needs one, else the answer is 404.
-            On create it is the object whose name may be taken: 409 if it is. If it has a `resourceVersion`, an update
-            must carry the same.
+        object: a Workload, PodGroup, CompositePodGroup, PriorityClass or Pod, as parsed JSON or a model. For a Pod,
+            only the group and the priority are validated. `apiVersion` is optional, and `kind` is required.
+        version: the version of scheduling.k8s.io, such as "v1beta1". A Pod and a PriorityClass are always v1.
+        old: the stored object, or the manifest that it was created from. An update without it gets 404, and a create
+            with the same name gets 409. If it has a `resourceVersion`, an update must carry the same one.
         subresource: "status", or None for the object.
-        classes: the PriorityClasses of the cluster, models or JSON. The two of the system are always there.
-        gates: the open feature gates; all of the release that concern groups by default. A cluster has none by default.
-        field_validation: what to do with unknown fields: drop them, with a warning ("Warn") or without ("Ignore"), or
-            refuse the object ("Strict").
-        rules: "server" decides exactly as an API server of the release, "documented" adds what the next one will
-            refuse, see `Rules`.
-        kubernetes: the release of the server, such as "1.37"; by default the newest one whose rules are known.
-        old_gates: the gates under which `old` was stored, if they were others. Of a manifest those fields are taken out
-            that they hid.
-        old_kubernetes: the release that stored `old`, if it was another.
+        classes: the cluster's PriorityClasses, as models or JSON. The two system classes are always included.
+        gates: the enabled feature gates. The default is all group gates, although a cluster enables none by default.
+        field_validation: how to treat unknown fields: drop them with a warning ("Warn"), drop them silently ("Ignore"),
+            or reject the object ("Strict").
+        rules: "server" behaves exactly like the release's API server. "documented" also rejects what the next release
+            will; see `Rules`.
+        kubernetes: the server's release, such as "1.37". The default is the newest supported release.
+        old_gates: the gates under which `old` was stored, if they differed. If `old` is a manifest, the fields of the
+            gates that were disabled are dropped from it.
+        old_kubernetes: the release that stored `old`, if it differed.
 
     Returns:
-        The answer, with the object as it would be stored. A Workload that is accepted, but that the next release would
-        never let anybody update again, earns a warning under all rules.
+        The answer, with the object as it would be stored. Under any rules, an accepted Workload gets a warning if the
+        next release would reject every update of it.
 
     Raises:
-        ValueError: an argument other than the objects makes no sense: no such operation, release, gate, rule set or
-            field validation, a gate without its prerequisite, a class that cannot be read.
+        ValueError: an argument other than the objects is invalid: an unknown operation, release, gate, rule set or
+            field validation, a gate without its prerequisite, or a class that cannot be decoded.
     """
     if operation not in ("create", "update", "status"):
         raise ValueError(f"no operation {operation!r}; there are create, update and status")
@@ -124,7 +123,7 @@ def _answer(
 
 
 def _upgrade(new: AnyObject, release: Release) -> Iterator[str]:
-    """A warning about a Workload that no one can change after the cluster was upgraded: not even its labels."""
+    """Yield a warning if the next release would reject every update of this Workload, even of its labels."""
     following = successor(release)
     if isinstance(new, Workload) and following is not None:
         case = Case(update=True, gates=following.all_gates, rules=following.rules, release=following)
@@ -166,7 +165,7 @@ def _update(new: AnyObject, old: AnyObject | None, resource: Resource, request: 
 
 
 def _check_resource_version(new: AnyObject, old: AnyObject, resource: Resource) -> None:
-    """An update says which version it changes. There are no unconditional updates of groups; this ends the request."""
+    """Raise Refusal if an update's resourceVersion is missing or stale. Groups allow no unconditional updates."""
     sent, stored = new.metadata.resource_version, old.metadata.resource_version
     if not stored or (resource.unconditional and not sent):
         return

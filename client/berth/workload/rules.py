@@ -1,8 +1,7 @@
-"""Rules that an API server of one release checks and one of another does not, each with a switch of its own.
+"""Validation rules that only some releases enforce, each with its own switch.
 
-What a server of the release checks is on whatever the caller says. `rules="documented"` adds the rest: what the next
-release will refuse, and warnings. A caller can take or leave each: `dataclasses.replace(DOCUMENTED,
-all_needs_gang=False)`.
+The rules that the selected release enforces are always on. `rules="documented"` adds warnings and the rules of the next
+release. To choose single rules, use `dataclasses.replace(DOCUMENTED, all_needs_gang=False)`.
 """
 
 from dataclasses import dataclass, fields
@@ -10,16 +9,17 @@ from dataclasses import dataclass, fields
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rules:
-    """A set of rules beyond those that every release checks.
+    """A set of rules beyond those that every release enforces.
 
     Attributes:
-        all_needs_gang: mode `all` needs the policy `gang`, in templates and in groups. On create.
-        gang_needs_gang: directly below a composite template of policy `gang`, every template has the policy `gang`. On
-            create and on every update, whatever it changes.
-        all_needs_all: directly below a composite template of mode `all`, every template has mode `all`. As above.
-        one_preemption_policy: all templates of a Workload have the same `preemptionPolicy`; unset is a value of its
-            own. On create.
-        warn_unknown_class: a template that names an unknown PriorityClass earns a warning.
+        all_needs_gang: the mode `all` requires the policy `gang`, in templates and groups. Checked on create.
+        gang_needs_gang: each direct child of a composite template with the policy `gang` must also have it. Checked on
+            create and on every update.
+        all_needs_all: each direct child of a composite template with the mode `all` must also have it. Checked on
+            create and on every update.
+        one_preemption_policy: all templates of a Workload must have the same `preemptionPolicy`, or none. Checked on
+            create.
+        warn_unknown_class: warn about a template that names an unknown PriorityClass.
     """
 
     all_needs_gang: bool = False
@@ -29,7 +29,7 @@ class Rules:
     warn_unknown_class: bool = False
 
     def __or__(self, other: "Rules") -> "Rules":
-        """The rules of both."""
+        """Return the union of two rule sets."""
         return Rules(**{each.name: getattr(self, each.name) or getattr(other, each.name) for each in fields(self)})
 
 
@@ -40,7 +40,7 @@ DOCUMENTED = Rules(
 
 
 def rules_of(rules: str | Rules) -> Rules:
-    """The rule set of a name ("server", "documented"), or the one given.
+    """Return the rule set named "server" or "documented". A Rules object is returned unchanged.
 
     Raises:
         ValueError: no rule set has that name.

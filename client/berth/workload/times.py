@@ -1,4 +1,4 @@
-"""metav1.Time: RFC 3339 in and out, whole seconds, UTC."""
+"""Parses and formats metav1.Time: RFC 3339, in UTC, with whole seconds."""
 
 import re
 from datetime import UTC, datetime
@@ -7,12 +7,12 @@ _RFC3339 = re.compile(r"\d{4}-\d\d-\d\dT(?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d(?:[.,]
 
 
 def parse_time(text: str) -> datetime | None:
-    """Read an RFC 3339 time as UTC, cut to whole seconds as the API server stores it; None if it is none."""
+    """Parse an RFC 3339 time, truncated to whole seconds in UTC as the API server stores it. Return None if invalid."""
     if not _RFC3339.fullmatch(text):
         return None
     try:
         return datetime.fromisoformat(text).replace(microsecond=0).astimezone(UTC)
-    except (ValueError, OverflowError):  # the 30th of February; a year that leaves the calendar in UTC
+    except (ValueError, OverflowError):  # such as February 30, or a year out of range in UTC
         return None
 
 

@@ -1,7 +1,7 @@
-"""scheduling.k8s.io/v1alpha2, the spelling of Kubernetes v1.36: its own models, and the way to and from ours.
+"""The models of scheduling.k8s.io/v1alpha2 (Kubernetes v1.36), and their conversion to and from the common models.
 
-No API server of v1.37 or later serves it, so this translation rests on the documentation and on fixtures alone. It must
-not lose anything: what one side cannot say is refused with its field.
+No API server since v1.37 serves this version, so the conversion is based on documentation and fixtures alone. It never
+loses data: a field that the other version cannot express raises an error that names it.
 """
 
 from collections.abc import Mapping
@@ -38,21 +38,21 @@ _MODES = {"Pod": DisruptionMode(single=Empty()), "PodGroup": DisruptionMode(all=
 
 
 class NotExpressibleError(ValueError):
-    """The version has no words for something that the object says.
+    """The requested version cannot express a field of the object.
 
     Attributes:
-        version: the version asked for.
-        field: the field that it cannot say, in the spelling of v1beta1.
+        version: the requested version.
+        field: the field's path in v1beta1.
     """
 
     def __init__(self, version: str, field: str) -> None:
         self.version = version
         self.field = field
-        super().__init__(f"{version} cannot say {field}")
+        super().__init__(f"{version} cannot express {field}")
 
 
 class TemplateV1alpha2(Model, frozen=True):
-    """PodGroupTemplate of v1.36: the disruption mode is a word, and there is no preemption policy."""
+    """PodGroupTemplate of v1.36. The disruption mode is a string, and there is no preemption policy."""
 
     name: str = ""
     scheduling_policy: PodGroupSchedulingPolicy = PodGroupSchedulingPolicy()
@@ -64,7 +64,7 @@ class TemplateV1alpha2(Model, frozen=True):
 
 
 class WorkloadSpecV1alpha2(Model, frozen=True):
-    """Flat only: composite templates came with v1.37."""
+    """WorkloadSpec of v1.36. It has only leaf templates, because composite templates were added in v1.37."""
 
     controller_ref: TypedLocalObjectReference | None = None
     pod_group_templates: tuple[TemplateV1alpha2, ...] = ()
@@ -78,14 +78,14 @@ class WorkloadV1alpha2(Model, frozen=True):
 
 
 class TemplateOfWorkload(Model, frozen=True):
-    """The one member of `podGroupTemplateRef`."""
+    """The value of `podGroupTemplateRef.workload`."""
 
     workload_name: str = ""
     pod_group_template_name: str = ""
 
 
 class TemplateRef(Model, frozen=True):
-    """The later `workloadRef`."""
+    """`podGroupTemplateRef`, which later versions call `workloadRef`."""
 
     workload: TemplateOfWorkload | None = None
 
@@ -113,7 +113,7 @@ class PodGroupV1alpha2(Model, frozen=True):
 
 
 def workload_from_v1alpha2(old: WorkloadV1alpha2) -> Workload:
-    """Say the same in our spelling.
+    """Convert a v1alpha2 Workload to the common model.
 
     Raises:
         DecodeError: an unknown disruption mode, or a field that only a later version has.
@@ -127,7 +127,7 @@ def workload_from_v1alpha2(old: WorkloadV1alpha2) -> Workload:
 
 
 def pod_group_from_v1alpha2(old: PodGroupV1alpha2) -> PodGroup:
-    """Say the same in our spelling.
+    """Convert a v1alpha2 PodGroup to the common model.
 
     Raises:
         DecodeError: an unknown disruption mode, a template reference without `workload`, or a field of later versions.
@@ -145,7 +145,7 @@ def pod_group_from_v1alpha2(old: PodGroupV1alpha2) -> PodGroup:
 
 
 def workload_to_v1alpha2(new: Workload) -> WorkloadV1alpha2:
-    """Say the same in the spelling of v1.36.
+    """Convert a Workload to v1alpha2.
 
     Raises:
         NotExpressibleError: composite templates, a preemption policy, or a disruption mode without exactly one member.
@@ -163,11 +163,11 @@ def workload_to_v1alpha2(new: Workload) -> WorkloadV1alpha2:
 
 
 def pod_group_to_v1alpha2(new: PodGroup) -> PodGroupV1alpha2:
-    """Say the same in the spelling of v1.36.
+    """Convert a PodGroup to v1alpha2.
 
     Raises:
         NotExpressibleError: a parent, a preemption policy, a disruption mode without exactly one member, or a condition
-            whose type would be read as another one.
+            of type PodGroupScheduled, which would be read back as another type.
     """
     _refuse_set(new.spec.parent_composite_pod_group_name, "spec.parentCompositePodGroupName")
     _refuse_set(new.spec.preemption_policy, "spec.preemptionPolicy")
@@ -187,7 +187,7 @@ def pod_group_to_v1alpha2(new: PodGroup) -> PodGroupV1alpha2:
 
 
 def _like(model: type[ModelT], source: Model, path: str, **changed: Any) -> ModelT:
-    """Make a `model` of the fields that it shares with `source`, and of `changed`; unknown fields come along."""
+    """Build a `model` from `changed` and the fields that it shares with `source`. Unknown fields are kept."""
     _refuse_known(source.extra, model, path)
     shared = {name for name in model.__struct_fields__ if name in source.__struct_fields__ and name not in changed}
     return model(**{name: getattr(source, name) for name in shared}, **changed)
@@ -195,7 +195,7 @@ def _like(model: type[ModelT], source: Model, path: str, **changed: Any) -> Mode
 
 def _refuse_known(extra: Mapping[str, Any] | None, model: type[Model], path: str) -> None:
     for name in extra or ():
-        if name in field_names(model):  # kept as unknown there, it would become a known field here
+        if name in field_names(model):  # an unknown field of the source must not become a known one
             raise DecodeError(f"{path}.{name}" if path else name, "is a field of another version")
 
 

@@ -1,7 +1,7 @@
-"""Reading any version of a group object into the one shape of the models, and writing it in the version asked for.
+"""Reads any version of a group object into the common models, and writes the models in a requested version.
 
-v1alpha3 and v1beta1 say the same, field for field; which of them a server serves is the release's business. v1alpha2
-(Kubernetes v1.36) is translated; no API server of today serves it, so it is covered by fixtures only.
+v1alpha3 and v1beta1 have identical fields; `releases` records which of them a server serves. v1alpha2 (Kubernetes
+v1.36) needs conversion. No current API server serves it, so it is tested only with fixtures.
 """
 
 from typing import Any, Literal, TypeAlias, TypeVar
@@ -24,7 +24,7 @@ GroupObject: TypeAlias = Workload | PodGroup | CompositePodGroup
 Unknown: TypeAlias = Literal["keep", "drop", "refuse"]
 
 _GROUPS: dict[str, type[Model]] = {"Workload": Workload, "PodGroup": PodGroup, "CompositePodGroup": CompositePodGroup}
-# The kinds of a version.
+# The model of each kind, by version.
 VERSIONS: dict[str, dict[str, type[Model]]] = {
     "v1beta1": _GROUPS,
     "v1alpha3": _GROUPS,
@@ -49,15 +49,15 @@ def normalise(data: object, *, unknown: Unknown = "refuse") -> GroupObject:
 
     Args:
         data: the object as parsed JSON, with its `apiVersion` and `kind`.
-        unknown: what to do with fields that the version does not have: "refuse" the object, "keep" them in `extra`
-            (they are written back), or "drop" them. Keep what a server gave, which may be newer than these models.
+        unknown: how to treat unknown fields: "refuse" the object, "keep" them in `extra` (they are written back), or
+            "drop" them. Use "keep" for objects from a server, which may be newer than these models.
 
     Returns:
-        The object in one shape for all versions. It is not validated and nothing is defaulted in it.
+        The object as a version-independent model, neither validated nor defaulted.
 
     Raises:
-        DecodeError: `apiVersion` and `kind` name nothing known, or a value has the wrong type.
-        UnknownFieldsError: with "refuse", all unknown fields.
+        DecodeError: the `apiVersion` or `kind` is unknown, or a value has the wrong type.
+        UnknownFieldsError: with "refuse", if there are unknown fields. It lists all of them.
     """
     if not isinstance(data, dict):
         raise DecodeError("", "expected an object")
@@ -81,14 +81,13 @@ def write(obj: GroupObject, version: str | None = None) -> dict[str, Any]:
 
     Args:
         obj: any object, valid or not.
-        version: "v1beta1", "v1alpha3" or "v1alpha2"; by default the one that the newest API servers store the kind in,
-            v1beta1. `stored_version` says what an older one serves: v1.37 has CompositePodGroup in v1alpha3 only.
+        version: "v1beta1", "v1alpha3" or "v1alpha2". The default is the newest release's storage version, v1beta1. For
+            an older release, use `stored_version`: v1.37 serves CompositePodGroup only in v1alpha3.
 
     Raises:
-        NotExpressibleError: the version does not have the kind, or v1alpha2 cannot say a field.
-        DecodeError: a value in the object has another type than its field; an unknown field that was kept is a known
-            one in v1alpha2.
-        ValueError: a time without time zone, or no such version.
+        NotExpressibleError: the version does not have the kind, or v1alpha2 cannot express a field.
+        DecodeError: a value has the wrong type, or a kept unknown field is a known field in v1alpha2.
+        ValueError: a time has no time zone, or the version is unknown.
     """
     kind = type(obj).__name__
     if not any(isinstance(obj, model) for model in _GROUPS.values()):
@@ -105,10 +104,10 @@ def write(obj: GroupObject, version: str | None = None) -> dict[str, Any]:
 
 
 def stored_version(kind: str, kubernetes: str | Release = NEWEST) -> str:
-    """The version in which API servers of a release store a kind: the one to write when nothing speaks for another.
+    """Return the version in which a release stores a kind. It is the best version to write by default.
 
     Raises:
-        ValueError: there are no rules for that release, or no such kind.
+        ValueError: the release or the kind is unknown.
     """
     versions = release_of(kubernetes).versions
     if kind not in versions:
@@ -117,23 +116,23 @@ def stored_version(kind: str, kubernetes: str | Release = NEWEST) -> str:
 
 
 def read_part(model: type[ModelT], data: object, *, unknown: Unknown = "refuse") -> ModelT:
-    """Read a piece of an object, such as a building block embedded in another API's spec.
+    """Read a part of an object, such as a building block embedded in another API's spec.
 
-    A field that the piece does not have is refused unless asked otherwise: `gang: {mincount: 8}` must not become a gang
-    that has no count and gets the default.
+    Unknown fields are rejected by default, so that a typo such as `gang: {mincount: 8}` does not become a gang with the
+    default count.
 
     Raises:
         DecodeError: a value has the wrong type.
-        UnknownFieldsError: with "refuse", all unknown fields.
+        UnknownFieldsError: with "refuse", if there are unknown fields. It lists all of them.
     """
     return _read(model, data, unknown)
 
 
 def write_part(part: Model) -> dict[str, Any]:
-    """Write a piece of an object as JSON; reading that gives an equal piece.
+    """Write a part of an object as JSON. `read_part` reads it back as an equal value.
 
     Raises:
-        DecodeError: a value in it has another type than its field.
+        DecodeError: a value has the wrong type.
     """
     return encode(part)
 

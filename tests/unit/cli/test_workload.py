@@ -56,8 +56,8 @@ def test_files_and_folders(tmp_path: Path) -> None:
     [
         pytest.param(["-"], "a: [\n", "stdin:2: broken YAML", id="broken"),
         pytest.param(["-"], "a: [\n---\n" + manifest(workload(leaf("A"))), "stdin:3: Workload/training", id="and-more"),
-        pytest.param(["-"], "", "input: there is no object in it", id="empty"),
-        pytest.param(["-"], "# nothing\n", "input: there is no object in it", id="comments"),
+        pytest.param(["-"], "", "input: contains no objects", id="empty"),
+        pytest.param(["-"], "# nothing\n", "input: contains no objects", id="comments"),
         pytest.param(["none.yaml"], None, "none.yaml: No such file or directory", id="missing"),
     ],
 )

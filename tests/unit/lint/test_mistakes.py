@@ -31,8 +31,8 @@ spec:
                      "f:6: PodGroup/a: spec.schedulingPolicy: expected an object, not a string; write `{basic: {}}`",
                      id="word-for-a-union"),
         pytest.param("  schedulingPolicy: {basic: {}}\n  disruptionMode: PodGroup\n",
-                     "f:7: PodGroup/a: spec.disruptionMode: expected an object, not a string; write `{all: {}}`, as "
-                     "v1alpha2's PodGroup is called now", id="old-mode"),
+                     "f:7: PodGroup/a: spec.disruptionMode: expected an object, not a string; write `{all: {}}`, "
+                     "which replaces v1alpha2's PodGroup", id="old-mode"),
         pytest.param("  schedulingPolicy: {basic: {}}\n  minCount: 1\n",
                      "f:7: PodGroup/a: spec.minCount: unknown field; it belongs in `schedulingPolicy: {gang: "
                      "{minCount: NUMBER}}`", id="count-in-the-wrong-place"),
@@ -142,7 +142,7 @@ def test_closed_gates_drop_fields_with_a_warning() -> None:
     text = manifest(pod_group(schedulingConstraints={"topology": [{"key": "rack"}]}))
     target = Target(gates=frozenset({Gate.GENERIC_WORKLOAD}))
     assert [line.partition("PodGroup/")[2] for line in lines(text, target)] == [
-        "workers-0: spec.schedulingConstraints: is dropped without a word: its feature gate is closed"
+        "workers-0: spec.schedulingConstraints: is silently dropped: its feature gate is disabled"
     ]
     assert lines(manifest(tree(node("a", leaf()))), target)[0].startswith("f:1: Workload/training: spec")
 

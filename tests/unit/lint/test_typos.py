@@ -66,7 +66,7 @@ def test_typos_through_the_whole_run() -> None:
         pytest.param("scheduling.k8s.io/v1beta1", 7, "kind", "must be a string, not a number", id="kind-number"),
         pytest.param(["v1"], "Pod", "apiVersion", "must be a string, not a list", id="version-list"),
         pytest.param("scheduling.k8s.io/v1alpha2", "Workload", "apiVersion",
-                     'does not serve Workload in "v1alpha2", 1.36 was the last that did; write '
+                     'does not serve Workload in "v1alpha2" (last served by 1.36); write '
                      "`apiVersion: scheduling.k8s.io/v1beta1`", id="gone"),
         pytest.param("scheduling.k8s.io/v1beta1", "PriorityClass", "apiVersion",
                      "write `apiVersion: scheduling.k8s.io/v1`", id="priority-class"),

@@ -295,13 +295,13 @@ def test_refuses_a_manifest_that_json_cannot_hold(content: dict[str, Any]) -> No
 @pytest.mark.parametrize(
     ("content", "want"),
     [
-        pytest.param({"metadata": {"name": "a\ud83d"}}, "metadata.name: half of a surrogate pair", id="value"),
-        pytest.param({"metadata": {"\udc00": 1}}, r"metadata\[\\udc00\]: half of a surrogate pair", id="key"),
+        pytest.param({"metadata": {"name": "a\ud83d"}}, "metadata.name: a lone surrogate", id="value"),
+        pytest.param({"metadata": {"\udc00": 1}}, r"metadata\[\\udc00\]: a lone surrogate", id="key"),
     ],
 )
 def test_half_a_surrogate_pair_is_refused_with_its_path(content: dict[str, Any], want: str) -> None:
     """No encoding of Unicode can say it."""
-    with pytest.raises(ValueError, match=f"^{want} is no character$"):
+    with pytest.raises(ValueError, match=f"^{want} is not a valid character$"):
         berth.manifest(content)
 
 

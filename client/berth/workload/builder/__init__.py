@@ -1,4 +1,4 @@
-"""workloadbuilder in Python: from the building blocks in a controller's own API to Workload, groups and errors.
+"""Builds a Workload and its groups from the building blocks in a controller's own API, and validates them.
 
     from berth.workload import gang, OwnerReference
     from berth.workload.builder import (
@@ -16,11 +16,11 @@
         allowed_policies={PolicyOption.BASIC, PolicyOption.GANG}, allowed_disruption_modes={ModeOption.SINGLE},
     )
     builder = Builder(item, options)
-    errors = builder.validate()                                # each names the field that the user wrote
-    workload = builder.build_workload()                        # create this first,
+    errors = builder.validate()                                   # each names the field that the user wrote
+    workload = builder.build_workload()                           # create this first,
     group = builder.new_pod_group("training-workers", "workers")  # then the groups, parents first, then Pods
 
-It follows Kubernetes' Go library k8s.io/component-helpers/scheduling/schedulingv1/workloadbuilder (v0.38); the guide
+It follows Kubernetes' Go library k8s.io/component-helpers/scheduling/schedulingv1/workloadbuilder (v0.38). The guide
 for controller authors lists where and why it differs.
 """
 

@@ -1,4 +1,4 @@
-"""The builder: from a controller's tree to a Workload, and from a Workload to its groups. It talks to no API server."""
+"""Builder: turns a controller's tree of items into a Workload, and a Workload into groups. It makes no API calls."""
 
 from berth.workload.builder.compile import compile_tree
 from berth.workload.builder.errors import BuilderError
@@ -23,39 +23,39 @@ from berth.workload.models import (
 
 
 class Builder:
-    """Validates, compiles and materialises one workload of a controller.
+    """Validates a controller's tree of items, compiles it to a Workload, and builds its groups.
 
-    The Workload is compiled once: later calls of `build_workload` give the same object. A builder is for one reconcile;
-    to follow a changed spec, make a new one. It is not shared between threads.
+    The Workload is compiled once and cached. Use a new builder for each reconcile, so that it sees spec changes. A
+    builder is not thread-safe.
     """
 
     __slots__ = ("_options", "_root", "_workload")
 
     def __init__(self, root: WorkloadItem | None, options: BuildOptions, *, existing: Workload | None = None) -> None:
-        """Checks nothing yet. Callers give `root`, or use `from_existing_workload`."""
+        """Store the arguments without validating them. Pass `root`, or use `from_existing_workload`."""
         self._root = root
         self._options = options
         self._workload = existing
 
     @classmethod
     def from_existing_workload(cls, workload: Workload, options: BuildOptions | None = None) -> "Builder":
-        """A builder of groups only, for a Workload that another controller or a user made. It is never compiled anew.
+        """Return a builder that only builds groups, for a Workload that another controller or a user created.
 
-        Of the options, `owner` and `priority_classes` count.
+        Only the options `owner` and `priority_classes` apply.
         """
         return cls(None, options or BuildOptions(), existing=workload)
 
     def validate(self, old_root: WorkloadItem | None = None) -> list[FieldError]:
-        """What is wrong with the user's object, each at its field. Callbacks run.
+        """Return the errors in the user's object, each with the path that the user wrote. This runs the callbacks.
 
         Args:
-            old_root: the item of the stored object, on update. Only names, inputs and children are read. What did not
-                change is not judged again, and what is frozen may not change; children are matched by name below the
-                same parent, so one that moved counts as new.
+            old_root: on update, the root item of the stored object. Only its names, inputs and children are read.
+                Unchanged values are not validated again, and frozen parts may not change. Children are matched by name
+                under the same parent, so a moved child counts as new.
 
         Raises:
-            BuilderError: the tree is no tree, the roots have different names, or there is nothing to validate because
-                the builder was made from an existing Workload.
+            BuilderError: the tree is malformed, the roots have different names, or the builder was made from an
+                existing Workload.
         """
         if self._root is None:
             raise BuilderError("there is no tree: a builder from an existing Workload has nothing to validate")
@@ -65,12 +65,12 @@ class Builder:
         return list(tree_errors(self._root, old_root, self._options))
 
     def build_workload(self) -> Workload:
-        """The Workload, ready to create. The same object each time. Does not replace `validate`.
+        """Return the Workload, ready to create. Each call returns the same object. Call `validate` first.
 
         Raises:
-            BuilderError: the first thing that is in the way: the tree, a limit, a gang without count, a preemption
-                policy that contradicts its class, no owner, or an owner whose apiVersion is none. Also for a builder
-                from an existing Workload.
+            BuilderError: for the first problem found: a malformed tree, an exceeded limit, a gang without a count, a
+                preemption policy that conflicts with its class, no owner, or an owner with an invalid apiVersion. Also
+                raised if the builder was made from an existing Workload.
         """
         if self._root is None:
             raise BuilderError("there is no tree: a builder from an existing Workload builds groups only")
@@ -79,22 +79,22 @@ class Builder:
         return self._workload
 
     def new_pod_group(self, name: str, template_name: str, *, parent: str | None = None) -> PodGroup:
-        """A PodGroup from a leaf template, at any level of the Workload, ready to create.
+        """Return a PodGroup, ready to create, from a leaf template at any level of the Workload.
 
         Args:
-            name: of the group.
-            template_name: of the template.
-            parent: name of the CompositePodGroup that the group belongs to; None makes it a root of its own.
+            name: the group's name.
+            template_name: the template's name.
+            parent: the name of the parent CompositePodGroup, or None for a root group.
 
         Raises:
-            BuilderError: no Workload was built yet, it has no such template, or the template contradicts its class.
+            BuilderError: no Workload was built yet, it has no such template, or the template conflicts with its class.
         """
         workload = self._ready()
         template = find_template(workload, PodGroupTemplate, template_name)
         return pod_group(workload, template, self._metadata(name), parent, self._options.priority_classes)
 
     def new_composite_pod_group(self, name: str, template_name: str, *, parent: str | None = None) -> CompositePodGroup:
-        """A CompositePodGroup from a composite template, at any level. See `new_pod_group`."""
+        """Return a CompositePodGroup from a composite template at any level. See `new_pod_group`."""
         workload = self._ready()
         template = find_template(workload, CompositePodGroupTemplate, template_name)
         return composite_pod_group(workload, template, self._metadata(name), parent, self._options.priority_classes)
@@ -115,7 +115,7 @@ class Builder:
                 raise BuilderError(error.message, error.field)
         spec = compile_tree(root, self._options.priority_classes)
         if self._options.owner is None:
-            raise BuilderError("a Workload needs an owner, so that it goes when its owner goes")
+            raise BuilderError("a Workload needs an owner, so that it is deleted with its owner")
         metadata = ObjectMeta(
             name=self._options.name, namespace=self._options.namespace, owner_references=(self._options.owner,)
         )
@@ -125,7 +125,7 @@ class Builder:
 def _with_controller(spec: WorkloadSpec, owner: OwnerReference) -> WorkloadSpec:
     group, _, _ = owner.api_version.rpartition("/")
     if "/" in group:
-        raise BuilderError(f"the owner's apiVersion {owner.api_version!r} is none")
+        raise BuilderError(f"the owner's apiVersion {owner.api_version!r} is not valid")
     reference = TypedLocalObjectReference(api_group=group, kind=owner.kind, name=owner.name)
     return WorkloadSpec(
         controller_ref=reference,

@@ -1,7 +1,7 @@
-"""From resolved configs to templates.
+"""Compiles resolved configs to templates.
 
-Compiling does not judge counts and keys; the API server does, and `Builder.validate` before it. It refuses only what
-has no translation: a gang without a count.
+Counts and keys are not validated here; `Builder.validate` and the API server do that. Compiling fails only for a gang
+without a count, or for a preemption policy that cannot be resolved.
 """
 
 from berth.workload.admission import PriorityClasses
@@ -27,7 +27,7 @@ from berth.workload.models import (
 
 
 def compile_tree(root: WorkloadItem, classes: PriorityClasses | None) -> WorkloadSpec:
-    """The spec of one tree: a leaf as root gives one leaf template, a composite one composite template.
+    """Return a spec with one top-level template, compiled from the root item.
 
     Raises:
         BuilderError: see `build_workload`.
@@ -67,10 +67,10 @@ def _composite(item: WorkloadItem, classes: PriorityClasses | None) -> Composite
 
 
 def preemption_policy_of(item: WorkloadItem, config: SchedulingConfig, classes: PriorityClasses | None) -> str | None:
-    """The preemption policy of an item's template.
+    """Return the preemption policy for an item's template.
 
     Raises:
-        BuilderError: at the item's path; see `agreed_policy`.
+        BuilderError: as `agreed_policy` does, with the item's path.
     """
     try:
         return agreed_policy(config.priority_class_name, config.preemption_policy, classes)

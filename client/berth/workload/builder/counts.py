@@ -1,6 +1,6 @@
-"""`gang.minCount`, the number that follows: from what is compiled anew to the stored Workload and the groups that run.
+"""Copies `gang.minCount` from a newly compiled Workload to the stored Workload and its running groups.
 
-Nothing here talks to an API server. Objects are made from the stored ones, so they keep what the server filled in.
+These functions make no API calls. They return copies of the stored objects, so server-set fields are kept.
 """
 
 from collections.abc import Mapping, Sequence
@@ -19,14 +19,14 @@ from berth.workload.models import (
 
 
 def counts_of(workload: Workload) -> dict[str, int]:
-    """The count of each leaf template that is a gang, by the template's name."""
+    """Return the minCount of each leaf template with the gang policy, by template name."""
     leaves = (place.template for place in walk_templates(workload) if isinstance(place.template, PodGroupTemplate))
     counts = ((leaf.name, leaf.scheduling_policy.gang) for leaf in leaves)
     return {name: policy.min_count for name, policy in counts if policy is not None and policy.min_count is not None}
 
 
 def with_counts(workload: Workload, counts: Mapping[str, int]) -> Workload:
-    """The Workload with these counts in its gangs. Nothing else changes; a policy never changes its variant."""
+    """Return the Workload with these counts in its gang templates. A basic policy stays basic."""
     spec = replace(
         workload.spec,
         pod_group_templates=_leaves(workload.spec.pod_group_templates, counts),
@@ -36,7 +36,7 @@ def with_counts(workload: Workload, counts: Mapping[str, int]) -> Workload:
 
 
 def with_count(group: PodGroup, count: int | None) -> PodGroup:
-    """The group with this count in its gang, if it has one and there is a count."""
+    """Return the group with this minCount. Nothing changes if the group is not a gang or `count` is None."""
     return replace(group, spec=replace(group.spec, scheduling_policy=_policy(group.spec.scheduling_policy, count)))
 
 

@@ -1,12 +1,12 @@
-"""What a builder raises. Faults of the user's object are not raised: `Builder.validate` lists them."""
+"""The builder's exception. Errors in the user's object are not raised; `Builder.validate` returns them."""
 
 
 class BuilderError(ValueError):
-    """The builder was called in a way that cannot work, or the tree does not compile. A bug of the controller.
+    """The builder was misused, or the tree does not compile. This indicates a bug in the controller.
 
     Attributes:
-        problem: the sentence without the field.
-        field: the path of the item that is to blame; empty if the item has none.
+        problem: the message without the field.
+        field: the path of the offending item; empty if the item has none.
     """
 
     def __init__(self, problem: str, field: str = "") -> None:

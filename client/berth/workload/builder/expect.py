@@ -1,6 +1,6 @@
-"""Types of what a controller hands to the builder, checked where it is handed over.
+"""Runtime type checks for the values that a controller passes to the builder.
 
-A dict that was never read, or a block that is not wrapped, would else be an AttributeError somewhere inside.
+Without them, a raw dict or a value not wrapped in a Block would cause an AttributeError deep inside the builder.
 """
 
 from collections.abc import Sequence
@@ -11,10 +11,10 @@ from berth.workload.models import Model, PodGroupResourceClaim
 
 
 def expect(name: str, value: object, kinds: type | tuple[type, ...], path: str = "") -> None:
-    """Check that a value is None or of a type, whole models with all that is in them.
+    """Check that a value is None or of one of the types. A model is checked recursively.
 
     Raises:
-        BuilderError: it is not; the field is the path, with the place in the model.
+        BuilderError: the type is wrong. Its `field` is `path` plus the location within the model.
     """
     if value is None:
         return
@@ -32,7 +32,7 @@ def expect_claims(name: str, value: object, path: str = "") -> None:
     """Check that a value is None or a sequence of claims.
 
     Raises:
-        BuilderError: it is not.
+        BuilderError: the type is wrong.
     """
     if isinstance(value, str) or not isinstance(value, Sequence | None):
         raise BuilderError(f"{name}: expected a sequence of claims, not {describe(value)}", path)

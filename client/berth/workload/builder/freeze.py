@@ -1,6 +1,6 @@
-"""What may not change on update. The building blocks carry no freeze of their own: each embedding API decides.
+"""Detects changes to immutable parts on update. Each API that embeds the building blocks chooses which are immutable.
 
-Only the user's words are compared, old and new, because the old item's defaults and callbacks are not known.
+Only the user's old and new input is compared, because the old item's defaults and callbacks are unknown.
 """
 
 from collections.abc import Iterator
@@ -12,7 +12,7 @@ from berth.workload.models import PodGroupSchedulingPolicy
 
 
 def changed(new: WorkloadItem, old: WorkloadItem) -> frozenset[Frozen]:
-    """The parts in which two items of one name differ. An empty block equals one that is left out."""
+    """Return the parts that differ between two versions of an item. An empty block equals an omitted one."""
     return frozenset(_changed(said(new.input), said(old.input), composite=new.is_composite))
 
 

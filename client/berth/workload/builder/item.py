@@ -1,7 +1,7 @@
-"""What a controller hands to the builder: a tree of items, each with defaults, the user's blocks, and callbacks.
+"""The builder's input: a tree of items, each with defaults, the user's blocks, and callbacks.
 
-An item says where in the controller's own API its blocks stand, so that an error names the field that the user wrote.
-Nothing here is judged, and nothing is ever changed: resolution makes new configs.
+An item records the path of each block in the controller's own API, so that an error names the field that the user
+wrote. These types are immutable and check only the types of their fields.
 """
 
 from collections.abc import Callable, Sequence
@@ -27,15 +27,15 @@ PolicyData: TypeAlias = PodGroupSchedulingPolicy | CompositePodGroupSchedulingPo
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SchedulingConfig:
-    """How one item is scheduled, in one shape for leaves and composites.
+    """The scheduling settings of one item, for both leaves and composites.
 
     Attributes:
-        policy: None is basic. The count of a composite's gang stands in `gang.min_count` too.
-        constraints: None is no constraint.
-        disruption_mode: None is left to the API server, which means single.
-        resource_claims: of a leaf.
-        priority_class_name: the same in all items, else the API server refuses the Workload.
-        preemption_policy: None is the policy of the class, if the builder knows the classes.
+        policy: None means basic. A composite also keeps its count in `gang.min_count`.
+        constraints: None means no constraint.
+        disruption_mode: None leaves the API server's default, which is single.
+        resource_claims: for leaves only.
+        priority_class_name: must be the same in all items, or the API server rejects the Workload.
+        preemption_policy: None means the policy of the class, if the builder knows the classes.
     """
 
     policy: PodGroupSchedulingPolicy | None = None
@@ -52,7 +52,7 @@ class SchedulingConfig:
         expect_claims("resource_claims", self.resource_claims)
 
     def with_min_count(self, count: int) -> "SchedulingConfig":
-        """The config with `count` in its gang; the same config if it has no gang, or a count already."""
+        """Return the config with `count` as its gang's count. Nothing changes if it has no gang or has a count."""
         if self.policy is None or self.policy.gang is None or self.policy.gang.min_count is not None:
             return self
         filled = GangSchedulingPolicy(min_count=count)
@@ -63,17 +63,17 @@ Callback: TypeAlias = Callable[[SchedulingConfig], SchedulingConfig]
 
 
 def default_min_count(count: int) -> Callback:
-    """A callback that fills in the count of a gang that has none: `gang: {}` becomes a gang of `count`."""
+    """Return a callback that fills in a missing gang count, so that `gang: {}` becomes a gang of `count`."""
     return lambda config: config.with_min_count(count)
 
 
 @dataclass(frozen=True, slots=True)
 class Block(Generic[DataT_co]):
-    """One building block of the user, and where it stands below the item's path.
+    """One building block from the user's object, and its path relative to the item.
 
     Attributes:
-        data: None if the user left it out.
-        path: as in "schedulingPolicy"; if empty, errors are reported at the item itself.
+        data: the block, or None if the user omitted it.
+        path: such as "schedulingPolicy". If empty, errors are reported at the item's path.
     """
 
     data: DataT_co | None = None
@@ -107,15 +107,15 @@ class WorkloadInput:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WorkloadItem:
-    """One node of the controller's workload: a leaf has Pods and no children, a composite has children.
+    """One node of the controller's workload. A leaf has Pods and no children; a composite has children.
 
     Attributes:
-        name: becomes the name of the template, so a DNS label, unique in the tree.
-        path: where the item stands in the controller's API, as in "spec.scheduling"; "" gives relative paths.
-        default_config: for all that the user leaves out, block by block.
-        input: what the user said.
-        callbacks: run in order on the resolved config; each returns a config. They run in `validate` and again in
-            `build_workload`, so they must give the same each time. None is skipped.
+        name: the name of the template. It must be a DNS label that is unique in the tree.
+        path: the item's path in the controller's API, such as "spec.scheduling". With "", error paths are relative.
+        default_config: the default for each block that the user omits.
+        input: the user's blocks.
+        callbacks: functions that transform the resolved config, in order. They run in `validate` and again in
+            `build_workload`, so they must be deterministic. None is skipped.
         children: leaves, composites or both.
     """
 
@@ -134,9 +134,9 @@ class WorkloadItem:
 
     @property
     def is_composite(self) -> bool:
-        """Whether it becomes a CompositePodGroupTemplate."""
+        """Whether the item becomes a CompositePodGroupTemplate."""
         return len(self.children) > 0
 
     def at(self, block: Block[object]) -> str:
-        """The full path of one of its blocks."""
+        """Return the full path of one of the item's blocks."""
         return ".".join(part for part in (self.path, block.path) if part)

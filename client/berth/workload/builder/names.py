@@ -1,8 +1,8 @@
-"""Names of Workloads and PodGroups that are the same each time, as Kubernetes' own controllers make them.
+"""Deterministic names for Workloads and PodGroups, as Kubernetes' own controllers generate them.
 
-A controller that finds its objects by name needs no index, and after a crash it finds what it made. Byte for byte the
-names of k8s.io/component-helpers (v0.38), so that a Job's objects can be found from here; a cut name is therefore not
-mended either, where it ends in a dot or a dash.
+With such names a controller needs no index to find its objects, even after a crash. They match k8s.io/component-helpers
+(v0.38) byte for byte, so they also find a Job's objects. For that reason, a truncated part that ends in a dot or dash
+is not corrected.
 """
 
 from berth.workload.validation.formats import MAX_LONG_NAME
@@ -12,28 +12,28 @@ _LETTERS = "bcdfghjklmnpqrstvwxz2456789"
 
 
 def generate_workload_name(owner_name: str, owner_uid: str) -> str:
-    """The Workload of an owner. One that is made anew under its name has another UID, so another Workload.
+    """Return the name of an owner's Workload. A recreated owner has a new UID, so it gets a new name.
 
     Args:
-        owner_name: comes first in the name, for people; cut if it is too long. May be empty.
-        owner_uid: goes into the hash.
+        owner_name: the readable prefix, truncated if it is too long. May be empty.
+        owner_uid: part of the hash.
     """
     return _joined(_hash(f"(types.UID){owner_uid}"), owner_name)
 
 
 def generate_pod_group_name(workload_name: str, template_name: str, owner_uid: str = "") -> str:
-    """The PodGroup or CompositePodGroup of a template, of one owner.
+    """Return the name of the PodGroup or CompositePodGroup that an owner makes from a template.
 
     Args:
-        workload_name: comes first in the name.
-        template_name: follows. If both are too long together, each keeps half of the room.
-        owner_uid: of what owns the group, where several owners take the same template; goes into the hash.
+        workload_name: the first part of the name.
+        template_name: the second part. If the two are too long together, each gets at least half of the length.
+        owner_uid: the UID of the group's owner, for templates that several owners share. It is part of the hash.
     """
     return _joined(_hash(f"{workload_name}\0{template_name}\0{owner_uid}"), workload_name, template_name)
 
 
 def _joined(digest: str, *names: str) -> str:
-    """The names and the hash, with dashes, in at most 253 letters. Empty names are left out."""
+    """Join the non-empty names and the hash with dashes, truncating the names to fit 253 characters."""
     kept = [name for name in names if name]
     room = MAX_LONG_NAME - len(digest) - len(kept)
     if sum(map(len, kept)) > room and len(kept) == 1:
@@ -52,7 +52,7 @@ def _joined(digest: str, *names: str) -> str:
 
 
 def _hash(text: str) -> str:
-    """FNV-1a of 32 bits, its decimal digits in letters that make no words (apimachinery's SafeEncodeString)."""
+    """Return the 32-bit FNV-1a hash, with its decimal digits encoded by apimachinery's SafeEncodeString."""
     value = _OFFSET
     for byte in text.encode():
         value = (value ^ byte) * _PRIME & 0xFFFFFFFF

@@ -1,4 +1,4 @@
-"""What a controller decides once for all its objects: identity, owner, what its users may choose, what may change."""
+"""A controller's build options: the Workload's identity and owner, the allowed choices, and the immutable parts."""
 
 from collections.abc import Collection
 from dataclasses import dataclass
@@ -29,29 +29,29 @@ class Frozen(StrEnum):
     CONSTRAINTS = "constraints"
     DISRUPTION_MODE = "disruptionMode"
     RESOURCE_CLAIMS = "resourceClaims"
-    # For controllers that make CompositePodGroups in v1.37: those never take another count.
+    # For controllers that create CompositePodGroups in v1.37, where the count is immutable.
     MIN_GROUP_COUNT = "minGroupCount"
 
 
-# What the API server freezes in the templates that come out. `gang.minCount` stays open.
+# The parts that the API server makes immutable in the compiled templates. `gang.minCount` may change.
 FROZEN: frozenset[Frozen] = frozenset(Frozen) - {Frozen.MIN_GROUP_COUNT}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BuildOptions:
-    """The identity of the Workload that is built, and the rules of the controller that builds it.
+    """The identity of the Workload to build, and the rules of the controller that builds it.
 
     Attributes:
-        name: of the Workload.
-        namespace: of the Workload and its groups.
-        owner: what the Workload and its groups belong to; a Workload is never built without. It is written as given:
-            set `controller=True` for objects that the controller wants to find again as its own.
-        allowed_policies: what the controller supports. Empty allows nothing.
-        allowed_disruption_modes: the same for modes.
-        declarative_validation: whether `validate` judges the structure of the blocks. False where the controller's own
-            API has done so already; everything else is checked all the same.
-        frozen: what `validate` refuses to see changed on update.
-        priority_classes: of the cluster, if known: then templates get the preemption policy of their class.
+        name: the Workload's name.
+        namespace: the namespace of the Workload and its groups.
+        owner: the owner of the Workload and its groups, required to build a Workload. It is written as given, so set
+            `controller=True` if the controller should recognise the objects as its own.
+        allowed_policies: the scheduling policies that the controller supports. If empty, none is allowed.
+        allowed_disruption_modes: the disruption modes that the controller supports. If empty, none is allowed.
+        declarative_validation: whether `validate` checks the structure of the blocks. Set it to False if the
+            controller's own API already does; the other checks still run.
+        frozen: the parts that `validate` does not allow to change on update.
+        priority_classes: the cluster's classes, if known. Templates then get the preemption policy of their class.
     """
 
     name: str = ""

@@ -1,8 +1,8 @@
-"""The preemption policy of a template or a group, in agreement with its PriorityClass.
+"""Chooses a preemption policy that matches the PriorityClass of a template or group.
 
-Admission refuses a group whose policy is not that of its class. A group that says nothing gets it; in v1.37 it says
-PreemptLowerPriority, so that a class of policy Never needs Never in the group. Who knows the classes can say it in
-time, before the template is stored and can no longer change.
+Admission rejects a group whose policy differs from that of its class. An omitted policy is normally taken from the
+class, but v1.37 defaults it to PreemptLowerPriority, so a group with a Never class must set Never itself. A caller that
+knows the classes can set the policy before the template is stored and becomes immutable.
 """
 
 from berth.workload.admission import Forbidden, PriorityClasses
@@ -11,15 +11,15 @@ from berth.workload.validation.priority import PREEMPT_LOWER_PRIORITY
 
 
 def agreed_policy(class_name: str, policy: str | None, classes: PriorityClasses | None) -> str | None:
-    """The policy to write: the one given, else that of the class, else none.
+    """Return the policy to write: the given one, else that of the class, else None.
 
     Args:
-        class_name: empty for the cluster's default class, if there is one.
-        policy: what was said, None for nothing.
-        classes: of the cluster; None if the caller does not know them.
+        class_name: the PriorityClass; empty for the cluster's default class, if there is one.
+        policy: the configured policy, or None.
+        classes: the cluster's classes, or None if the caller does not know them.
 
     Raises:
-        BuilderError: there is no such class, or `policy` contradicts it.
+        BuilderError: there is no such class, or `policy` conflicts with it.
     """
     if classes is None:
         return policy

@@ -1,8 +1,9 @@
-"""What a group and those above it have to agree on.
+"""The rules that relate an item to its ancestors and to the other items of its tree.
 
-Two rules are Kubernetes' own (KEP-6012): below a gang there are gangs, and below mode `all` there is mode `all`. An
-API server judges direct children only; here every item below is judged, so that all that has to change is said at
-once, which refuses no more trees. The third is that all templates have one class and one preemption policy.
+Two rules come from KEP-6012: the children of a gang must be gangs, and the children of an item with the mode `all` must
+have that mode. The API server checks only direct children. This module checks all descendants, which rejects the same
+trees but reports every needed change at once. The third rule is that all templates share one class and one preemption
+policy.
 """
 
 from collections.abc import Iterator, Mapping
@@ -18,14 +19,14 @@ from berth.workload.errors import FieldError, invalid
 
 
 class Above(NamedTuple):
-    """The nearest items above that are a gang, and that have mode `all`, by name; empty for none."""
+    """The names of the nearest ancestor that is a gang and of the nearest with the mode `all`; "" if there is none."""
 
     gang: str = ""
     all: str = ""
 
 
 def parents_of(root: WorkloadItem, above: Above | None = None) -> Mapping[str, Above]:
-    """What stands above each item of a tree that is one, by the item's name."""
+    """Return the Above of each item, by item name. The tree must have passed `check_tree`."""
     here = above or Above()
     config = resolve(root)
     below = Above(
@@ -39,7 +40,7 @@ def parents_of(root: WorkloadItem, above: Above | None = None) -> Mapping[str, A
 
 
 def unlike_parents(item: WorkloadItem, config: SchedulingConfig, above: Above) -> Iterator[FieldError]:
-    """Whether an item is what those above ask for. Judged on update too, as the API server does."""
+    """Yield an error for a policy or mode that an ancestor forbids. Like the API server, check on update too."""
     if above.gang and (config.policy is None or config.policy.gang is None):
         yield invalid(item.at(item.input.policy), None, f"must be `gang`, as of {above.gang!r} above")
     if above.all and (config.disruption_mode is None or config.disruption_mode.all is None):
@@ -47,7 +48,7 @@ def unlike_parents(item: WorkloadItem, config: SchedulingConfig, above: Above) -
 
 
 def unlike_classes(root: WorkloadItem, options: BuildOptions) -> Iterator[FieldError]:
-    """Whether the items have the same class, and the same preemption policy; unset is a value of its own."""
+    """Yield an error if the items differ in class or preemption policy. Unset counts as a distinct value."""
     found = {_priority(place.item, resolve(place.item), options) for place in walk_items(root)}
     if len({name for name, _ in found}) > 1:
         yield invalid(root.path, None, "the priority class must be the same in all items")
@@ -58,6 +59,6 @@ def unlike_classes(root: WorkloadItem, options: BuildOptions) -> Iterator[FieldE
 def _priority(item: WorkloadItem, config: SchedulingConfig, options: BuildOptions) -> tuple[str, str | None]:
     try:
         policy = preemption_policy_of(item, config, options.priority_classes)
-    except BuilderError:  # it contradicts its class, which is reported at the item
+    except BuilderError:  # the conflict with the class is reported on the item
         policy = config.preemption_policy
     return config.priority_class_name, policy

@@ -1,7 +1,7 @@
-"""Resolution: the controller's defaults, under the user's blocks, under the controller's callbacks.
+"""Resolves an item's config: the user's blocks override the controller's defaults, and then the callbacks run.
 
-A block replaces the default as a whole, never field by field: the user's `gang: {}` takes the place of a default gang
-of 8, and a callback has to fill in its count. An empty block counts as left out.
+A block replaces its default as a whole, not field by field. The user's `gang: {}` replaces a default gang of 8, so a
+callback must fill in the count. An empty block counts as omitted.
 """
 
 from dataclasses import replace
@@ -23,10 +23,10 @@ from berth.workload.models import (
 
 
 def resolve(item: WorkloadItem) -> SchedulingConfig:
-    """The config that an item ends up with. Children are not looked at.
+    """Return the final config of an item, ignoring its children.
 
     Raises:
-        BuilderError: a callback returned no config.
+        BuilderError: a callback did not return a config.
     """
     config = _over(item.default_config or SchedulingConfig(), said(item.input))
     for callback in item.callbacks:
@@ -39,7 +39,7 @@ def resolve(item: WorkloadItem) -> SchedulingConfig:
 
 
 def said(blocks: WorkloadInput) -> SchedulingConfig:
-    """The user's part of the config, without defaults."""
+    """Return the config that the user's blocks specify, without defaults."""
     return SchedulingConfig(
         policy=policy_of(blocks.policy.data),
         constraints=_constraints(blocks.constraints.data),
@@ -59,7 +59,7 @@ def _over(default: SchedulingConfig, user: SchedulingConfig) -> SchedulingConfig
 
 
 def policy_of(data: PolicyData | None) -> PodGroupSchedulingPolicy | None:
-    """Of both members basic counts; that there are two is the structural check's to report."""
+    """Convert a policy block to a leaf policy. If both members are set, basic wins; validation reports the error."""
     if data is None or (data.basic is None and data.gang is None):
         return None
     if data.basic is not None or data.gang is None:
@@ -76,7 +76,7 @@ def _constraints(data: SchedulingConstraints | None) -> SchedulingConstraints | 
 
 
 def _mode(data: DisruptionMode | None) -> DisruptionMode | None:
-    """Of both members single counts."""
+    """Normalise a disruption mode block. If both members are set, single wins."""
     if data is None or (data.single is None and data.all is None):
         return None
     return whole() if data.single is None else single()

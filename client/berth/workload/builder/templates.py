@@ -1,7 +1,7 @@
-"""Where in a Workload each template stands, nested ones included, and the groups that are made from them.
+"""Finds the templates of a Workload, including nested ones, and builds groups from them.
 
-A group is a self-contained copy: later changes of the template do not reach it. Models are frozen, so copying a field
-is sharing it.
+A group is a self-contained copy, so later changes to the template do not affect it. Models are frozen, so the two can
+share field values.
 """
 
 from collections.abc import Iterator, Sequence
@@ -27,14 +27,14 @@ TemplateT = TypeVar("TemplateT", PodGroupTemplate, CompositePodGroupTemplate)
 
 
 class TemplatePlace(NamedTuple):
-    """A template, and the name of the composite template that it stands in; None for one at the top."""
+    """A template and the name of its parent template, which is None at the top level."""
 
     template: AnyTemplate
     parent: str | None
 
 
 def walk_templates(workload: Workload) -> Iterator[TemplatePlace]:
-    """Every template of a Workload, parents before children: the order in which to create groups."""
+    """Yield every template of a Workload, parents before children. Create groups in this order."""
     spec = workload.spec
     yield from _walk(spec.pod_group_templates, spec.composite_pod_group_templates, None)
 
@@ -50,10 +50,10 @@ def _walk(
 
 
 def find_template(workload: Workload, kind: type[TemplateT], name: str) -> TemplateT:
-    """The template of that sort and name, at any level.
+    """Return the template of that type and name, at any level.
 
     Raises:
-        BuilderError: there is none; the message lists those that there are.
+        BuilderError: there is no such template. The message lists the available ones.
     """
     found = {place.template.name: place.template for place in walk_templates(workload) if type(place.template) is kind}
     template = found.get(name)
@@ -70,10 +70,10 @@ def pod_group(
     parent: str | None,
     classes: PriorityClasses | None,
 ) -> PodGroup:
-    """The PodGroup of a leaf template.
+    """Build a PodGroup from a leaf template.
 
     Raises:
-        BuilderError: the template contradicts its PriorityClass.
+        BuilderError: the template conflicts with its PriorityClass.
     """
     spec = PodGroupSpec(
         parent_composite_pod_group_name=parent,
@@ -96,10 +96,10 @@ def composite_pod_group(
     parent: str | None,
     classes: PriorityClasses | None,
 ) -> CompositePodGroup:
-    """The CompositePodGroup of a composite template.
+    """Build a CompositePodGroup from a composite template.
 
     Raises:
-        BuilderError: the template contradicts its PriorityClass.
+        BuilderError: the template conflicts with its PriorityClass.
     """
     spec = CompositePodGroupSpec(
         parent_composite_pod_group_name=parent,

@@ -1,7 +1,7 @@
-"""The tree as a whole: what makes it no tree at all, and the limits that the API server sets for a Workload.
+"""Checks the structure of a tree of items, and the API server's limits on a Workload.
 
-A broken tree is a bug of the controller and raises. Limits are reported at the item's path, because what grows too
-big is usually the user's: the number of roles, their names, the claims.
+A malformed tree is a bug in the controller, so it raises. An exceeded limit is reported at the item's path, because the
+user usually causes it through the number of roles, their names or the claims.
 """
 
 from collections.abc import Iterator, Sequence
@@ -20,7 +20,7 @@ from berth.workload.validation.tree import too_deep
 
 
 class ItemAt(NamedTuple):
-    """An item, its former self on update (None for one that is new or has moved), and its level, 1 for the root."""
+    """An item, its stored version (None if it is new or has moved), and its level, which is 1 for the root."""
 
     item: WorkloadItem
     old: WorkloadItem | None
@@ -28,7 +28,7 @@ class ItemAt(NamedTuple):
 
 
 def walk_items(root: WorkloadItem, old: WorkloadItem | None = None, level: int = 1) -> Iterator[ItemAt]:
-    """Every item, parents first. Old items are matched by name within one level, below the same parent."""
+    """Yield every item, parents first. Old items are matched by name under the same parent."""
     yield ItemAt(root, old, level)
     old_children = {child.name: child for child in old.children} if old is not None else {}
     for child in root.children:
@@ -36,10 +36,10 @@ def walk_items(root: WorkloadItem, old: WorkloadItem | None = None, level: int =
 
 
 def check_tree(root: WorkloadItem) -> None:
-    """Refuse what cannot become templates.
+    """Check that the tree can be compiled to templates.
 
     Raises:
-        BuilderError: an item is None, has no name, has the name of another, or has blocks of the other sort.
+        BuilderError: an item is None, has no name or a duplicate name, or mixes up leaf and composite blocks.
     """
     for problem in _faults(root, set()):
         raise BuilderError(problem, root.path if root is not None else "")
@@ -60,7 +60,7 @@ def _faults(item: WorkloadItem | None, names: set[str]) -> Iterator[str]:
 
 
 def _mixed_blocks(item: WorkloadItem) -> Iterator[str]:
-    """Constraints and modes have one type for both sorts, so only these two can be mixed up."""
+    """Yield misplaced policies and claims. Constraints and modes have one type for leaves and composites."""
     policy = item.input.policy.data
     if item.is_composite and isinstance(policy, PodGroupSchedulingPolicy):
         yield f"composite item {item.name!r} has the policy of a leaf"
@@ -71,7 +71,7 @@ def _mixed_blocks(item: WorkloadItem) -> Iterator[str]:
 
 
 def limits(item: WorkloadItem, level: int, config: SchedulingConfig) -> Iterator[FieldError]:
-    """What the API server would say of the compiled template's name, children, depth and claims."""
+    """Yield the errors that the API server would report for the template's name, children, depth and claims."""
     yield from (
         invalid(item.path, item.name, f"as the name of a template, {problem}") for problem in short_name(item.name)
     )

@@ -1,9 +1,10 @@
-"""What is wrong with the user's object, at the fields where the user wrote it.
+"""Validates the user's object, and reports each error at the field that the user wrote.
 
-Per item, parents first: what may not change (on update), the structure of each block, the limits of a template, what
-the controller does not allow, and what does not go together. The last three judge the resolved config, so what a
-default or a callback says is judged like what a user says, at the path of the block. Then what does not go together in
-the tree; and if nothing of all that is wrong with a new tree, what an API server would say to its Workload.
+Each item is checked, parents first, for immutable parts (on update), block structure, template limits, choices that the
+controller does not allow, and conflicting settings. The last three checks use the resolved config, so a value from a
+default or callback is reported at the block's path too.
+
+The rules across the tree come next. If a new tree passes everything, its Workload goes through `review`.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -34,10 +35,10 @@ Errors = Iterator[FieldError]
 
 
 def tree_errors(root: WorkloadItem, old_root: WorkloadItem | None, options: BuildOptions) -> Errors:
-    """Everything that is wrong in a tree that is one.
+    """Yield all errors in a tree that has passed `check_tree`.
 
     Raises:
-        BuilderError: a callback returned no config.
+        BuilderError: a callback did not return a config.
     """
     above = parents_of(root)
     errors = [
@@ -52,7 +53,7 @@ def tree_errors(root: WorkloadItem, old_root: WorkloadItem | None, options: Buil
     if not errors and old_root is None and options.declarative_validation:
         errors += server_errors(root, options.priority_classes)
     for error in errors:
-        yield replace(error, field=error.field.removeprefix("."))  # an item without path has relative ones
+        yield replace(error, field=error.field.removeprefix("."))  # paths are relative if the item has none
 
 
 def _item_errors(place: ItemAt, options: BuildOptions) -> Errors:
@@ -79,7 +80,7 @@ def _frozen(item: WorkloadItem, parts: frozenset[Frozen]) -> Errors:
 
 
 def _structure(item: WorkloadItem, old: WorkloadInput, fixed: frozenset[Frozen]) -> Errors:
-    """Each block by itself. One that is frozen and changed has its report already."""
+    """Validate each block's structure, skipping blocks already reported as immutable and changed."""
     new = item.input
     if not fixed & {Frozen.POLICY_VARIANT, Frozen.MIN_GROUP_COUNT}:
         yield from _policy(item, old.policy.data)
@@ -94,7 +95,7 @@ def _structure(item: WorkloadItem, old: WorkloadInput, fixed: frozenset[Frozen])
 def _block(
     item: WorkloadItem, new: Block[DataT], old: Block[DataT], check: Callable[[DataT, str], Sequence[FieldError]]
 ) -> Errors:
-    """A topology list counts as one value: if it changed, all of it is judged."""
+    """Validate a block if it changed. A topology list counts as one value, so any change validates all of it."""
     if new.data is not None and new.data != old.data:
         yield from check(new.data, item.at(new))
 
@@ -107,7 +108,7 @@ def _policy(item: WorkloadItem, old: PolicyData | None) -> Errors:
 
 
 def _claims(item: WorkloadItem, old: Sequence[PodGroupResourceClaim]) -> Errors:
-    """Claims are matched by name, and keep their index in the report."""
+    """Validate the claims, matching them with stored ones by name. Error paths use the new index."""
     block = item.input.resource_claims
     stored = {claim.name: claim for claim in old}
     for index, claim in enumerate(block.data or ()):
@@ -117,7 +118,7 @@ def _claims(item: WorkloadItem, old: Sequence[PodGroupResourceClaim]) -> Errors:
 
 
 def _news(errors: Iterable[FieldError], before: Iterable[FieldError]) -> Errors:
-    """What the stored block breaks too, with the same value at the same field, did not change, and is not judged."""
+    """Drop the errors that the stored block also has, so that unchanged values are not rejected."""
     known = frozenset(before)
     return (error for error in errors if error not in known)
 
@@ -142,14 +143,14 @@ def _contradictions(item: WorkloadItem, config: SchedulingConfig, options: Build
 
 
 def _policies(policy: PodGroupSchedulingPolicy | None) -> list[PolicyOption]:
-    """What a policy chooses: basic, if it chooses nothing."""
+    """Return the options that a policy selects. An unset policy selects basic."""
     if policy is None or policy.gang is None:
         return [PolicyOption.BASIC]
     return [PolicyOption.GANG] if policy.basic is None else [PolicyOption.BASIC, PolicyOption.GANG]
 
 
 def _modes(mode: DisruptionMode | None) -> list[ModeOption]:
-    """What a mode chooses: single, if it chooses nothing."""
+    """Return the options that a mode selects. An unset mode selects single."""
     if mode is None or mode.all is None:
         return [ModeOption.SINGLE]
     return [ModeOption.ALL] if mode.single is None else [ModeOption.SINGLE, ModeOption.ALL]

@@ -1,7 +1,7 @@
-"""What the API server would say to the Workload of a tree, told at the fields where the user wrote it.
+"""Runs `review` on a tree's Workload, and maps the errors back to the fields that the user wrote.
 
-It is the last resort of `Builder.validate`: whatever the checks before it do not know, such as a constraint that comes
-from a default, is found by asking `review`. It judges templates; names and owners are the controller's own.
+This is the last step of `Builder.validate`. It finds what the earlier checks miss, such as an invalid constraint that
+comes from a default. It covers only the templates, because the controller chooses names and owners.
 """
 
 from collections.abc import Iterator
@@ -19,7 +19,7 @@ _NAME = ObjectMeta(name="workload")
 
 
 def server_errors(root: WorkloadItem, classes: PriorityClasses | None) -> Iterator[FieldError]:
-    """Everything that a server of the newest release refuses; a gang without a count, which does not compile."""
+    """Yield the errors that the newest release's API server would report, or the error that prevents compiling."""
     try:
         spec = compile_tree(root, classes)
     except BuilderError as error:
@@ -32,7 +32,7 @@ def server_errors(root: WorkloadItem, classes: PriorityClasses | None) -> Iterat
 
 
 def _places(item: WorkloadItem, above: str, index: int = 0) -> Iterator[tuple[str, WorkloadItem]]:
-    """Every item by the path of its template, as compiling orders them."""
+    """Yield the template path and the item for each item, in compiled order."""
     path = f"{above}.{'compositePodGroupTemplates' if item.is_composite else 'podGroupTemplates'}[{index}]"
     yield path, item
     for composite in (False, True):

@@ -1,4 +1,4 @@
-"""The objects of scheduling.k8s.io as frozen structs, in one shape for all versions (that of v1beta1 and v1alpha3)."""
+"""The objects of scheduling.k8s.io as frozen structs. All versions use these models, which follow v1beta1."""
 
 from berth.workload.models.groups import (
     CompositePodGroup,

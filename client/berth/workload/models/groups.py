@@ -1,4 +1,4 @@
-"""PodGroup and CompositePodGroup: the groups at run time, self-contained copies of their templates."""
+"""PodGroup and CompositePodGroup: the runtime groups, which are self-contained copies of their templates."""
 
 from typing import ClassVar
 
@@ -15,7 +15,7 @@ from berth.workload.models.parts import (
 
 
 class PodGroupSpec(Model, frozen=True):
-    """What a group of Pods asks for. Only `scheduling_policy.gang.min_count` may change after creation."""
+    """The spec of a PodGroup. Only `scheduling_policy.gang.min_count` may change after creation."""
 
     parent_composite_pod_group_name: str | None = None
     workload_ref: WorkloadReference | None = None
@@ -29,14 +29,14 @@ class PodGroupSpec(Model, frozen=True):
 
 
 class PodGroupResourceClaimStatus(Model, frozen=True):
-    """The ResourceClaim that serves the entry `name` of `spec.resourceClaims`; None while there is none."""
+    """The ResourceClaim for the entry `name` of `spec.resourceClaims`. Its name is None while there is no claim."""
 
     name: str = ""
     resource_claim_name: str | None = None
 
 
 class PodGroupStatus(Model, frozen=True):
-    """What schedulers and controllers observed of a group of Pods."""
+    """The status of a PodGroup, written by schedulers and controllers."""
 
     conditions: tuple[Condition, ...] = ()
     resource_claim_statuses: tuple[PodGroupResourceClaimStatus, ...] = ()
@@ -53,7 +53,10 @@ class PodGroup(Model, frozen=True):
 
 
 class CompositePodGroupSpec(Model, frozen=True):
-    """What a group of groups asks for. Since v1.38 `min_group_count` may change, nothing else. Children name it."""
+    """The spec of a CompositePodGroup. Only `min_group_count` may change, and only since v1.38.
+
+    It does not list its children: each child names its parent.
+    """
 
     parent_composite_pod_group_name: str | None = None
     workload_ref: WorkloadReference | None = None
@@ -66,7 +69,7 @@ class CompositePodGroupSpec(Model, frozen=True):
 
 
 class CompositePodGroupStatus(Model, frozen=True):
-    """What schedulers observed of a group of groups."""
+    """The status of a CompositePodGroup, written by schedulers."""
 
     conditions: tuple[Condition, ...] = ()
 

@@ -1,4 +1,4 @@
-"""The parts of metav1 that the three kinds use: ObjectMeta, owners and conditions."""
+"""The metav1 types that the group kinds use: ObjectMeta, OwnerReference and Condition."""
 
 from collections.abc import Mapping
 from typing import Any, ClassVar
@@ -7,7 +7,7 @@ from berth.workload.models.model import Int64, Model, Time
 
 
 class OwnerReference(Model, frozen=True):
-    """An owner: when the last one is deleted, the garbage collector deletes this object too."""
+    """metav1.OwnerReference. The garbage collector deletes an object when its last owner is deleted."""
 
     api_version: str = ""
     kind: str = ""

@@ -1,7 +1,7 @@
-"""What every model shares: frozen, snake_case in Python, camelCase in JSON, and room for fields of tomorrow.
+"""The base of all models: frozen, snake_case in Python, camelCase in JSON, and able to keep unknown fields.
 
-Models say what an object *says*, right or wrong: they hold an empty name or a policy without member, so that validation
-can report it. They must not judge, default or normalise.
+Models hold invalid values too, such as an empty name or a policy with no member, so that validation can report them.
+They must not validate, default or normalise.
 """
 
 from collections.abc import Mapping
@@ -18,21 +18,21 @@ Time = datetime
 
 
 class Model(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, repr_omit_defaults=True, rename="camel"):
-    """Base of all models.
+    """Base of all models. Models compare by value.
 
-    Lists are tuples, and `()` is "unset" (the API makes no difference). None is an unset pointer; an empty string is an
-    unset plain string. Equality is by value, so two objects are equal when they say the same.
+    Lists are tuples, and `()` means unset, because the API does not distinguish empty from unset. An unset field is
+    None if it is a pointer in Go, and "" if it is a plain string.
     """
 
-    # Fields that the version has beyond these models, by JSON name: kept on request and written back, never judged.
+    # Unknown fields by JSON name. They are kept on request and written back, but never validated.
     extra: Mapping[str, Any] | None = None
 
     # Attributes that the API server writes even when unset (Go fields without omitempty).
     served: ClassVar[frozenset[str]] = frozenset()
 
-    # The kind has more fields than are modelled: unknown ones are always kept, and never worth a word.
+    # True if the model covers only some fields of the kind. Unknown fields are then always kept and never reported.
     partial: ClassVar[bool] = False
 
 
 class Empty(Model, frozen=True):
-    """An object without fields, whose presence is the message: `basic: {}`, `single: {}`, `all: {}`."""
+    """An object without fields, used as a marker: `basic: {}`, `single: {}`, `all: {}`."""

@@ -1,6 +1,6 @@
-"""The two kinds of other groups that these rules touch: PriorityClass, and the link of a Pod to its group.
+"""The two related kinds that the group rules use: PriorityClass and Pod.
 
-Of a Pod only what the rules read is typed. The rest is kept as it is and never judged.
+Only the Pod fields that the rules read are typed. The others are kept unchanged and never validated.
 """
 
 from typing import Any, ClassVar, TypeAlias
@@ -12,7 +12,7 @@ from berth.workload.models.workloads import Workload
 
 
 class PriorityClass(Model, frozen=True):
-    """scheduling.k8s.io/v1 PriorityClass: the number and the preemption policy behind a name."""
+    """scheduling.k8s.io/v1 PriorityClass: a named priority and preemption policy."""
 
     metadata: ObjectMeta = ObjectMeta()
     value: Int32 = 0
@@ -29,7 +29,7 @@ class PriorityClass(Model, frozen=True):
 
 
 class PodSchedulingGroup(Model, frozen=True):
-    """The group of a Pod, in the Pod's namespace; a leaf, and it may not exist yet."""
+    """A Pod's reference to a PodGroup in its namespace. The PodGroup need not exist yet."""
 
     pod_group_name: str | None = None
 
@@ -47,7 +47,7 @@ class PodSpec(Model, frozen=True):
 
 
 class Pod(Model, frozen=True):
-    """A v1 Pod, as far as its group goes."""
+    """A v1 Pod, with only the fields that concern its group."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: PodSpec = PodSpec()

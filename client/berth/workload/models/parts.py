@@ -1,8 +1,8 @@
-"""What templates and groups are made of: policy, constraints, disruption mode, resource claims, references.
+"""The parts of templates and groups: policies, constraints, disruption modes, resource claims and references.
 
-The same types are the *building blocks* of scheduling.k8s.io/v1alpha3 that other APIs embed in their own specs
-(`Workload{PodGroup,CompositePodGroup}*`). They differ from the parts of a Workload in one point only: a block may leave
-out `minCount` and `minGroupCount`, which is why both are optional here and validation decides.
+These types also serve as the building blocks of scheduling.k8s.io/v1alpha3, which other APIs embed in their specs
+(`Workload{PodGroup,CompositePodGroup}*`). The only difference is that a block may omit `minCount` and `minGroupCount`,
+so both are optional here and validation decides whether they are required.
 """
 
 from berth.workload.models.model import Empty, Int32, Model
@@ -35,7 +35,7 @@ class CompositePodGroupSchedulingPolicy(Model, frozen=True):
 
 
 class TopologyConstraint(Model, frozen=True):
-    """All Pods below in one domain of the node label `key`."""
+    """Requires all Pods of the group and its descendants to be in one domain of the node label `key`."""
 
     key: str = ""
 
@@ -47,7 +47,7 @@ class SchedulingConstraints(Model, frozen=True):
 
 
 class DisruptionMode(Model, frozen=True):
-    """What preemption may take: exactly one of `single` (any member by itself) and `all` (the whole group)."""
+    """How a group may be preempted: exactly one of `single` (member by member) and `all` (only as a whole)."""
 
     single: Empty | None = None
     all: Empty | None = None
@@ -62,7 +62,7 @@ class PodGroupResourceClaim(Model, frozen=True):
 
 
 class TypedLocalObjectReference(Model, frozen=True):
-    """The object that a Workload belongs to, in the same namespace; for tools, no scheduler reads it."""
+    """The object in the same namespace that a Workload belongs to. It is meant for tools; no scheduler reads it."""
 
     api_group: str = ""
     kind: str = ""

@@ -1,4 +1,4 @@
-"""Short names for the values that manifests are full of: `gang(4)`, `basic()`, `topology("rack")`."""
+"""Shorthand constructors for common values: `gang(4)`, `basic()`, `topology("rack")`."""
 
 from berth.workload.models.model import Empty
 from berth.workload.models.parts import (
@@ -14,42 +14,42 @@ from berth.workload.models.parts import (
 
 
 def basic() -> PodGroupSchedulingPolicy:
-    """Pod by Pod: `basic: {}`."""
+    """Return the policy `basic: {}`, which schedules each Pod independently."""
     return PodGroupSchedulingPolicy(basic=Empty())
 
 
 def gang(min_count: int | None = None) -> PodGroupSchedulingPolicy:
-    """At least `min_count` Pods or none. Only a building block may leave the number out."""
+    """Return a policy that schedules at least `min_count` Pods or none. Only a building block may omit the count."""
     return PodGroupSchedulingPolicy(gang=GangSchedulingPolicy(min_count=min_count))
 
 
 def composite_basic() -> CompositePodGroupSchedulingPolicy:
-    """Child by child: `basic: {}`."""
+    """Return the composite policy `basic: {}`, which schedules each child independently."""
     return CompositePodGroupSchedulingPolicy(basic=Empty())
 
 
 def composite_gang(min_group_count: int | None = None) -> CompositePodGroupSchedulingPolicy:
-    """At least `min_group_count` children or none. Only a building block may leave the number out."""
+    """Return a policy that schedules at least `min_group_count` children or none. Only a building block may omit it."""
     return CompositePodGroupSchedulingPolicy(gang=CompositeGangSchedulingPolicy(min_group_count=min_group_count))
 
 
 def topology(key: str) -> SchedulingConstraints:
-    """Everything below in one domain of the node label `key`."""
+    """Return a constraint that keeps all Pods of the group in one domain of the node label `key`."""
     return SchedulingConstraints(topology=(TopologyConstraint(key=key),))
 
 
 def single() -> DisruptionMode:
-    """Members may be preempted one by one: `single: {}`."""
+    """Return the mode `single: {}`, in which members may be preempted one by one."""
     return DisruptionMode(single=Empty())
 
 
 def whole() -> DisruptionMode:
-    """Only the whole group may be preempted: `all: {}`."""
+    """Return the mode `all: {}`, in which the group may only be preempted as a whole."""
     return DisruptionMode(all=Empty())
 
 
 def claim(name: str, *, claim_name: str | None = None, template_name: str | None = None) -> PodGroupResourceClaim:
-    """A claim that the group's Pods share, by the name of a ResourceClaim or of a ResourceClaimTemplate.
+    """Return a claim that the group's Pods share, which names a ResourceClaim or a ResourceClaimTemplate.
 
     Raises:
         ValueError: neither or both are given.

@@ -15,7 +15,7 @@ from berth.workload.models.parts import (
 
 
 class PodGroupTemplate(Model, frozen=True):
-    """A leaf: the template of groups of Pods. Nothing in it is ever defaulted by the API server."""
+    """A leaf template, from which PodGroups are made. The API server applies no defaults to it."""
 
     name: str = ""
     scheduling_policy: PodGroupSchedulingPolicy = PodGroupSchedulingPolicy()
@@ -30,7 +30,7 @@ class PodGroupTemplate(Model, frozen=True):
 
 
 class CompositePodGroupTemplate(Model, frozen=True):
-    """A node: the template of groups of groups, with leaves, nodes or both below it. It has no resource claims."""
+    """A template for CompositePodGroups. Its children are leaf or composite templates. It has no resource claims."""
 
     name: str = ""
     scheduling_policy: CompositePodGroupSchedulingPolicy = CompositePodGroupSchedulingPolicy()
@@ -44,7 +44,7 @@ class CompositePodGroupTemplate(Model, frozen=True):
 
 
 class WorkloadSpec(Model, frozen=True):
-    """Exactly one of the two lists: leaves only, or trees only."""
+    """The spec of a Workload. Exactly one of the two template lists must be set."""
 
     controller_ref: TypedLocalObjectReference | None = None
     pod_group_templates: tuple[PodGroupTemplate, ...] = ()

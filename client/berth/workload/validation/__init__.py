@@ -1,6 +1,6 @@
-"""The rules of scheduling.k8s.io, one topic a module; `berth.workload.review` puts them together.
+"""The validation rules of scheduling.k8s.io, one topic per module. `berth.workload.review` combines them.
 
-Messages are sentences of our own; fields and reasons are Kubernetes' and exact.
+Field paths and reasons match Kubernetes exactly. The wording of messages may differ.
 """
 
 from berth.workload.validation.blocks import (

@@ -1,7 +1,7 @@
-"""Building blocks: the parts that other APIs embed in their own specs (the `Workload*` types of scheduling.k8s.io).
+"""Validates building blocks: the `Workload*` types of scheduling.k8s.io that other APIs embed in their specs.
 
-A block is judged by itself: an API that embeds it decides which of its fields may change, how many claims there may be
-and what a count that is left out means.
+Each block is validated in isolation. The embedding API decides which fields may change, how many claims are allowed,
+and what an omitted count means.
 """
 
 from collections.abc import Sequence
@@ -16,22 +16,22 @@ from berth.workload.validation.shapes import exactly_one
 
 
 def validate_policy_block(policy: Policy, path: str) -> list[FieldError]:
-    """Exactly one member; a count, if given, is at least 1 (0 is Invalid here, not Required)."""
+    """Require exactly one member, and a count of at least 1 if it is set. Here 0 is Invalid, not Required."""
     return list(_policy(policy, path))
 
 
 def validate_constraints_block(constraints: SchedulingConstraints, path: str) -> list[FieldError]:
-    """At most one topology item, whose key is a label key."""
+    """Allow at most one topology constraint, whose key must be a label key."""
     return list(topology(constraints, path))
 
 
 def validate_disruption_mode_block(mode: DisruptionMode, path: str) -> list[FieldError]:
-    """Exactly one of `single` and `all`."""
+    """Require exactly one of `single` and `all`."""
     return list(disruption_mode(mode, None, path, CREATION))
 
 
 def validate_claim_blocks(claims: Sequence[PodGroupResourceClaim], path: str) -> list[FieldError]:
-    """Each claim alone: a short name, exactly one source. Neither their number nor their uniqueness is judged."""
+    """Require a short name and exactly one source in each claim. Their number and uniqueness are not checked."""
     return [error for index, item in enumerate(claims) for error in resource_claim(item, f"{path}[{index}]", CREATION)]
 
 

@@ -1,7 +1,7 @@
-"""What every rule needs to know of the request, and the checks that many rules share.
+"""The request context that every rule receives, and checks that many rules share.
 
-A rule is a generator of errors: `rule(new, old, path, case)`. `old` is None on create, and for an item that the stored
-list does not have. On update a rule does not judge values that did not change (KEP-5073, validation ratcheting).
+A rule is a generator of errors: `rule(new, old, path, case)`. `old` is None on create, and for an item that is not in
+the stored list. On update, a rule skips unchanged values (KEP-5073, validation ratcheting).
 """
 
 from collections.abc import Callable, Iterator
@@ -19,7 +19,7 @@ Format: TypeAlias = Callable[[str], Iterator[str]]
 
 
 class Case(Struct, frozen=True):
-    """One request to judge. `rules` has those of the release, too."""
+    """The context of one request. `rules` includes the release's own rules."""
 
     update: bool
     gates: frozenset[Gate]
@@ -27,22 +27,22 @@ class Case(Struct, frozen=True):
     release: Release
 
     def same(self, new: object, old: object) -> bool:
-        """Whether the value is stored already, so that it is not judged again."""
+        """Return whether an update leaves the value unchanged, so that it is not validated again."""
         return self.update and new == old
 
 
 CREATION = Case(update=False, gates=NEWEST.all_gates | NEWEST.graduated, rules=NEWEST.rules, release=NEWEST)
-"""A creation in the newest release, with every gate open."""
+"""The context of a create in the newest release, with every gate enabled."""
 
 
 def formatted(value: str, path: str, check: Format) -> Errors:
-    """A value that is set must have the format."""
+    """Yield an error for each way in which the value breaks the format."""
     for problem in check(value):
         yield invalid(path, value, problem)
 
 
 def required_name(value: str, path: str, check: Format) -> Errors:
-    """A name must be there and have the format."""
+    """Yield errors if the name is missing or breaks the format."""
     if not value:
         yield required(path)
     else:

@@ -15,7 +15,7 @@ Statuses = Sequence[PodGroupResourceClaimStatus]
 
 
 def resource_claims(new: Claims, old: Claims, path: str, case: Case) -> Errors:
-    """`resourceClaims`: may not change, not even in order; at most 4, no name twice. A target may serve twice."""
+    """Validate `resourceClaims`: immutable (order included), at most 4, with unique names. Sources may repeat."""
     if case.same(new, old):
         return
     if case.update:
@@ -29,7 +29,7 @@ def resource_claims(new: Claims, old: Claims, path: str, case: Case) -> Errors:
 
 
 def resource_claim(new: PodGroupResourceClaim, path: str, case: Case) -> Errors:
-    """One claim: a short name and exactly one source. An empty source counts as set, and is wrong."""
+    """Require a short name and exactly one source. An empty source counts as set, and is invalid."""
     sources = {
         "resourceClaimName": new.resource_claim_name,
         "resourceClaimTemplateName": new.resource_claim_template_name,
@@ -42,7 +42,7 @@ def resource_claim(new: PodGroupResourceClaim, path: str, case: Case) -> Errors:
 
 
 def claim_statuses(new: Statuses, old: Statuses, claims: Claims, path: str) -> Errors:
-    """`status.resourceClaimStatuses`: at most 4, no name twice, each naming an entry of `spec.resourceClaims`."""
+    """Validate `status.resourceClaimStatuses`: at most 4, with unique names that are in `spec.resourceClaims`."""
     if new != old and len(new) > MAX_CLAIMS:
         yield too_many(path, len(new), MAX_CLAIMS)
     elif new != old:

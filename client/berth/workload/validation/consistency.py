@@ -1,7 +1,7 @@
-"""What has to go together: policy and mode of one group, a template and those directly below it, a Workload's classes.
+"""Consistency rules: between a group's policy and mode, a template and its children, and a Workload's priorities.
 
-Each rule has its switch in `Rules`, because API servers before v1.38 check none of them (KEP-6012). Like the rules of
-the tree they look into lists that are too long, and judge broken unions: only whether a member is set counts.
+The rules that v1.38 added (KEP-6012) each have a switch in `Rules`. Like the rules in `tree`, these also check lists
+that are too long. They check invalid unions too, by looking only at which members are set.
 """
 
 from collections.abc import Container, Iterator
@@ -18,20 +18,23 @@ _Template = PodGroupTemplate | CompositePodGroupTemplate
 
 
 def all_needs_gang(policy: Policy, mode: DisruptionMode | None, path: str, case: Case) -> Errors:
-    """Mode `all` needs the policy `gang`; `path` is the object's. On create only: neither may change later."""
+    """Require the policy `gang` for the mode `all`. Both are immutable, so this is checked only on create.
+
+    `path` is the path of the spec or template that has both fields.
+    """
     if case.rules.all_needs_gang and not case.update and is_all(mode) and policy.gang is None:
         yield _refused("all_needs_gang", f"{path}.disruptionMode", "all", "needs the policy `gang`", case)
 
 
 def consistent_templates(spec: WorkloadSpec, path: str, case: Case) -> Errors:
-    """Every template with itself, and with the one that it stands in. The latter on every update, too."""
+    """Check each template's own consistency on create, and its consistency with its parent on every request."""
     for item, where in _below(spec, path):
         yield from all_needs_gang(item.scheduling_policy, item.disruption_mode, where, case)
     yield from _parents(spec, path, case)
 
 
 def stuck(spec: WorkloadSpec, case: Case) -> FieldError | None:
-    """The first reason why a server that has the rules of `case` refuses every update of a stored Workload."""
+    """Return the first error for which the rules of `case` reject every update of a stored Workload, or None."""
     return next(_parents(spec, "spec", case), None)
 
 
@@ -55,7 +58,7 @@ def _child(parent: CompositePodGroupTemplate, child: _Template, path: str, case:
 
 
 def one_priority(spec: WorkloadSpec, path: str, case: Case) -> Errors:
-    """All templates have the same class and number, and on create the same preemption policy. Unset is a value."""
+    """Require one class and priority in all templates and, on create, one preemption policy. Unset is a value too."""
     found = set(priorities(spec))
     if len({(name, number) for name, number, _ in found}) > 1:
         yield invalid(path, None, "priority and priorityClassName must be the same in all templates")
@@ -65,7 +68,7 @@ def one_priority(spec: WorkloadSpec, path: str, case: Case) -> Errors:
 
 
 def unknown_classes(spec: WorkloadSpec, known: Container[str]) -> Iterator[str]:
-    """A warning for each PriorityClass that a template names and that is not there; its groups will be refused."""
+    """Yield a warning for each unknown PriorityClass that a template names. Admission would reject its groups."""
     for name in dict.fromkeys(name for name, _, _ in priorities(spec)):
         if name and name not in known:
             yield f'spec: a template names the PriorityClass "{name[:253]}", which does not exist'
@@ -93,7 +96,7 @@ def _below(item: WorkloadSpec | CompositePodGroupTemplate, path: str) -> Iterato
 
 
 def _refused(rule: str, field: str, value: str | None, problem: str, case: Case) -> FieldError:
-    """An error that says, where the server of the case does not check the rule, which one does."""
+    """Return the rule's error. If the selected release does not enforce the rule, name the first one that does."""
     if getattr(case.release.rules, rule):
         return invalid(field, value, problem)
     since = next(release.name for release in RELEASES.values() if getattr(release.rules, rule))

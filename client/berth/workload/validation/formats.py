@@ -1,7 +1,7 @@
-"""The formats of names: short names, long names, label keys and values, path segments (apimachinery's content checks).
+"""Name formats, from apimachinery's content checks: short and long names, label keys and values, and path segments.
 
-Each function yields one sentence for each breach, as often as the API server reports it. Lengths are in bytes. All are
-linear in the length of the text.
+Each function yields one message for each violation that the API server would report, and runs in linear time. Lengths
+are in bytes.
 """
 
 import re
@@ -17,12 +17,12 @@ MAX_LONG_NAME = 253
 
 
 def byte_length(text: str) -> int:
-    """The length that the API counts, in UTF-8 bytes. Half surrogates, which JSON can smuggle in, count as three."""
+    """Return the length in UTF-8 bytes, as the API counts it. A lone surrogate, which JSON allows, counts as three."""
     return len(text) if text.isascii() else len(text.encode("utf-8", "surrogatepass"))
 
 
 def short_name(text: str) -> Iterator[str]:
-    """`k8s-short-name`, a DNS label: lower case, digits and dashes, 1 to 63 bytes, no dots."""
+    """Check `k8s-short-name`, a DNS label: 1 to 63 bytes of lower-case letters, digits and dashes."""
     if byte_length(text) > MAX_LABEL:
         yield f"must be no more than {MAX_LABEL} bytes"
     if not _SHORT_NAME.fullmatch(text):
@@ -33,7 +33,7 @@ def short_name(text: str) -> Iterator[str]:
 
 
 def long_name(text: str) -> Iterator[str]:
-    """`k8s-long-name`, a DNS subdomain: 1 to 253 bytes in all; its parts have no limit of their own."""
+    """Check `k8s-long-name`, a DNS subdomain of 1 to 253 bytes. Its parts have no length limit of their own."""
     if byte_length(text) > MAX_LONG_NAME:
         yield f"must be no more than {MAX_LONG_NAME} bytes"
     if not _LONG_NAME.fullmatch(text):
@@ -41,7 +41,7 @@ def long_name(text: str) -> Iterator[str]:
 
 
 def label_key(text: str) -> Iterator[str]:
-    """`k8s-label-key`: a name of 1 to 63 bytes, optionally after a long name and one slash."""
+    """Check `k8s-label-key`: a name of 1 to 63 bytes, optionally prefixed by a long name and a slash."""
     prefix, slash, name = text.rpartition("/")
     if "/" in prefix:
         yield "must be a name, or a DNS subdomain, one '/' and a name"
@@ -59,7 +59,7 @@ def label_key(text: str) -> Iterator[str]:
 
 
 def label_value(text: str) -> Iterator[str]:
-    """`k8s-label-value`: empty, or like the name of a label key."""
+    """Check `k8s-label-value`: empty, or in the format of a label key's name part."""
     if byte_length(text) > MAX_LABEL:
         yield f"must be no more than {MAX_LABEL} bytes"
     if text and not _LABEL_NAME.fullmatch(text):
@@ -67,7 +67,7 @@ def label_value(text: str) -> Iterator[str]:
 
 
 def path_segment(text: str) -> Iterator[str]:
-    """`k8s-path-segment-name`: what can stand between two slashes of a URL. Any length."""
+    """Check `k8s-path-segment-name`: a valid segment of a URL path, of any length."""
     if text in (".", ".."):
         yield f"may not be '{text}'"
         return

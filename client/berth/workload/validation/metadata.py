@@ -1,6 +1,6 @@
-"""metadata: names, labels, annotations, owners, finalizers, and what an update may not touch (apimachinery's rules).
+"""Validates metadata by apimachinery's rules: names, labels, annotations, owners, finalizers and immutable fields.
 
-The namespace of the request is not known here: an object may leave it out, and the request fills it in.
+The namespace is optional here, because the API server takes a missing one from the request.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -11,7 +11,7 @@ from berth.workload.validation.case import Errors, formatted, required_name
 from berth.workload.validation.formats import byte_length, label_key, label_value, long_name, short_name
 
 MAX_ANNOTATIONS = 256 * 1024
-# SimpleNameGenerator: at most 58 bytes of generateName, and five letters.
+# SimpleNameGenerator uses at most 58 bytes of generateName, and adds five characters.
 _GENERATED = 58
 _SUFFIX = "xxxxx"
 _EXCLUSIVE = ("orphan", "foregroundDeletion")
@@ -19,7 +19,7 @@ _STANDARD = ("kubernetes", *_EXCLUSIVE)
 
 
 def new_metadata(new: ObjectMeta, path: str = "metadata") -> Errors:
-    """The metadata of an object that is created. Names of all kinds are long names."""
+    """Validate the metadata of a new object. Every kind uses long names."""
     if new.generate_name:
         yield from formatted(new.generate_name, f"{path}.generateName", _long_name_prefix)
     yield from required_name(new.name or generated_name(new.generate_name), f"{path}.name", long_name)
@@ -29,7 +29,7 @@ def new_metadata(new: ObjectMeta, path: str = "metadata") -> Errors:
 
 
 def changed_metadata(new: ObjectMeta, old: ObjectMeta, path: str = "metadata") -> Errors:
-    """The metadata of an object that is updated: what is judged on create too, and what may not change."""
+    """Validate the metadata of an update: the checks shared with create, and the immutable fields."""
     if old.deletion_timestamp is not None and set(new.finalizers) - set(old.finalizers):
         yield forbidden(f"{path}.finalizers", "no new finalizers can be added if the object is being deleted")
     if new.deletion_timestamp != old.deletion_timestamp:
@@ -40,7 +40,7 @@ def changed_metadata(new: ObjectMeta, old: ObjectMeta, path: str = "metadata") -
 
 
 def generated_name(prefix: str) -> str:
-    """A name like those that the API server makes from `generateName`; empty if there is none."""
+    """Return a sample of the names that the API server generates from `generateName`, or "" for an empty prefix."""
     if not prefix:
         return ""
     return prefix.encode("utf-8", "surrogatepass")[:_GENERATED].decode("utf-8", "replace") + _SUFFIX
@@ -60,19 +60,19 @@ def _common(new: ObjectMeta, path: str) -> Errors:
 
 
 def _long_name_prefix(text: str) -> Iterator[str]:
-    """A prefix may end in a dash, since letters follow."""
+    """Check a generateName prefix. It may end in a dash, because a suffix follows."""
     return long_name(text[:-2] + "a" if len(text) > 1 and text.endswith("-") else text)
 
 
 def _labels(labels: Mapping[str, str], path: str) -> Errors:
-    """`labels`: keys are label keys, values label values; both are reported at the map."""
+    """Validate label keys and values. Errors are reported at the path of the map."""
     for key, value in labels.items():
         yield from formatted(key, path, label_key)
         yield from formatted(value, path, label_value)
 
 
 def _annotations(annotations: Mapping[str, str], path: str) -> Errors:
-    """`annotations`: keys are label keys whatever their case; 256 KiB in all."""
+    """Validate annotations: keys are label keys in any case, and the total size is at most 256 KiB."""
     size = 0
     for key, value in annotations.items():
         yield from formatted(key.lower(), path, label_key)
@@ -82,7 +82,7 @@ def _annotations(annotations: Mapping[str, str], path: str) -> Errors:
 
 
 def _owners(owners: Sequence[OwnerReference], path: str) -> Errors:
-    """`ownerReferences`: all four names given, at most one of them the controller, an Event owns nothing."""
+    """Require apiVersion, kind, name and uid in each owner. At most one is the controller, and none is an Event."""
     controller = False
     for index, owner in enumerate(owners):
         where = f"{path}[{index}]"
@@ -103,7 +103,7 @@ def _owners(owners: Sequence[OwnerReference], path: str) -> Errors:
 
 
 def _finalizers(finalizers: Sequence[str], path: str) -> Errors:
-    """`finalizers`: label keys, reported at the list; without prefix only those of Kubernetes, reported at the item."""
+    """Validate finalizers: each is a label key, and only the standard ones may omit the prefix."""
     for index, name in enumerate(finalizers):
         yield from formatted(name, path, label_key)
         if "/" not in name and name not in _STANDARD:

@@ -1,4 +1,4 @@
-"""PriorityClass, and the link of a Pod to its group. Of a Pod nothing else is judged."""
+"""Validates PriorityClasses, and a Pod's reference to its group. The rest of a Pod's spec is not validated."""
 
 from berth.workload.errors import FieldError, forbidden, frozen, invalid, not_supported, required
 from berth.workload.models import Pod, PodSpec, PriorityClass
@@ -11,7 +11,10 @@ _SYSTEM = "system-"
 
 
 def pod_link(new: Pod, old: Pod | None) -> Errors:
-    """Pod `spec.schedulingGroup`: frozen; one member; not beside eviction responders. Nothing is looked up."""
+    """Validate a Pod's `spec.schedulingGroup`: immutable, with a PodGroup name, and without eviction responders.
+
+    The PodGroup is not looked up.
+    """
     yield from new_metadata(new.metadata) if old is None else changed_metadata(new.metadata, old.metadata)
     if old is not None and new.spec.scheduling_group != old.spec.scheduling_group:
         yield forbidden("spec", "pod updates may not change spec.schedulingGroup")
@@ -31,7 +34,7 @@ def _scheduling_group(spec: PodSpec) -> Errors:
 
 
 def priority_class(new: PriorityClass, old: PriorityClass | None, case: Case) -> Errors:
-    """PriorityClass: at most 1000000000, no `system-` names; value and policy may not change."""
+    """Validate a PriorityClass: no `system-` prefix, a value of at most 1000000000, and immutable value and policy."""
     if old is not None:
         yield from changed_metadata(new.metadata, old.metadata)
         if new.value != old.value:

@@ -1,4 +1,4 @@
-"""The three kinds as wholes: which rule judges which field, on create, on update and on status update."""
+"""Validates whole Workloads, PodGroups and CompositePodGroups on create, update and status update."""
 
 from berth.workload.errors import required
 from berth.workload.models import (
@@ -25,7 +25,7 @@ from berth.workload.validation.tree import template_tree
 
 
 def workload(new: Workload, old: Workload | None, case: Case) -> Errors:
-    """Workload: its fields, and the tree as a whole, which is judged again on every update."""
+    """Validate a Workload's fields and its tree of templates. The tree is checked again on every update."""
     yield from _metadata(new.metadata, old.metadata if old else None)
     was = old.spec if old else WorkloadSpec()
     if not case.same(new.spec, was):
@@ -36,7 +36,7 @@ def workload(new: Workload, old: Workload | None, case: Case) -> Errors:
 
 
 def _workload_spec(new: WorkloadSpec, old: WorkloadSpec, case: Case) -> Errors:
-    """WorkloadSpec: exactly one of the two lists; an empty list counts as unset."""
+    """Validate a WorkloadSpec. Exactly one of the two template lists must be non-empty."""
     yield from exactly_one(_lists(new), _lists(old), "spec", case)
     yield from controller_ref(new.controller_ref, old.controller_ref, "spec.controllerRef", case)
     yield from leaf_templates(new.pod_group_templates, old.pod_group_templates, "spec.podGroupTemplates", case)
@@ -57,7 +57,7 @@ def _lists(spec: WorkloadSpec) -> dict[str, bool]:
 
 
 def pod_group(new: PodGroup, old: PodGroup | None, case: Case) -> Errors:
-    """PodGroup: only `gang.minCount` may change."""
+    """Validate a PodGroup. In its spec, only `gang.minCount` may change."""
     yield from _metadata(new.metadata, old.metadata if old else None)
     spec, was = new.spec, old.spec if old else PodGroupSpec()
     yield from _parent_needs_workload(spec, old.spec if old else None, case)
@@ -79,7 +79,7 @@ def pod_group(new: PodGroup, old: PodGroup | None, case: Case) -> Errors:
 
 
 def _parent_needs_workload(new: PodGroupSpec, old: PodGroupSpec | None, case: Case) -> Errors:
-    """A group below a parent has a `workloadRef`; on update this is judged when one of the two came or went."""
+    """Require `workloadRef` in a group with a parent. On update, check only if either was added or removed."""
     if new.parent_composite_pod_group_name is None or new.workload_ref is not None:
         return
     if old is not None:
@@ -90,7 +90,7 @@ def _parent_needs_workload(new: PodGroupSpec, old: PodGroupSpec | None, case: Ca
 
 
 def composite_pod_group(new: CompositePodGroup, old: CompositePodGroup | None, case: Case) -> Errors:
-    """CompositePodGroup: `workloadRef` is required; nothing but `gang.minGroupCount` may change, in v1.37 nothing."""
+    """Validate a CompositePodGroup. It needs `workloadRef`; only `gang.minGroupCount` may change, since v1.38."""
     yield from _metadata(new.metadata, old.metadata if old else None)
     spec, was = new.spec, old.spec if old else CompositePodGroupSpec()
     yield from parent(
@@ -110,7 +110,7 @@ def composite_pod_group(new: CompositePodGroup, old: CompositePodGroup | None, c
 
 
 def pod_group_status(new: PodGroup, old: PodGroup) -> Errors:
-    """PodGroup status: conditions, and claim statuses against the claims of the stored spec."""
+    """Validate a PodGroup's status update: the conditions, and the claim statuses against the stored spec."""
     yield from changed_metadata(new.metadata, old.metadata)
     yield from conditions(new.status.conditions, "status.conditions")
     yield from claim_statuses(
@@ -122,7 +122,7 @@ def pod_group_status(new: PodGroup, old: PodGroup) -> Errors:
 
 
 def composite_pod_group_status(new: CompositePodGroup, old: CompositePodGroup) -> Errors:
-    """CompositePodGroup status: conditions only."""
+    """Validate a CompositePodGroup's status update, which has only conditions."""
     yield from changed_metadata(new.metadata, old.metadata)
     yield from conditions(new.status.conditions, "status.conditions")
 

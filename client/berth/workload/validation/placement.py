@@ -1,4 +1,4 @@
-"""schedulingConstraints and disruptionMode: where a group may go and how it may be disturbed."""
+"""Validates `schedulingConstraints` and `disruptionMode`."""
 
 from berth.workload.errors import FieldError, forbidden, frozen, too_many
 from berth.workload.gates import Gate
@@ -13,7 +13,7 @@ Constraints = SchedulingConstraints | None
 
 
 def leaf_template_constraints(new: Constraints, old: Constraints, path: str, case: Case) -> Errors:
-    """PodGroupTemplate `schedulingConstraints`: may not change; unknown while its gate is closed (KEP-5732)."""
+    """Validate a leaf template's constraints: immutable, and forbidden while their gate is disabled (KEP-5732)."""
     if case.same(new, old):
         return
     yield from _while_closed(new, path, case)
@@ -24,7 +24,7 @@ def leaf_template_constraints(new: Constraints, old: Constraints, path: str, cas
 
 
 def pod_group_constraints(new: Constraints, old: Constraints, path: str, case: Case) -> Errors:
-    """PodGroup `schedulingConstraints`: may not change while its gate is open; closed, it may only be taken away."""
+    """Validate a PodGroup's constraints: immutable if their gate is enabled; otherwise they may only be removed."""
     if case.same(new, old):
         return
     if Gate.TOPOLOGY not in case.gates:
@@ -36,7 +36,7 @@ def pod_group_constraints(new: Constraints, old: Constraints, path: str, case: C
 
 
 def composite_constraints(new: Constraints, old: Constraints, path: str, case: Case) -> Errors:
-    """Composite `schedulingConstraints`, of templates and groups: may not change. It has no gate of its own."""
+    """Validate the constraints of a composite template or group. They are immutable and have no gate of their own."""
     if case.same(new, old):
         return
     if case.update:
@@ -46,7 +46,7 @@ def composite_constraints(new: Constraints, old: Constraints, path: str, case: C
 
 
 def topology(new: SchedulingConstraints, path: str) -> Errors:
-    """`topology`: at most one item, whose `key` is a label key. Over the maximum, items are not judged."""
+    """Allow at most one topology constraint, with a label key. The items of a longer list are not validated."""
     if len(new.topology) > MAX_TOPOLOGY:
         yield too_many(f"{path}.topology", len(new.topology), MAX_TOPOLOGY)
         return
@@ -55,7 +55,7 @@ def topology(new: SchedulingConstraints, path: str) -> Errors:
 
 
 def disruption_mode(new: DisruptionMode | None, old: DisruptionMode | None, path: str, case: Case) -> Errors:
-    """`disruptionMode`: may not change; if set, exactly one of `single` and `all`."""
+    """Validate `disruptionMode`: immutable and, if set, with exactly one of `single` and `all`."""
     if case.same(new, old):
         return
     if case.update:

@@ -1,6 +1,6 @@
-"""schedulingPolicy: `basic` or `gang`, of leaves and of composites.
+"""Validates the `schedulingPolicy` of leaves and composites.
 
-The member is chosen for good; only the count inside `gang` may change.
+The choice between `basic` and `gang` is immutable; only the count inside `gang` may change.
 """
 
 from berth.workload.errors import frozen, invalid, required
@@ -12,7 +12,7 @@ Policy = PodGroupSchedulingPolicy | CompositePodGroupSchedulingPolicy
 
 
 def scheduling_policy(new: Policy, old: Policy | None, path: str, case: Case) -> Errors:
-    """PodGroup and template `schedulingPolicy`: exactly one member, for good; a gang's count is at least 1."""
+    """Validate a PodGroup's or template's policy: exactly one member, which is immutable, and a count of at least 1."""
     if case.same(new, old):
         return
     yield from exactly_one(_members(new), _members(old) if old else None, path, case)
@@ -25,7 +25,7 @@ def scheduling_policy(new: Policy, old: Policy | None, path: str, case: Case) ->
 
 
 def composite_group_policy(new: Policy, old: Policy | None, path: str, case: Case) -> Errors:
-    """CompositePodGroup `schedulingPolicy`: as of a template; before v1.38 its count may not change either."""
+    """Validate a CompositePodGroup's policy like a template's. Before v1.38, its count is immutable too."""
     if not case.update or case.release.composite_counts_change:
         yield from scheduling_policy(new, old, path, case)
     elif new != old:
@@ -33,7 +33,7 @@ def composite_group_policy(new: Policy, old: Policy | None, path: str, case: Cas
 
 
 def _count(new: Policy, old: Policy | None, path: str, case: Case) -> Errors:
-    """`minCount` / `minGroupCount`: an int32 of at least 1; 0 counts as missing."""
+    """Require a `minCount` or `minGroupCount` of at least 1. A count of 0 is reported as missing."""
     name, count = min_count(new)
     _, stored = min_count(old) if old else (name, None)
     field = f"{path}.gang.{name}"
@@ -46,7 +46,7 @@ def _count(new: Policy, old: Policy | None, path: str, case: Case) -> Errors:
 
 
 def min_count(policy: Policy) -> tuple[str, int | None]:
-    """The JSON name and the value of a policy's count; None for basic, or when it is left out."""
+    """Return the JSON name and the value of a policy's count. The value is None for basic or if it is omitted."""
     if isinstance(policy, PodGroupSchedulingPolicy):
         return "minCount", policy.gang.min_count if policy.gang else None
     return "minGroupCount", policy.gang.min_group_count if policy.gang else None

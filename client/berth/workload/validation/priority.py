@@ -1,6 +1,6 @@
-"""priorityClassName, priority and preemptionPolicy: the same rules in templates and in groups; none may change.
+"""Validates `priorityClassName`, `priority` and `preemptionPolicy`, which are immutable in templates and groups.
 
-Whether a class exists and agrees with the number is not decided here but by admission, and only for groups.
+Admission checks that the class exists and matches the priority, and does so only for groups.
 """
 
 from berth.workload.errors import forbidden, frozen, invalid, not_supported
@@ -8,7 +8,7 @@ from berth.workload.gates import Gate
 from berth.workload.validation.case import Case, Errors, formatted
 from berth.workload.validation.formats import long_name
 
-# HighestUserDefinablePriority: above are the system classes.
+# Kubernetes' HighestUserDefinablePriority. Higher values are reserved for the system classes.
 MAX_PRIORITY = 1_000_000_000
 NEVER = "Never"
 PREEMPT_LOWER_PRIORITY = "PreemptLowerPriority"
@@ -16,7 +16,7 @@ PREEMPTION_POLICIES = (NEVER, PREEMPT_LOWER_PRIORITY)
 
 
 def priority_class_name(new: str, old: str, path: str, case: Case) -> Errors:
-    """`priorityClassName`: a long name, or empty for none."""
+    """Validate `priorityClassName`: a long name, or empty."""
     if case.same(new, old):
         return
     if case.update:
@@ -26,7 +26,7 @@ def priority_class_name(new: str, old: str, path: str, case: Case) -> Errors:
 
 
 def priority(new: int | None, old: int | None, path: str, case: Case) -> Errors:
-    """`priority`: in some releases at most 1000000000; there is no lower bound."""
+    """Validate `priority`: some releases allow at most 1000000000, and there is no lower bound."""
     limit = case.release.max_group_priority
     if case.same(new, old):
         return
@@ -37,7 +37,7 @@ def priority(new: int | None, old: int | None, path: str, case: Case) -> Errors:
 
 
 def preemption_policy(new: str | None, old: str | None, path: str, case: Case) -> Errors:
-    """`preemptionPolicy`: Never or PreemptLowerPriority; while its gate is closed it may not be given (KEP-5710)."""
+    """Validate `preemptionPolicy`: Never or PreemptLowerPriority, and forbidden if its gate is disabled (KEP-5710)."""
     if case.same(new, old):
         return
     closed = Gate.PREEMPTION_POLICY not in case.gates and new is not None

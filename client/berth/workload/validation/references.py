@@ -1,4 +1,4 @@
-"""controllerRef, workloadRef and the parent: names of other objects. Nothing is looked up."""
+"""Validates references: `controllerRef`, `workloadRef` and the parent. The referenced objects are not looked up."""
 
 from berth.workload.errors import forbidden, frozen, required
 from berth.workload.gates import Gate
@@ -10,7 +10,7 @@ from berth.workload.validation.formats import long_name, path_segment, short_nam
 def controller_ref(
     new: TypedLocalObjectReference | None, old: TypedLocalObjectReference | None, path: str, case: Case
 ) -> Errors:
-    """WorkloadSpec `controllerRef`: may not change; kind and name are path segments, an empty apiGroup is core."""
+    """Validate `controllerRef`: immutable, with path segments as kind and name. An empty apiGroup means core."""
     if case.same(new, old):
         return
     if case.update:
@@ -23,7 +23,7 @@ def controller_ref(
 
 
 def workload_ref(new: WorkloadReference | None, old: WorkloadReference | None, path: str, case: Case) -> Errors:
-    """`workloadRef`: may not change; both names are required."""
+    """Validate `workloadRef`: immutable, and both names are required."""
     if case.same(new, old):
         return
     if case.update:
@@ -36,16 +36,16 @@ def workload_ref(new: WorkloadReference | None, old: WorkloadReference | None, p
 def required_workload_ref(
     new: WorkloadReference | None, old: WorkloadReference | None, path: str, case: Case
 ) -> Errors:
-    """CompositePodGroup `workloadRef`: the same, and required; taking it away breaks both rules."""
+    """Validate a CompositePodGroup's `workloadRef`, which is also required. Removing it yields both errors."""
     yield from workload_ref(new, old, path, case)
     if new is None and not case.same(new, old):
         yield required(path)
 
 
 def parent(new: str | None, old: str | None, path: str, case: Case, *, gated: bool) -> Errors:
-    """`parentCompositePodGroupName`: a long name, may not change; a group may even name itself.
+    """Validate `parentCompositePodGroupName`: an immutable long name. A group may even name itself.
 
-    In a PodGroup it is `gated`: while the feature gate CompositePodGroup is closed, it may not be given.
+    With `gated`, as in a PodGroup, the field is forbidden while the feature gate CompositePodGroup is disabled.
     """
     if case.same(new, old):
         return

@@ -1,4 +1,4 @@
-"""Checks that do not depend on what is checked: one of several members, no key twice."""
+"""Generic checks for unions and for lists with unique keys."""
 
 from collections.abc import Iterable
 
@@ -7,12 +7,12 @@ from berth.workload.validation.case import Case, Errors
 
 
 def exactly_one(new: dict[str, bool], old: dict[str, bool] | None, path: str, case: Case) -> Errors:
-    """Exactly one member of a union is set (`+k8s:unionMember`). Judged again only when the members change.
+    """Require exactly one member of a union (`+k8s:unionMember`). On update, check only if the set members changed.
 
     Args:
-        new: for each member, whether it is set.
-        old: the same of the stored union, if there is one.
-        path: of the union, where the report goes.
+        new: whether each member is set.
+        old: whether each member of the stored union is set, or None if there is none.
+        path: the union's path, where the error is reported.
         case: the request.
     """
     if case.update and new == old:
@@ -24,7 +24,7 @@ def exactly_one(new: dict[str, bool], old: dict[str, bool] | None, path: str, ca
 
 
 def unique(keys: Iterable[str], path: str) -> Errors:
-    """No key of a list (`+k8s:listMapKey`) twice; reported at each later item. Empty keys are equal to each other."""
+    """Require unique list keys (`+k8s:listMapKey`), reporting each repeat at its index. Empty keys count too."""
     seen: set[str] = set()
     for index, key in enumerate(keys):
         if key in seen:

@@ -1,7 +1,7 @@
-"""Conditions of PodGroups and CompositePodGroups (metav1.Condition, as apimachinery's ValidateConditions judges it).
+"""Validates the conditions of PodGroups and CompositePodGroups, as apimachinery's ValidateConditions does.
 
-Conditions are judged as a whole at every status update, unchanged ones too. Any type is allowed, and True may turn to
-False: what a condition may mean is the writers' business.
+Every status update validates all conditions, even unchanged ones. Any type and any transition, such as True to False,
+is allowed.
 """
 
 import re
@@ -21,7 +21,7 @@ _REASON = re.compile("[A-Za-z](?:[A-Za-z0-9_,:]*[A-Za-z0-9_])?")
 
 
 def conditions(new: Sequence[Condition], path: str) -> Errors:
-    """`status.conditions`: no type twice, each condition complete."""
+    """Require unique condition types, and validate each condition."""
     yield from unique((item.type for item in new), path)
     for index, item in enumerate(new):
         yield from _condition(item, f"{path}[{index}]")
@@ -43,7 +43,7 @@ def _condition(new: Condition, path: str) -> Errors:
 
 
 def _reason(reason: str, path: str) -> Errors:
-    """`reason`: CamelCase for machines, required. A word that is too long may be badly formed as well."""
+    """Require a CamelCase `reason`. Format and length are reported independently."""
     if not reason:
         yield required(path)
         return

@@ -1,6 +1,6 @@
-"""The templates of a Workload one by one, and the lists that hold them.
+"""Validates the templates of a Workload and the lists that hold them.
 
-A template list is keyed by name: its items may change their order, but none may be added or removed, at any level.
+A template list is keyed by name. An update may reorder its items, but may not add or remove any, at any level.
 """
 
 from collections.abc import Callable, Sequence
@@ -23,7 +23,7 @@ TemplateT = TypeVar("TemplateT", PodGroupTemplate, CompositePodGroupTemplate)
 
 
 def leaf_templates(new: Sequence[PodGroupTemplate], old: Sequence[PodGroupTemplate], path: str, case: Case) -> Errors:
-    """`podGroupTemplates`, of the Workload or of a composite template: at most 8."""
+    """Validate the `podGroupTemplates` of a Workload or composite template. At most 8 are allowed."""
     yield from _templates(new, old, path, case, _leaf)
 
 
@@ -35,7 +35,10 @@ def composite_templates(
     *,
     gated: bool = False,
 ) -> Errors:
-    """`compositePodGroupTemplates`: at most 8. The list of the Workload is `gated`: closed, it may only stay or go."""
+    """Validate `compositePodGroupTemplates`. At most 8 are allowed.
+
+    The Workload's own list is `gated`: while its feature gate is disabled, it may only stay unchanged or be removed.
+    """
     closed = gated and Gate.COMPOSITE not in case.gates and len(new) > 0
     if closed and not case.same(new, old):
         yield forbidden(path, f"may not be set while the feature gate {Gate.COMPOSITE} is closed")
@@ -51,7 +54,7 @@ def _templates(
     *,
     unread: bool = False,
 ) -> Errors:
-    """A list over its maximum, or with items added or removed, hides what is wrong inside it."""
+    """Validate a template list. Its items are skipped if it is too long, or if items were added or removed."""
     if case.same(new, old):
         return
     if len(new) > MAX_TEMPLATES:
@@ -71,7 +74,7 @@ def _templates(
 
 
 def _fixed_names(new: Sequence[TemplateT], stored: dict[str, TemplateT], path: str) -> Errors:
-    """No item added (reported at the item) or removed (reported at the list). A rename is both."""
+    """Report each added item at its index, and each removed item at the list. A rename is both."""
     for index, item in enumerate(new):
         if item.name not in stored:
             yield forbidden(f"{path}[{index}]", "item may not be added")
@@ -82,7 +85,7 @@ def _fixed_names(new: Sequence[TemplateT], stored: dict[str, TemplateT], path: s
 
 
 def _leaf(new: PodGroupTemplate, old: PodGroupTemplate | None, path: str, case: Case) -> Errors:
-    """PodGroupTemplate: everything but `gang.minCount` is for good."""
+    """Validate a PodGroupTemplate. Everything but `gang.minCount` is immutable."""
     was = old or PodGroupTemplate()
     yield from _common(new, old, was, path, case)
     yield from leaf_template_constraints(
@@ -92,7 +95,7 @@ def _leaf(new: PodGroupTemplate, old: PodGroupTemplate | None, path: str, case: 
 
 
 def _composite(new: CompositePodGroupTemplate, old: CompositePodGroupTemplate | None, path: str, case: Case) -> Errors:
-    """CompositePodGroupTemplate: as a leaf, and its children in two lists."""
+    """Validate a CompositePodGroupTemplate and its two lists of children."""
     was = old or CompositePodGroupTemplate()
     yield from _common(new, old, was, path, case)
     yield from composite_constraints(

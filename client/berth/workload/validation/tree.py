@@ -1,6 +1,6 @@
-"""Rules over the whole tree of a Workload's templates, checked on create and on every update.
+"""Rules for a Workload's whole tree of templates, checked on create and on every update.
 
-Unlike the rules of single fields they look into lists that are too long, and judge unchanged values again.
+Unlike the rules for single fields, these also check lists that are too long and values that are unchanged.
 """
 
 from collections.abc import Iterator, Sequence
@@ -13,7 +13,7 @@ Composites = Sequence[CompositePodGroupTemplate]
 
 
 def template_tree(spec: WorkloadSpec, path: str, max_depth: int) -> Errors:
-    """All rules of the tree. `max_depth` counts the leaves."""
+    """Check unique names, depth, and that composites have children. `max_depth` includes the leaves."""
     composites = f"{path}.compositePodGroupTemplates"
     names = {leaf.name for leaf in spec.pod_group_templates}
     yield from _names_across_lists(spec.composite_pod_group_templates, composites, names)
@@ -24,10 +24,10 @@ def template_tree(spec: WorkloadSpec, path: str, max_depth: int) -> Errors:
 
 
 def _names_across_lists(items: Composites, path: str, names: set[str]) -> Errors:
-    """A name that another list has already (WorkloadSpec: names are unique within the Workload).
+    """Report template names that another list already uses, because names are unique within a Workload.
 
-    A list of composites registers all its names before any of them is entered; a composite's leaves come before its
-    composites. Twice in one list is another rule's business.
+    A list of composites registers all its names before its children are visited, and a composite's leaves are visited
+    before its composites. `unique` reports duplicates within one list.
     """
     for index, item in enumerate(items):
         if item.name in names:
@@ -44,17 +44,17 @@ def _names_across_lists(items: Composites, path: str, names: set[str]) -> Errors
 
 
 def too_deep(max_depth: int) -> str:
-    """The detail of the error about a tree with too many levels."""
+    """Return the error detail for a tree with too many levels."""
     return f"templates may be at most {max_depth} levels deep, leaves included"
 
 
 def _fits(item: CompositePodGroupTemplate, levels: int) -> bool:
-    """A composite needs one level for itself and at least one for its children."""
+    """Return whether a composite fits in `levels`. It needs one level for itself and at least one for its children."""
     return levels > 1 and all(_fits(child, levels - 1) for child in item.composite_pod_group_templates)
 
 
 def priorities(spec: WorkloadSpec) -> Iterator[tuple[str, int | None, str | None]]:
-    """Class, number and preemption policy of every template. Unset is not 0."""
+    """Yield the class name, priority and preemption policy of every template. An unset priority is None, not 0."""
     yield from (_priority(leaf) for leaf in spec.pod_group_templates)
     waiting = list(spec.composite_pod_group_templates)
     while waiting:
@@ -69,7 +69,7 @@ def _priority(item: PodGroupTemplate | CompositePodGroupTemplate) -> tuple[str, 
 
 
 def _childless(items: Composites, path: str) -> Errors:
-    """A composite needs at least one child of either sort."""
+    """Report each composite that has no children."""
     for index, item in enumerate(items):
         where = f"{path}[{index}]"
         if not item.pod_group_templates and not item.composite_pod_group_templates:

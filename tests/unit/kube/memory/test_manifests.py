@@ -328,7 +328,7 @@ def test_a_missing_creation_is_the_moment_it_shows(load: Load) -> None:
         ),
         pytest.param(
             '{"kind": "ConfigMap", "metadata": {"name": "a"}, "data": {"b": "\\ud83d"}}',
-            "c.yaml: line 1: data.b: half of a surrogate pair is no character",
+            "c.yaml: line 1: data.b: a lone surrogate is not a valid character",
             id="lone-surrogate",
         ),
         pytest.param(
