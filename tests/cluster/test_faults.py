@@ -137,4 +137,4 @@ async def test_a_right_is_taken_away(shared_cluster: Cluster, kind: str, lost: s
             assert (refusals(berth) - refused + 1) * breaker.PROBE_SECONDS <= 10
         await check_drained(tenant, berth)
         assert not (await berth.inspector.server_info()).brake
-        assert [said["reason"] for line, said in berth.log.lines if line == "the driver stops taking keys"] == [brake]
+        assert [said["reason"] for line, said in berth.log.lines if line == "scheduling is paused"] == [brake]

@@ -1,6 +1,7 @@
-"""The record of a decision, and how callers ask for records. Plain values.
+"""Decision records, and the request and result for reading them.
 
-One is created on every cycle, so they are msgspec structs, which cost a tenth of a frozen dataclass to build.
+Every cycle creates a record, so records are msgspec structs, which are ten times cheaper to build than frozen
+dataclasses.
 """
 
 from collections.abc import Sequence
@@ -16,7 +17,7 @@ class Basis(Enum):
     """How a decision was reached, which determines how it can be replayed."""
 
     SNAPSHOT = "snapshot"
-    """The server chose, on one state."""
+    """The server chose the candidates from a single snapshot."""
     CALLER = "caller"
     """The caller named the candidate, and the filters accepted it."""
     INTERLEAVED = "interleaved"
@@ -24,7 +25,7 @@ class Basis(Enum):
 
 
 class Placement(msgspec.Struct, frozen=True, gc=False):
-    """One item, and the candidate on which room was reserved for it."""
+    """An item and the candidate that was reserved for it."""
 
     kind: str
     name: str
@@ -34,7 +35,7 @@ class Placement(msgspec.Struct, frozen=True, gc=False):
 
 
 class Result(msgspec.Struct, frozen=True, gc=False):
-    """What a replay must reproduce. No placements: unschedulable. A group's diagnosis has only a message."""
+    """What a replay must reproduce. It has no placements if unschedulable. A group's diagnosis has only a message."""
 
     placements: tuple[Placement, ...]
     diagnosis: Diagnosis
@@ -50,16 +51,15 @@ class Result(msgspec.Struct, frozen=True, gc=False):
 
 
 class Decision(msgspec.Struct, frozen=True, gc=False):
-    """One decision on an item or on a tree of groups, which is named by its root.
-
-    `generation`: of the state when it was recorded. `wall` (microseconds) and `monotonic` (seconds): when
-    the evaluation began.
-    """
+    """One decision for an item, or for a group tree, which is identified by its root."""
 
     id: str
     generation: int
+    """The state's generation when the decision was recorded."""
     wall: int
+    """When the evaluation started, in microseconds of the wall clock."""
     monotonic: float
+    """When the evaluation started, in monotonic seconds."""
     kind: str
     namespace: str
     name: str
@@ -72,7 +72,7 @@ class Decision(msgspec.Struct, frozen=True, gc=False):
 
 @dataclass(frozen=True, slots=True)
 class DecisionsRequest:
-    """Asks for the decisions after `since_id` (empty: all that are kept), waiting up to `wait` seconds for one."""
+    """Asks for the decisions after `since_id`, or all if it is empty. Waits up to `wait` seconds for a new one."""
 
     since_id: str = ""
     namespace: str = ""
@@ -81,9 +81,10 @@ class DecisionsRequest:
 
 @dataclass(frozen=True, slots=True)
 class Gap:
-    """Decisions were lost. `missed` counts them across all namespaces; 0: unknown, the id is of another process."""
+    """Marks decisions that the reader has missed."""
 
     missed: int
+    """Their number across all namespaces, or 0 if it is unknown because the id came from another process."""
     resume_id: str
 
 

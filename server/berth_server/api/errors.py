@@ -1,6 +1,6 @@
-"""The closed list of what a caller can be told went wrong. `rpc.errors` alone maps it to gRPC codes and details.
+"""The closed list of errors for callers. Only `rpc.errors` maps them to gRPC codes and details.
 
-"Nothing fits" is not here: it is an answer.
+"Nothing fits" is a result, not an error.
 """
 
 from collections.abc import Mapping, Sequence
@@ -9,7 +9,7 @@ from enum import Enum
 
 
 class Reason(Enum):
-    """ErrorInfo.reason (AIP-193), as a person reads it in grpcurl."""
+    """The values of ErrorInfo.reason (AIP-193)."""
 
     INVALID_FIELD = "INVALID_FIELD"
     INLINE_NOT_ALLOWED = "INLINE_NOT_ALLOWED"
@@ -43,16 +43,16 @@ class Reason(Enum):
 
 @dataclass(frozen=True, slots=True)
 class FieldViolation:
-    """One wrong field of a request: its path as in the proto, and one sentence with the fix."""
+    """An invalid request field: its path in the proto message, and a sentence that says how to fix it."""
 
     field: str
     description: str
 
 
 class PlacementError(Exception):
-    """One reason, one sentence that a person can act on, and the values that it speaks of.
+    """An error for the caller, with a reason and a message that says what to do.
 
-    `metadata` carries every dynamic value of the sentence; `violations` is filled for INVALID_FIELD only.
+    `metadata` repeats every dynamic value in the message. `violations` is set only for INVALID_FIELD.
     """
 
     def __init__(
@@ -73,6 +73,6 @@ class PlacementError(Exception):
 
 
 def invalid_field(field: str, description: str) -> PlacementError:
-    """Return the error for one wrong field of a request."""
+    """Return an INVALID_FIELD error for one field of a request."""
     violations = [FieldViolation(field, description)]
     return PlacementError(Reason.INVALID_FIELD, f"{field}: {description}.", violations=violations)

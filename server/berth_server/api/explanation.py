@@ -1,4 +1,4 @@
-"""Questions and answers about why, as plain values: Explain without protobuf."""
+"""The request and result of Explain, as plain values without protobuf."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -10,7 +10,7 @@ from berth_server.api.results import PendingItem, PlanResult, Rejection, ScoredC
 
 @dataclass(frozen=True, slots=True)
 class ExplainRequest:
-    """Why is it where it is. `matrix_rows`: how many candidates the matrix shows, 0 for none."""
+    """Asks why an item is pending or where it is placed. `matrix_rows` limits the matrix; 0 omits it."""
 
     item: ItemRef
     read: ReadOptions = field(default_factory=ReadOptions)
@@ -19,16 +19,18 @@ class ExplainRequest:
 
 @dataclass(frozen=True, slots=True)
 class QueuePlace:
-    """`of` items are in the state of this one, `pool_of` of them of its pool."""
+    """An item's position in the queue."""
 
     item: PendingItem
     of: int
+    """The number of items in the same queue state."""
     pool_of: int
+    """The number of items in the same queue state and pool."""
 
 
 @dataclass(frozen=True, slots=True)
 class ExpectedStart:
-    """When a waiting item gets room, if `assumption` holds."""
+    """When a pending item is expected to be placed, if `assumption` holds."""
 
     earliest: datetime
     latest: datetime
@@ -37,7 +39,7 @@ class ExpectedStart:
 
 @dataclass(frozen=True, slots=True)
 class MatrixRow:
-    """One candidate: what every filter says against it; if that is nothing, what every score says."""
+    """One candidate with the rejections of all filters or, if it is feasible, with all its scores."""
 
     scored: ScoredCandidate
     rejections: Sequence[Rejection] = ()
@@ -45,7 +47,7 @@ class MatrixRow:
 
 @dataclass(frozen=True, slots=True)
 class Matrix:
-    """Plugins by candidates. `left_out`: candidates that are not shown."""
+    """A table of plugin results for each candidate. `left_out` counts the candidates that are not shown."""
 
     filters: Sequence[str]
     scores: Sequence[str]
@@ -55,18 +57,19 @@ class Matrix:
 
 @dataclass(frozen=True, slots=True)
 class ExplainResult:
-    """Why it is where it is: `reason` in one word, `message` in one sentence without names that are not its own.
-
-    `phase` and `created_at`: of an item of the cluster. `would_fit_if`: what would help, each by itself.
-    """
+    """Why an item is pending, or where it is placed."""
 
     reason: str
+    """The verdict as one word."""
     message: str
+    """The verdict as one sentence. It names no objects other than the item's own."""
     plan: PlanResult
     now: datetime
     phase: str = ""
+    """Like `created_at`, set only for an item that exists in the cluster."""
     created_at: datetime | None = None
     queue: QueuePlace | None = None
     would_fit_if: Sequence[str] = ()
+    """Alternative changes, each of which would make the item fit."""
     matrix: Matrix | None = None
     expected_start: ExpectedStart | None = None

@@ -1,4 +1,4 @@
-"""What is answered about groups, as plain values: the responses of GroupService without protobuf."""
+"""The responses of GroupService as plain values, without protobuf."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -13,7 +13,7 @@ from berth_server.objects.group import Group
 
 
 class GroupOutcome(Enum):
-    """What becomes of a group."""
+    """The result of evaluating a group."""
 
     FITS = "Fits"
     UNSCHEDULABLE = "Unschedulable"
@@ -26,17 +26,13 @@ class GroupOutcome(Enum):
 
     @property
     def is_success(self) -> bool:
-        """Whether the group has, or would have, all that it needs."""
+        """Whether the group fits or is already scheduled."""
         return self in (GroupOutcome.FITS, GroupOutcome.SCHEDULED)
 
 
 @dataclass(frozen=True, slots=True)
 class MemberResult:
-    """One member: the candidate that it would go to, or the one that it is on; else why it goes nowhere.
-
-    `diagnosis`: over the candidates of the place that its group got, or was tried in first; of the first member that
-    found no place there with the nearest misses. `caveats`: as in Diagnosis.
-    """
+    """A member's planned or actual candidate, or the reason why it has none."""
 
     kind: str
     namespace: str
@@ -46,40 +42,45 @@ class MemberResult:
     scheduled: bool = False
     message: str = ""
     diagnosis: Diagnosis | None = None
+    """The rejections in the group's chosen or first domain. Only the first rejected member has nearest misses."""
     caveats: Sequence[str] = ()
+    """See `Diagnosis.caveats`."""
 
 
 @dataclass(frozen=True, slots=True)
 class NearestMiss:
-    """How many `members` a PodGroup is short of its minimum. `lacks`: what all of them need, and what is free."""
+    """How close a PodGroup came to fitting."""
 
     pod_group: str
     members: int
+    """The number of members by which the PodGroup misses its minimum."""
     message: str
     domain: str = ""
     lacks: Sequence[Lack] = ()
+    """For each scarce resource, what the required members need in total and what is free."""
 
 
 @dataclass(frozen=True, slots=True)
 class DomainResult:
-    """One topology domain that was tried. `placed`: members that found a place there. `score`: among feasible ones.
-
-    `blocker`: below a composite, the PodGroup for which it failed there. `diagnosis`: of its first member without one.
-    """
+    """The result of trying a group in one topology domain."""
 
     value: str
     outcome: GroupOutcome
     placed: int
+    """The number of members that fit in the domain."""
     message: str = ""
     blocker: str = ""
+    """For a composite, the PodGroup that did not fit."""
     score: int | None = None
+    """The domain's score among the feasible domains."""
     diagnosis: Diagnosis | None = None
+    """The diagnosis of the first member that did not fit."""
     nearest_miss: NearestMiss | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class GroupName:
-    """Which group it is."""
+    """Identifies a group."""
 
     kind: str
     namespace: str
@@ -89,9 +90,10 @@ class GroupName:
 
 @dataclass(frozen=True, slots=True)
 class Counts:
-    """`minimum`: minCount or minGroupCount, 1 for the basic policy. The others: members of the whole subtree."""
+    """A group's minimum, and the numbers of members in its whole subtree."""
 
     minimum: int
+    """minCount or minGroupCount, or 1 for the basic policy."""
     scheduled: int
     pending: int
     placed: int
@@ -99,7 +101,7 @@ class Counts:
 
 @dataclass(frozen=True, slots=True)
 class GroupResult:
-    """One group of a tree. `domain`: that of `topology_key` which it got."""
+    """The result for one group of a tree. `domain` is the chosen value of `topology_key`."""
 
     group: GroupName
     outcome: GroupOutcome
@@ -115,35 +117,35 @@ class GroupResult:
 
 @dataclass(frozen=True, slots=True)
 class PlanGroupResult:
-    """The verdict on a tree. `reason`: a word of a closed list; empty if it fits. `root` None: there is no tree yet.
-
-    `pools`: whose candidates the members were compared on.
-    """
+    """The result of evaluating a group tree."""
 
     snapshot: SnapshotInfo
     outcome: GroupOutcome
     reason: str = ""
+    """A word from a closed list. Empty if the tree fits."""
     message: str = ""
     root: GroupResult | None = None
+    """The details for each group. None if the tree was not evaluated or details were not requested."""
     pools: Sequence[PoolKey] = ()
+    """The pools in which the members were evaluated."""
 
 
 @dataclass(frozen=True, slots=True)
 class ReserveGroupResult:
-    """The verdict on a tree, and for how many members its owner holds room now: none unless it fits.
-
-    `reservations`, and `plan.root`, are there if that was asked for. `renewed`: the owner had this hold already.
-    """
+    """The result of reserving a group tree."""
 
     plan: PlanGroupResult
     held: int = 0
+    """The number of members that the owner has reserved. 0 unless the tree fits."""
     reservations: Sequence[ReservationInfo] = ()
+    """Like `plan.root`, set only if the request had `explained`."""
     renewed: bool = False
+    """Whether the owner already had this hold."""
 
 
 @dataclass(frozen=True, slots=True)
 class MemberBound:
-    """What the assignment of one member came to. Each stands by itself: one that failed undoes no other."""
+    """The result of binding one member. A failure does not undo the binds of other members."""
 
     item: ExistingItem
     result: BindResult | Failure
@@ -151,13 +153,13 @@ class MemberBound:
 
 @dataclass(frozen=True, slots=True)
 class BindGroupResult:
-    """All members that were to be assigned."""
+    """The result for each member that was to be bound."""
 
     members: Sequence[MemberBound]
 
 
 class GroupState(Enum):
-    """Where a group stands; see the enum of the same name in the API."""
+    """The state of a group. See the enum of the same name in the proto files."""
 
     INCOMPLETE = "Incomplete"
     PENDING = "Pending"
@@ -172,12 +174,13 @@ class GroupState(Enum):
 
 @dataclass(frozen=True, slots=True)
 class GroupSummary:
-    """A row of the list of groups. `state_age`: seconds, if known. The counts are members of the whole subtree."""
+    """One row in a list of groups. The counts are members of the whole subtree."""
 
     group: Group
     state: GroupState
     message: str = ""
     state_age: float | None = None
+    """The seconds since the group entered this state, if known."""
     assigned: int = 0
     reserved: int = 0
     pending: int = 0

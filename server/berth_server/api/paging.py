@@ -1,4 +1,4 @@
-"""Page tokens: opaque to callers, bound to what they page through, and without any state kept here."""
+"""Stateless, opaque page tokens. Each token has a scope, which ties it to the list that it came from."""
 
 import asyncio
 import base64
@@ -14,32 +14,32 @@ from berth_server.api.errors import FieldViolation, PlacementError, Reason
 
 _SEPARATOR = "\x1f"
 STEP: Final = 2000
-"""Things that are looked at in one step: a few milliseconds."""
+"""The number of objects to scan in one step, which takes a few milliseconds."""
 T = TypeVar("T")
 
 
 def encode(scope: str, after: str) -> str:
-    """Return the token of the page that starts behind the row with key `after`."""
+    """Return the token of the page that starts after the row with key `after`."""
     return base64.urlsafe_b64encode(f"{scope}{_SEPARATOR}{after}".encode()).decode()
 
 
 def decode(token: str, scope: str) -> str:
-    """Return the key behind which the page starts; "" for the first page.
+    """Return the key after which the page starts, or "" for the first page.
 
-    Raises PlacementError: INVALID_FIELD for what is no token, STALE_EPOCH for a token of another scope.
+    Raises PlacementError: INVALID_FIELD for a malformed token, STALE_EPOCH for a token from another scope.
     """
     if not token:
         return ""
     try:
         found, separator, after = base64.b64decode(token, altchars=b"-_", validate=True).decode().partition(_SEPARATOR)
-    except ValueError:  # no ASCII, no base64, no UTF-8
+    except ValueError:  # not ASCII, base64 or UTF-8
         separator, found, after = "", "", ""
     if not separator:
         raise _no_token()
     if found != scope:
         raise PlacementError(
             Reason.STALE_EPOCH,
-            "what is paged through has changed since page_token was given: start again without it.",
+            "the list has changed since page_token was issued: start again without a token.",
             metadata={"field": "page_token"},
             retry_after=0.0,
         )
@@ -55,7 +55,7 @@ def offset(token: str, scope: str) -> int:
 
 
 def _no_token() -> PlacementError:
-    description = "must be empty or the next_page_token of an earlier answer"
+    description = "must be empty or the next_page_token of an earlier response"
     return PlacementError(
         Reason.INVALID_FIELD, f"page_token {description}.", violations=[FieldViolation("page_token", description)]
     )
@@ -64,10 +64,9 @@ def _no_token() -> PlacementError:
 async def smallest(
     things: Collection[T], key: Callable[[T], str], wants: Callable[[T], bool], size: int, token: str, scope: str
 ) -> tuple[list[T], str]:
-    """Return a page of what is wanted of `things`, in the order of unique keys, and the token of the next page.
+    """Return one page of the `things` that match `wants`, sorted by their unique `key`, and the next page's token.
 
-    Goes through all of them in short steps and lets others go on in between, so what changes meanwhile may be shown as
-    it was.
+    The scan yields to the event loop, so the page may show outdated objects.
     """
     after = decode(token, scope)
     best: list[tuple[str, T]] = []
@@ -81,7 +80,7 @@ async def smallest(
 
 
 def page(keys: Sequence[str], size: int, token: str, scope: str) -> tuple[range, str]:
-    """Return the positions of one page of `keys` (ascending), and the token of the next page, "" at the end."""
+    """Return the indexes of one page of the sorted `keys`, and the next page's token, or "" on the last page."""
     after = decode(token, scope)
     start = bisect_right(keys, after) if after else 0
     end = min(start + size, len(keys))

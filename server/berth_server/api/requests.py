@@ -1,4 +1,4 @@
-"""What can be asked, as plain values: the requests of the gRPC API without protobuf. Checked where they are decoded."""
+"""The requests of the gRPC API as plain values, without protobuf. They are validated when they are decoded."""
 
 from dataclasses import dataclass
 from enum import Enum
@@ -18,34 +18,38 @@ class Consistency(Enum):
 
 
 class ExistingItem(Struct, frozen=True):
-    """An item of the cluster. `min_version` 0: whatever the view has."""
+    """A reference to an item in the cluster."""
 
     kind: str
     namespace: str
     name: str
     uid: str = ""
     min_version: int = 0
+    """The resourceVersion that the view must reach first. 0 accepts any."""
 
 
 @dataclass(frozen=True, slots=True)
 class HypotheticalItem:
-    """An item that is not in the cluster: its manifest as JSON bytes. `namespace`: the one that stands in it."""
+    """An item that is given as a manifest and need not exist in the cluster."""
 
     kind: str
     manifest: bytes
+    """The manifest as JSON."""
     namespace: str = "default"
+    """The namespace that the manifest specifies."""
 
 
 ItemRef = ExistingItem | HypotheticalItem
 
 
 class ReadOptions(Struct, frozen=True):
-    """How a read is answered. Times in seconds; `deadline` on the monotonic clock, until which waiting is allowed."""
+    """Options that all reads share. Times are in seconds."""
 
     profile: str = ""
     max_view_age: float | None = None
     consistency: Consistency = Consistency.LEADER
     deadline: float | None = None
+    """The monotonic time until which the call may wait."""
 
 
 _DEFAULT_READ: Final = ReadOptions()
@@ -53,7 +57,7 @@ _DEFAULT_READ: Final = ReadOptions()
 
 @dataclass(frozen=True, slots=True)
 class FilterRequest:
-    """Which candidates could take the item. `page_token` as the last answer gave it."""
+    """Asks which candidates are feasible for an item. `page_token` comes from the previous response."""
 
     item: ItemRef
     read: ReadOptions = _DEFAULT_READ
@@ -64,7 +68,7 @@ class FilterRequest:
 
 @dataclass(frozen=True, slots=True)
 class ScoreRequest:
-    """Which candidate is best. `candidates`: look at these names only."""
+    """Asks for a ranking of the candidates. If `candidates` is set, only those names are returned."""
 
     item: ItemRef
     read: ReadOptions = _DEFAULT_READ
@@ -73,19 +77,21 @@ class ScoreRequest:
 
 
 class PlanRequest(Struct, frozen=True):
-    """Decide. `hold` in seconds; `owner` is authenticated identity plus the caller's token."""
+    """Asks to choose a candidate for an item and, unless it is a dry run, to reserve it."""
 
     item: ItemRef
     owner: str
+    """The authenticated identity, followed by the caller's token."""
     read: ReadOptions = _DEFAULT_READ
     hold: float = 30.0
+    """How long to hold the reservation, in seconds."""
     dry_run: bool = False
     attempt_id: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class GroupRef:
-    """A PodGroup or CompositePodGroup of the cluster, as `ExistingItem`."""
+    """A reference to a PodGroup or CompositePodGroup in the cluster. The fields are as in `ExistingItem`."""
 
     kind: str
     namespace: str
@@ -96,26 +102,26 @@ class GroupRef:
 
 @dataclass(frozen=True, slots=True)
 class InlineObject:
-    """The manifest of a group or a member. `field`: its path in the request. `copies`: None for one, under its name.
-
-    `job`: the name of the Job that would create it; empty if none.
-    """
+    """The manifest of a group or a member."""
 
     field: str
+    """The manifest's path in the request."""
     what: HypotheticalItem
     copies: int | None = None
+    """The number of copies, or None for one object with the manifest's name."""
     job: str = ""
+    """The name of the Job that would create the object, if any."""
 
 
 JOB_NAME_LABEL: Final = "batch.kubernetes.io/job-name"
-"""On the Pods of a Job."""
+"""The label with which a Job marks its Pods."""
 MAX_MEMBERS: Final = 5000
-"""Of an inline group."""
+"""The maximum number of members in an inline group."""
 
 
 @dataclass(frozen=True, slots=True)
 class InlineGroup:
-    """A tree of groups as it would be once these objects, all of one namespace, were applied."""
+    """The group tree that would exist if these objects were applied. They must all be in one namespace."""
 
     namespace: str
     objects: tuple[InlineObject, ...]
@@ -123,7 +129,7 @@ class InlineGroup:
 
 @dataclass(frozen=True, slots=True)
 class PlanGroupRequest:
-    """Where would a whole tree of groups go: the one that a group, or a member, belongs to."""
+    """Asks for a dry run of the whole tree that a group or member belongs to."""
 
     what: GroupRef | ExistingItem | InlineGroup
     read: ReadOptions = _DEFAULT_READ
@@ -131,22 +137,21 @@ class PlanGroupRequest:
 
 @dataclass(frozen=True, slots=True)
 class ReserveGroupRequest:
-    """Take room for all that a whole tree of groups needs, or for nobody. `hold` in seconds.
-
-    `explained`: the answer is to say what became of every group and member.
-    """
+    """Asks to reserve capacity for a whole group tree, all or nothing."""
 
     what: GroupRef | ExistingItem
     owner: str
     read: ReadOptions = _DEFAULT_READ
     hold: float = 30.0
+    """How long to hold the reservations, in seconds."""
     attempt_id: str = ""
     explained: bool = False
+    """Whether the result should describe every group and member."""
 
 
 @dataclass(frozen=True, slots=True)
 class BindGroupRequest:
-    """Assign all members of a tree for which `owner` holds room."""
+    """Asks to bind all members of a tree that `owner` has reserved."""
 
     what: GroupRef | ExistingItem
     owner: str
@@ -156,7 +161,7 @@ class BindGroupRequest:
 
 @dataclass(frozen=True, slots=True)
 class ReleaseGroupRequest:
-    """Give back the room that is held for members of a tree. `of_others`: whoever took it."""
+    """Asks to release the hold of a tree. With `of_others`, the hold may belong to any owner."""
 
     what: GroupRef | ExistingItem
     owner: str
@@ -166,7 +171,7 @@ class ReleaseGroupRequest:
 
 @dataclass(frozen=True, slots=True)
 class ReserveRequest:
-    """Take room on one named candidate. `hold` in seconds."""
+    """Asks to reserve a named candidate for `hold` seconds."""
 
     item: ExistingItem
     candidate: CandidateRef
@@ -179,7 +184,7 @@ class ReserveRequest:
 
 @dataclass(frozen=True, slots=True)
 class ReleaseRequest:
-    """Give the room of a held reservation back. `of_others`: whoever made it."""
+    """Asks to release a HELD reservation. With `of_others`, it may belong to any owner."""
 
     reservation_id: str
     owner: str
@@ -188,16 +193,17 @@ class ReleaseRequest:
 
 @dataclass(frozen=True, slots=True)
 class BindRequest:
-    """Assign: what a reservation names, or an item and a candidate, which are reserved first."""
+    """Asks to bind an item."""
 
     what: "str | tuple[ExistingItem, CandidateRef]"
+    """A reservation id, or an item and a candidate to reserve first."""
     owner: str
     attempt_id: str = ""
     deadline: float | None = None
 
 
 def existing(item: ItemRef) -> ExistingItem:
-    """Return `item` when it exists in the cluster; only reads and dry runs may be hypothetical.
+    """Return `item` if it refers to an item in the cluster. Only reads and dry runs accept a manifest.
 
     Raises PlacementError INLINE_NOT_ALLOWED.
     """

@@ -1,4 +1,4 @@
-"""What is answered, as plain values: the responses of the gRPC API without protobuf."""
+"""The responses of the gRPC API as plain values, without protobuf."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -19,7 +19,7 @@ T = TypeVar("T")
 
 
 class SnapshotInfo(Struct, frozen=True):
-    """What an answer was computed on. `view_age` in seconds."""
+    """The snapshot from which a result was computed. `view_age` is in seconds."""
 
     instance: str
     generation: int
@@ -32,7 +32,7 @@ class SnapshotInfo(Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Rejection:
-    """Why one candidate can't take the item."""
+    """Why a plugin rejects one candidate."""
 
     plugin: str
     reason: str
@@ -41,31 +41,29 @@ class Rejection:
 
 @dataclass(frozen=True, slots=True)
 class ReasonCount:
-    """One reason, how many candidates it rejects, and the one that comes nearest to fitting, where that is known.
-
-    `lacks`: what that one has too little of.
-    """
+    """A rejection reason, and the number of candidates that it rejects."""
 
     plugin: str
     reason: str
     count: int
     nearest_miss: str = ""
     nearest: CandidateRef | None = None
+    """The rejected candidate that comes closest to fitting, if known."""
     lacks: Sequence[Lack] = ()
+    """The resources that `nearest` has too little of."""
 
 
 @dataclass(frozen=True, slots=True)
 class Diagnosis:
-    """The verdict on a pool. `message` is the status text of a waiting item, empty when something is feasible.
-
-    `caveats`: what bears on the item and was not judged.
-    """
+    """The result of filtering a pool."""
 
     considered: int
     feasible: int
     reasons: Sequence[ReasonCount]
     message: str
+    """The status message for a pending item. Empty if any candidate is feasible."""
     caveats: Sequence[str] = ()
+    """The item's scheduling constraints that Berth did not evaluate."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +76,7 @@ class FilterRow:
 
 @dataclass(frozen=True, slots=True)
 class FilterResult:
-    """Rows in name order, one page."""
+    """One page of filter results, sorted by candidate name."""
 
     snapshot: SnapshotInfo
     pool: PoolKey
@@ -89,7 +87,7 @@ class FilterResult:
 
 @dataclass(frozen=True, slots=True)
 class PluginScore:
-    """One plugin's opinion: raw in its own unit, normalized 0..100, weighted = normalized * weight."""
+    """One plugin's score. `raw` is in the plugin's own unit, and `normalized` is from 0 to 100."""
 
     plugin: str
     raw: int
@@ -98,13 +96,13 @@ class PluginScore:
 
     @property
     def weighted(self) -> int:
-        """What this plugin adds to the total."""
+        """This plugin's contribution to the total score."""
         return self.normalized * self.weight
 
 
 @dataclass(frozen=True, slots=True)
 class ScoredCandidate:
-    """A candidate with its scores, or with the rejection that leaves it without any."""
+    """A candidate with its scores, or with its rejection if it is not feasible."""
 
     candidate: CandidateRef
     total: int = 0
@@ -125,7 +123,7 @@ class ScoreResult:
 
 
 class ReservationState(Enum):
-    """Where a reservation stands; only HELD ends by time."""
+    """The state of a reservation. Only a HELD reservation expires."""
 
     HELD = "HELD"
     BINDING = "BINDING"
@@ -134,7 +132,7 @@ class ReservationState(Enum):
 
 
 class ReservationInfo(Struct, frozen=True):
-    """Room taken for one item."""
+    """Capacity that is reserved for one item."""
 
     id: str
     kind: str
@@ -151,14 +149,14 @@ class ReservationInfo(Struct, frozen=True):
 
 
 class Reserved(Struct, frozen=True):
-    """Room was taken by this call."""
+    """This call created a reservation."""
 
     reservation: ReservationInfo
 
 
 @dataclass(frozen=True, slots=True)
 class Fits:
-    """Dry run: there is room. What a real plan would meet first is said beside it."""
+    """A dry run found a candidate. `reservation` and `group` are set if the item is reserved or in a group."""
 
     candidate: CandidateRef
     reservation: ReservationInfo | None = None
@@ -175,7 +173,7 @@ class Unschedulable:
 
 @dataclass(frozen=True, slots=True)
 class AlreadyReserved:
-    """This owner holds room already."""
+    """The same owner has already reserved the item."""
 
     reservation: ReservationInfo
 
@@ -195,13 +193,13 @@ class PlanResult:
 
     @property
     def reservation_id(self) -> str:
-        """The room that the item has; empty: none."""
+        """The id of the item's reservation, or "" if the plan has none."""
         return self.result.reservation.id if isinstance(self.result, (Reserved, AlreadyReserved)) else ""
 
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """What a unary call would have raised."""
+    """The error of one entry in a batch, which a single call would have raised."""
 
     reason: Reason
     message: str
@@ -210,14 +208,14 @@ class Failure:
 
 @dataclass(frozen=True, slots=True)
 class ReserveResult:
-    """The room taken, or renewed."""
+    """The reservation that was created or renewed."""
 
     snapshot: SnapshotInfo
     reservation: ReservationInfo
 
 
 class BindOutcome(Enum):
-    """What a Bind came to."""
+    """Whether a Bind assigned the item, or found it already assigned."""
 
     BOUND = "BOUND"
     ALREADY_BOUND = "ALREADY_BOUND"
@@ -225,7 +223,7 @@ class BindOutcome(Enum):
 
 @dataclass(frozen=True, slots=True)
 class BindResult:
-    """The assignment; `version` is the item's resourceVersion with it."""
+    """A completed assignment. `version` is a resourceVersion of the item that includes it."""
 
     outcome: BindOutcome
     candidate: CandidateRef
@@ -234,21 +232,20 @@ class BindResult:
 
 @dataclass(frozen=True, slots=True)
 class PoppedItem:
-    """A key that is in flight until `lease_until` (monotonic seconds), or until it is done.
-
-    `is_group`: it is no item, but a whole tree of groups, by its root. `is_independent`: see `Kind`.
-    """
+    """A popped queue key. It is in flight until Done, or until `lease_until` in monotonic seconds."""
 
     attempt_id: str
     item: ExistingItem
     attempt: int
     lease_until: float
     is_group: bool = False
+    """Whether `item` names the root of a group tree."""
     is_independent: bool = False
+    """See `Kind.is_independent`."""
 
 
 class PendingState(Enum):
-    """Where a key of the queue stands."""
+    """The state of a queue key."""
 
     ACTIVE = "ACTIVE"
     BACKOFF = "BACKOFF"
@@ -259,11 +256,7 @@ class PendingState(Enum):
 
 @dataclass(frozen=True, slots=True)
 class PendingItem:
-    """A key of the queue. `attempts`: unschedulable verdicts in a row; `errors`: errors in a row.
-
-    `position` from 1, among all in its state, `pool_position` among those of its pool. `reasons` are words; the counts
-    are in `message`. `backoff_left`: seconds until `not_before`.
-    """
+    """An item or group tree in the queue."""
 
     kind: str
     namespace: str
@@ -271,18 +264,24 @@ class PendingItem:
     uid: str
     state: PendingState
     position: int
+    """The position among all keys in the same state, starting at 1."""
     attempts: int
+    """The number of consecutive unschedulable attempts."""
     reasons: Sequence[str]
+    """The rejection reasons. Their counts are in `message`."""
     message: str
     not_before: datetime | None
     pool_position: int
+    """The position among the keys in the same state and pool."""
     backoff_left: float
+    """The seconds until `not_before`."""
     errors: int
+    """The number of consecutive errors."""
 
 
 @dataclass(frozen=True, slots=True)
 class QueueStats:
-    """The queue at one moment. `items`: state -> how many; `popped` and `done`: attempts since the start."""
+    """The number of keys in each state, and the attempts that were popped and done since the server started."""
 
     items: Mapping[str, int]
     popped: int
@@ -292,7 +291,7 @@ class QueueStats:
 
 @dataclass(frozen=True, slots=True)
 class ItemSummary:
-    """An item as the view has it."""
+    """One row in a list of items."""
 
     kind: str
     namespace: str
@@ -312,12 +311,14 @@ class ItemSummary:
 
 @dataclass(frozen=True, slots=True)
 class CandidateSummary:
-    """A candidate as the view has it. `resources`: name -> (capacity, used); `reason` is empty when available."""
+    """One row in a list of candidates."""
 
     candidate: CandidateRef
     pool: PoolKey
     reason: str
+    """Why the candidate is unavailable. Empty if it is available."""
     resources: Mapping[str, tuple[int, int]]
+    """(capacity, used) by resource name."""
     node: str
     overcommitted: bool
 
@@ -332,7 +333,7 @@ class Page(Generic[T]):
 
 @dataclass(frozen=True, slots=True)
 class PluginInfo:
-    """One plugin of a profile; weight 0 when it does not score."""
+    """One plugin of a profile. `weight` is 0 if the plugin does not score."""
 
     name: str
     weight: int
@@ -341,7 +342,7 @@ class PluginInfo:
 
 @dataclass(frozen=True, slots=True)
 class ProfileInfo:
-    """A named choice of plugins, in the order in which they are asked."""
+    """A scheduling profile, with its plugins in the order in which they run."""
 
     name: str
     plugins: Sequence[PluginInfo]
@@ -349,23 +350,24 @@ class ProfileInfo:
 
 @dataclass(frozen=True, slots=True)
 class ViewInfo:
-    """How far the view of one kind is; age in seconds. `undecodable`: how many objects can't be decoded now.
-
-    `absent`: why the kind counts as empty. `limitation`: what Berth cannot do because it may not list the kind.
-    """
+    """The state of the server's view of one kind."""
 
     kind: str
     objects: int
     version: int
     age: float
+    """The seconds since the view was last known to be up to date."""
     undecodable: int
+    """The number of objects that currently cannot be decoded."""
     absent: Absence | None = None
+    """Why the kind is treated as empty, if it is."""
     limitation: str = ""
+    """What Berth cannot do because it has no permission to list the kind."""
 
 
 @dataclass(frozen=True, slots=True)
 class ServerInfo:
-    """Who answers, and what it knows."""
+    """The version, role and state of the replica that answered."""
 
     version: str
     instance: str

@@ -1,4 +1,4 @@
-"""The question and the answer of Simulate as plain values, without protobuf. `field` is a path in the request."""
+"""The request and result of Simulate, as plain values. Each `field` attribute is a path in the request."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -10,21 +10,23 @@ from berth_server.api.results import Diagnosis, SnapshotInfo
 from berth_server.objects.candidate import PoolKey
 
 MAX_PLACED: Final = 50_000
-"""Items that one simulation places."""
+"""The maximum number of items that one simulation places."""
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """`count`: new copies; None: the object itself. `fill`: as many copies as fit."""
+    """One item or group to place."""
 
     field: str
     what: ItemRef | GroupRef | InlineGroup
     count: int | None = None
+    """The number of new copies to place, or None to place the object itself."""
     fill: bool = False
+    """Whether to place as many copies as fit."""
 
     @property
     def requested(self) -> int:
-        """How many are to be placed; 0 with `fill`."""
+        """The number to place, or 0 with `fill`."""
         return 0 if self.fill else 1 if self.count is None else self.count
 
     @property
@@ -35,26 +37,29 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class CandidateKey:
-    """`kind`: of the items that it takes."""
+    """Identifies a candidate by name."""
 
     kind: str
+    """The kind of item that the candidate accepts."""
     namespace: str
     name: str
 
 
 @dataclass(frozen=True, slots=True)
 class Add:
-    """More candidates like `what`; without a name, like the typical one of the steps' pool. `capacity`: quantities."""
+    """Adds `count` copies of a candidate."""
 
     field: str
     what: CandidateKey
+    """The candidate to copy. An empty name selects a typical candidate of the steps' pool."""
     count: int
     capacity: Mapping[str, str]
+    """Quantities that override the capacity of the copies, by resource."""
 
 
 @dataclass(frozen=True, slots=True)
 class Resize:
-    """Other quantities for some resources of a candidate."""
+    """Changes a candidate's capacity for some resources."""
 
     field: str
     what: CandidateKey
@@ -63,7 +68,7 @@ class Resize:
 
 @dataclass(frozen=True, slots=True)
 class Cordon:
-    """A candidate takes nothing new."""
+    """Marks a candidate as unschedulable."""
 
     field: str
     what: CandidateKey
@@ -71,7 +76,7 @@ class Cordon:
 
 @dataclass(frozen=True, slots=True)
 class Without:
-    """Something is gone, with everything on it or in it."""
+    """Removes a candidate with its items, a group with its members, or a single item."""
 
     field: str
     what: CandidateKey | ExistingItem | GroupRef
@@ -82,7 +87,7 @@ Change = Add | Resize | Cordon | Without
 
 @dataclass(frozen=True, slots=True)
 class SimulateRequest:
-    """What happens to the steps, in order, after the changes."""
+    """Asks to apply the changes and then place the steps in order."""
 
     steps: Sequence[Step]
     changes: Sequence[Change] = ()
@@ -91,13 +96,16 @@ class SimulateRequest:
 
 @dataclass(frozen=True, slots=True)
 class StepResult:
-    """`placed`: copies. `placements`: items by name of the candidate. `pools`: whose candidates the result tells of."""
+    """The result of one step."""
 
     step: Step
     title: str
     pools: Sequence[PoolKey] = ()
+    """The pools whose candidates the result describes."""
     placed: int = 0
+    """The number of copies that were placed."""
     placements: Mapping[str, int] = field(default_factory=dict)
+    """The number of items placed on each candidate, by name."""
     reason: str = ""
     message: str = ""
     diagnosis: Diagnosis | None = None
@@ -105,7 +113,7 @@ class StepResult:
 
     @property
     def fits(self) -> bool:
-        """Every copy has a place; with `fill`, at least one has."""
+        """Whether all requested copies were placed or, with `fill`, at least one."""
         return self.placed > 0 if self.step.fill else self.placed == self.step.requested
 
 

@@ -1,1 +1,1 @@
-"""The thin loop that takes keys from the queue and has them placed. Of the server it knows `ports.Service` alone."""
+"""The scheduling loop, which pops keys from the queue and places them. It uses the server only through `ports`."""

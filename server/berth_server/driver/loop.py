@@ -1,8 +1,7 @@
-"""Pop, plan, bind, done: in process or over a channel, the same class.
+"""The loop of Pop, Plan, Bind and Done. The same class runs inside the server and over gRPC.
 
-Items are planned in queue order, so that each decision sees the reservations of those before it; the writes overlap. No
-result is kept here: the server knows what each Plan and Bind came to. Whatever goes wrong with one item, its attempt is
-done, and the loop lives.
+Items are planned in queue order, so each decision sees the earlier reservations, while binds run concurrently. The
+driver keeps no results, because the server records them. If an item fails, the driver still calls Done and continues.
 """
 
 import asyncio
@@ -21,14 +20,14 @@ BATCH: Final = 32
 MAX_BINDS: Final = 64
 WAIT_SECONDS: Final = 20.0
 PIPELINED_TURN: Final = 8
-"""Plans that share a message. In process it is one a turn of the loop: writes sent together are answered together."""
+"""The number of plans sent in one message. In process, one plan starts per loop iteration, to spread the writes."""
 
 
 class Driver:
-    """Drives one queue. Start it once."""
+    """Schedules the keys of one queue. Start it only once."""
 
     def __init__(self, service: Placing, log: Log, *, owner: str = OWNER, pipelined: bool = False) -> None:
-        """`pipelined`: `service` takes calls in the order of sending, so independent items can share a round trip."""
+        """Set `pipelined` if `service` handles calls in sending order, so independent items can share a round trip."""
         self._service = service
         self._log = log
         self._owner = owner
@@ -37,15 +36,15 @@ class Driver:
         self._placing: set[asyncio.Task[None]] = set()
 
     async def run(self) -> None:
-        """Drive until cancelled; what is being bound then goes on under the server."""
+        """Schedule until cancelled. The server completes any binds that are still in flight."""
         while True:
             await self.step(wait=WAIT_SECONDS)
-            # Binds in flight hold their attempt; more than this would only queue up behind the writer.
+            # Each bind in flight holds an attempt, and more of them would only wait for the writer.
             while len(self._placing) >= MAX_BINDS:
                 await asyncio.wait(self._placing, return_when=asyncio.FIRST_COMPLETED)
 
     async def step(self, *, wait: float) -> int:
-        """Place what can be taken from the queue now, at most one batch; return how many keys were taken."""
+        """Pop one batch of keys, start placing them, and return their number."""
         popped = await self._service.pop(max_items=BATCH, wait=wait)
         items = iter(popped)
         while turn := list(islice(items, PIPELINED_TURN if self._pipelined else 1)):
@@ -57,7 +56,7 @@ class Driver:
         return len(popped)
 
     async def settle(self) -> None:
-        """Wait until nothing is being bound."""
+        """Wait until all popped keys are done."""
         while self._placing:
             await asyncio.wait(list(self._placing))
 
@@ -70,13 +69,13 @@ class Driver:
     async def _place_item(self, popped: PoppedItem) -> None:
         async with self._order.turn(overlapping=self._pipelined and popped.is_independent):
             reservation_id = await self._plan(popped)
-        # Unless its turn overlaps, no other item is planned before this bind is sent: a plan in between could take away
-        # what this one rests on (the seed of an affinity, for one), and it would be refused by our own doing.
+        # Unless turns overlap, this bind is sent before the next item is planned. Otherwise that plan could invalidate
+        # this reservation, for example by taking its role as the first item of an affinity term.
         if reservation_id is not None:
             await self._bind(popped, reservation_id)
 
     async def _place_group(self, popped: PoppedItem) -> None:
-        """Place a whole tree of groups, or nobody of it."""
+        """Reserve a group tree, all or nothing, and then bind it."""
         group = GroupRef(popped.item.kind, popped.item.namespace, popped.item.name, popped.item.uid)
         try:
             async with self._order.turn(overlapping=False):
@@ -85,17 +84,17 @@ class Driver:
             if decided.held:
                 await self._service.bind_group(BindGroupRequest(group, self._owner, popped.attempt_id))
         except PlacementError as error:
-            self._say(popped, error)
+            self._log_error(popped, error)
         except Exception:  # noqa: BLE001 -- see _plan
             self._log.exception("placing a group failed", group_uid=group.uid, namespace=group.namespace)
 
     async def _plan(self, popped: PoppedItem) -> str | None:
-        """Return the reservation to bind, if the item got one."""
+        """Plan the item, and return the id of its reservation, or None if it got none."""
         request = PlanRequest(popped.item, self._owner, attempt_id=popped.attempt_id)
         try:
             return (await self._service.plan(request)).reservation_id or None
         except PlacementError as error:
-            self._say(popped, error)
+            self._log_error(popped, error)
             return None
         except Exception:  # noqa: BLE001 -- a bug: this attempt ends as an error, the others go on
             self._log.exception("plan failed", run_uid=popped.item.uid, namespace=popped.item.namespace)
@@ -105,7 +104,7 @@ class Driver:
         try:
             await self._service.bind(BindRequest(reservation_id, self._owner, popped.attempt_id))
         except PlacementError as error:
-            self._say(popped, error)
+            self._log_error(popped, error)
         except Exception:  # noqa: BLE001 -- see _plan
             self._log.exception("bind failed", run_uid=popped.item.uid, namespace=popped.item.namespace)
 
@@ -113,10 +112,10 @@ class Driver:
         try:
             await self._service.done(popped.attempt_id)
         except PlacementError as error:
-            self._say(popped, error)
+            self._log_error(popped, error)
 
-    def _say(self, popped: PoppedItem, error: PlacementError) -> None:
-        # A lost race, a member of a group, an item that is gone: the queue has it from the attempt.
+    def _log_error(self, popped: PoppedItem, error: PlacementError) -> None:
+        # Do not log expected errors: a lost race, a group member or a deleted item. The attempt has recorded them.
         if error.reason not in {Reason.MEMBER_OF_GROUP, Reason.RESERVED_BY_OTHER, Reason.UNKNOWN_ITEM}:
             self._log.warning(
                 error.message,

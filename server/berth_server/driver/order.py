@@ -1,4 +1,4 @@
-"""Keeps plans in queue order while some of them overlap. It knows nothing of what is planned."""
+"""A lock that keeps plans in queue order while allowing some of them to overlap."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 
 
 class PlanOrder:
-    """A fair readers-writer lock: turns begin in the order in which they were asked for."""
+    """A fair readers-writer lock: turns start in the order in which they were requested."""
 
     def __init__(self) -> None:
         self._line = asyncio.Lock()
@@ -16,7 +16,7 @@ class PlanOrder:
 
     @asynccontextmanager
     async def turn(self, *, overlapping: bool) -> AsyncIterator[None]:
-        """Wait for a turn. Overlapping turns may be open together; any other is open alone."""
+        """Wait for a turn. Overlapping turns can run together, and any other turn is exclusive."""
         async with self._line:
             if not overlapping:
                 await self._idle.wait()

@@ -1,6 +1,6 @@
-"""Numbers that are read off the state now and then, for the metrics. Changes nothing else.
+"""Periodically updates the gauges that describe the scheduler's state.
 
-They are set from the event loop and not when they are scraped, because the scrape comes from another thread.
+They are set from the event loop instead of at scrape time, because scrapes run on another thread.
 """
 
 from typing import Final
@@ -12,7 +12,7 @@ PERIOD_SECONDS: Final = 5.0
 
 
 def refresh(service: PlacementService) -> None:
-    """Set every gauge of `Metrics` that speaks of the state. Costs with the number of items: call it seldom."""
+    """Update all gauges from the state. The cost grows with the number of items, so call this infrequently."""
     metrics, counts = service.metrics, service.work.counts()
     metrics.pending["active"].set(counts["active"])
     metrics.pending["backoff"].set(counts["backoff"] + counts["retry_delay"])

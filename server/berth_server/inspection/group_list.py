@@ -1,7 +1,7 @@
-"""ListGroups: each group with its state, read from its members and its conditions.
+"""ListGroups: derives each group's state from its members and conditions.
 
-It must not evaluate a tree or look at the queue. So a list is cheap, every replica can answer it, and it works for
-groups of another scheduler.
+It must not evaluate a tree or read the queue. That keeps the list cheap, lets every replica serve it, and makes it work
+for the groups of other schedulers.
 """
 
 from collections.abc import Sequence
@@ -25,7 +25,7 @@ _NO_CONDITION: Final = OwnCondition("", "", "")
 async def summaries(reader: Reader, groups: Sequence[Group]) -> list[GroupSummary]:
     """Describe the groups in short steps. One that is deleted meanwhile is left out."""
     pause, rows = ShortSteps(reader.clock), []
-    faults: dict[str, str] = {}  # by UID of the root; good for one step
+    faults: dict[str, str] = {}  # cached by root UID, and valid until the next pause
     for each in groups:
         if await pause():
             faults.clear()
@@ -39,7 +39,7 @@ def _summary(reader: Reader, group: Group, faults: dict[str, str]) -> GroupSumma
     first = stored.get(INITIALLY_SCHEDULED[group.kind]) or stored.get(SCHEDULED_IN_V1ALPHA2[group.kind], _NO_CONDITION)
     state, message = _of_tree(reader, group, faults) or _of_members(reader, group, first)
     since = _since(group, state, first)
-    # A set: in a cycle of parents the walk meets a group more than once.
+    # Use a set, because the walk repeats groups whose parents form a cycle.
     leaves = [headcount(reader.state, each) for each in set(Trees(reader).below(group)) if each.kind == POD_GROUP]
     return GroupSummary(
         group=group,
@@ -54,7 +54,7 @@ def _summary(reader: Reader, group: Group, faults: dict[str, str]) -> GroupSumma
 
 
 def _of_tree(reader: Reader, group: Group, faults: dict[str, str]) -> tuple[GroupState, str] | None:
-    """Return the state of a group whose tree is incomplete or invalid; None: the tree is valid."""
+    """Return the state and message of a group whose tree is incomplete or invalid, otherwise None."""
     root = root_of(reader.state, group)
     if isinstance(root, IncompleteTree | InvalidTree):
         return GroupState.INCOMPLETE if isinstance(root, IncompleteTree) else GroupState.INVALID, root.message

@@ -1,4 +1,4 @@
-"""Lists of what is believed, for people. Changes nothing but the passing of time."""
+"""Implements the read-only API: lists, server information, Explain, Simulate and dumps."""
 
 import asyncio
 from collections import Counter
@@ -39,7 +39,7 @@ class Inspector:
     def __init__(
         self, service: PlacementService, config: Config, as_of: datetime | None, dump_records: Registry
     ) -> None:
-        """`as_of`: where the clock of a cluster from files stands still. A dump carries `config`, for its replay."""
+        """`as_of` is the frozen time of a cluster loaded from files. Dumps include `config`, for replay."""
         self._service = service
         self._config = config
         self._as_of = as_of
@@ -140,7 +140,7 @@ class Inspector:
         found, following = await paging.smallest(
             state.candidates.values(), _by_name, wants, page_size, page_token, scope
         )
-        # It may have gone while the others were looked at.
+        # A candidate may have been deleted during the scan.
         there = [state.candidates[each.uid] for each in found if each.uid in state.candidates]
         return results.Page([self._candidate(candidate) for candidate in there], following)
 
@@ -290,7 +290,7 @@ class Inspector:
 
 
 def _short(names: frozenset[str]) -> str:
-    """Return what a page token has in place of a thousand names; nothing for none."""
+    """Return a hash of the names for the scope of a page token, or "" if there are none."""
     return f"/{sha256('/'.join(sorted(names)).encode()).hexdigest()}" if names else ""
 
 

@@ -17,9 +17,10 @@ BATCH_SECONDS: Final = 0.05
 async def watch(
     inspection: Inspection, request: DecisionsRequest, clock: Clock
 ) -> AsyncGenerator[DecisionsResult, None]:
-    """Yield one answer at once, then each that has news, and an empty one after 15 seconds without any.
+    """Yield a first result at once, then each batch of new decisions, or an empty result after 15 idle seconds.
 
-    Every read goes through `inspection`, so the stream ends when the caller loses its right or the server its lease.
+    Every read goes through `inspection`, so the stream ends if the caller loses permission or the server loses
+    leadership.
     """
     heartbeat_at, pause = clock.monotonic(), Notifier(clock)
     while True:

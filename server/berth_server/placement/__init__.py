@@ -1,1 +1,1 @@
-"""The service: events in, answers out. Plain values on both sides; no protobuf, no Kubernetes JSON."""
+"""The scheduler. It takes cluster events and requests as plain values, without protobuf or Kubernetes JSON."""

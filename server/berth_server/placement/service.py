@@ -1,4 +1,4 @@
-"""Placement as a whole: the one implementation of `ports.Service`, and how it is put together."""
+"""Builds the parts of the scheduler, and implements `ports.Service` with them."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -84,7 +84,7 @@ class Dependencies:
     standing_at: int | None = None
     """For a cluster from files: the wall time, in microseconds, at which heartbeats are evaluated."""
     partial_timeout: float = 300.0
-    """Seconds for which a group may stay bound below its minimum; 0: for ever."""
+    """How many seconds a group may stay bound below its minimum. 0 means no limit."""
     recorder: Recorder = field(default_factory=NoEvents)
     tracer: Tracer = field(default_factory=NoTracer)
 
@@ -142,16 +142,16 @@ class PlacementService:
         self.partial_groups = PartialGroups(reader, api, telemetry, keys, timeout=given.partial_timeout)
 
     def run_due_timers(self) -> None:
-        """Run the timers that are due, and notice a step of the wall clock, which sets no timer."""
+        """Run the timers that are due, and detect a jump of the wall clock, for which there is no timer."""
         self.timers.catch_up()
         self.ingest.pass_time(self.clock.monotonic())
 
     async def start(self) -> None:
-        """Read the whole cluster, then follow it."""
+        """List the cluster's objects and start watching them."""
         await self.ingest.start()
 
     async def drain(self) -> None:
-        """Wait until no write is in flight. Nothing is cut off."""
+        """Wait until all writes in flight have finished, without cancelling any."""
         await self._group_binder.drain()
         await self._binder.drain()
         await self.reporter.drain()
@@ -160,11 +160,11 @@ class PlacementService:
         await self.partial_groups.drain()
 
     async def follow(self) -> None:
-        """Wait while the cluster is followed. Raises the bug that ended it."""
+        """Wait for the watch tasks. Raises the bug that ended one of them."""
         await self.ingest.follow()
 
     async def stop(self) -> None:
-        """Stop following the cluster."""
+        """Stop watching the cluster."""
         await self.ingest.stop()
 
     async def filter(self, request: FilterRequest) -> results.FilterResult:
@@ -241,13 +241,13 @@ class PlacementService:
         self.work.abandon(attempt_ids)
 
     def _begin(self, *, writes: bool = True) -> None:
-        """Start a call that only the leader answers. One that may write must not act on an expired deadline."""
+        """Require leadership. If the call may write, run due timers first, so that it sees no expired deadline."""
         self.reader.require_leader()
         if writes:
             self.run_due_timers()
 
     def _signature(self, uid: str) -> Signature:
-        """Return what the filters read of a key; None: the filters do not decide about it."""
+        """Return the signature of a queue key, or None if the key cannot share a verdict with others."""
         item = self.state.items.get(uid)
         try:
             if item is None:
@@ -268,7 +268,7 @@ class PlacementService:
 
 
 def _hints(kinds: Kinds, engines: Engines) -> QueueingHints:
-    """Return the events that can end each reason for waiting."""
+    """Return the queueing hints for each rejection reason."""
     hints = {kind.MESSAGES.none: frozenset({ADDED}) for kind in kinds}
     # A caveat comes from the item itself, or from a related object such as an unbound claim.
     hints[IneligibleReason.NOT_JUDGED.value] = frozenset({QueueingHint(ChangeKind.RELATED_CHANGED, Scope.NAMESPACE)})

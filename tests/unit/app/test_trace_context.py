@@ -259,7 +259,7 @@ class TestBind:
         [
             pytest.param(OutcomeUnknownError("lost: ns/a"), ["outcome of a bind is unknown"], id="unknown"),
             pytest.param(RefusedError("ns/a: no", code=403, reason="Forbidden"), [], id="refused"),
-            pytest.param(ValueError("ns/a"), ["bind failed by a bug"], id="bug"),
+            pytest.param(ValueError("ns/a"), ["internal error during a bind"], id="bug"),
         ],
     )
     async def test_one_that_fails(

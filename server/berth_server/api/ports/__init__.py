@@ -1,7 +1,7 @@
-"""What the service needs from outside (`Store`), and what outsiders may ask of it (`Service`).
+"""The interfaces between the scheduler and the other layers. They contain no behaviour.
 
-These Protocols are the only thing that the Kubernetes edge shares with the rest: the edge implements `Store` and raises
-`KubeError`, the gRPC layer and the driver depend on `Service`. Nothing here has behaviour.
+`kube` implements `Store`, `Writer` and `Recorder`, raises `KubeError`, and shares nothing else with the scheduler. The
+gRPC layer and the driver call `Service`.
 """
 
 from berth_server.api.ports.edge import (

@@ -1,4 +1,4 @@
-"""What the service needs of Kubernetes: `Store`, `Writer`, `Recorder` and their errors. Nothing here has behaviour."""
+"""The interfaces through which the scheduler uses Kubernetes: `Store`, `Writer`, `Recorder` and their errors."""
 
 from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -12,28 +12,28 @@ from berth_server.objects.writes import StatusPatch, Write
 
 
 class KubeError(Exception):
-    """A failure outside: the API server or the way to it. The subclass decides what happens next."""
+    """A failure of the API server or of the connection to it. The subclass determines how it is handled."""
 
 
 class NotFoundError(KubeError):
-    """The object is not there, or has another UID (404)."""
+    """The object does not exist, or has a different UID (404)."""
 
 
 class ConflictError(KubeError):
-    """The version that the write carried is not the newest (409). Nothing was written."""
+    """The write carried an outdated version (409). Nothing was written."""
 
     version: int = 0
-    """What the write carried; set by the Writer."""
+    """The version that the write carried. The Writer sets it."""
 
 
 class GoneError(KubeError):
-    """The version to watch from is older than the history kept (410): list again."""
+    """The version to watch from is too old (410). The caller must list again."""
 
 
 class RefusedError(KubeError):
-    """A definite refusal (400 401 403 405 413 415 422): nothing was written. `reason` is the API's.
+    """The API server refused the request (400, 401, 403, 405, 413, 415 or 422). Nothing was written.
 
-    Code 0: there was no connection, so nothing was sent.
+    `reason` comes from the response. Code 0 means that there was no connection, so nothing was sent.
     """
 
     def __init__(self, message: str, *, code: int, reason: str) -> None:
@@ -43,11 +43,11 @@ class RefusedError(KubeError):
 
 
 class FencedError(KubeError):
-    """This process may not write, or not any more: nothing was sent."""
+    """This process may not write, for example because it has lost leadership. Nothing was sent."""
 
 
 class ThrottledError(KubeError):
-    """429: nothing was written; not before `retry_after` seconds."""
+    """The request was throttled (429), and nothing was written. Retry after `retry_after` seconds."""
 
     def __init__(self, message: str, *, retry_after: float) -> None:
         super().__init__(message)
@@ -55,9 +55,9 @@ class ThrottledError(KubeError):
 
 
 class OutcomeUnknownError(KubeError):
-    """A 5xx, a time-out, a lost connection: the write may have landed, now or later.
+    """A 5xx response, timeout or lost connection. The write may have been applied, or may still be.
 
-    `version`: what the write carried, where that may be newer than what its sender gave.
+    `version` is the version that the write carried, which can be newer than the one that the caller passed.
     """
 
     def __init__(self, message: str, *, version: int = 0) -> None:
@@ -76,7 +76,7 @@ class EventType(Enum):
 
 @dataclass(frozen=True, slots=True)
 class WatchEvent:
-    """One change, of a `resource` or of what is `undecodable`; a bookmark has neither."""
+    """One watch event. Either `resource` or `undecodable` is set, except in a bookmark, which has neither."""
 
     type: EventType
     kind: str
@@ -87,19 +87,18 @@ class WatchEvent:
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """All objects of one kind at one version, those apart that can't be decoded; or a page of that.
-
-    A page that is the `first` begins anew: what pages came before it are no part of the listing. With the `last` it is
-    whole. `absent`: why the resource could not be listed; the listing is then a single empty page without a version.
-    """
+    """One page of a list of all objects of a kind, at one version."""
 
     kind: str
     version: int
     resources: Sequence[Resource]
     undecodable: Sequence[Undecodable] = ()
     first: bool = True
+    """Whether this page starts the list. If so, any earlier pages must be discarded."""
     last: bool = True
+    """Whether this page completes the list."""
     absent: Absence | None = None
+    """Why the resource could not be listed. The list is then a single empty page without a version."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,10 +112,10 @@ class ObjectRef:
 
 
 class Store(Protocol):
-    """Kubernetes objects: list, watch, conditional patch of the status, binding. One contract suite judges them all."""
+    """Lists, watches, patches and binds Kubernetes objects. One contract test suite covers all implementations."""
 
     def list(self, kind: str) -> AsyncIterator[Listing]:
-        """Yield all objects of `kind`, with the version to watch from, in pages that are short work each."""
+        """Yield all objects of `kind` in small pages, with the version to watch from."""
         ...
 
     def watch(self, kind: str, since: int) -> AsyncIterator[WatchEvent]:
@@ -127,40 +126,40 @@ class Store(Protocol):
         ...
 
     def age(self, kind: str) -> float:
-        """Return how many seconds ago a watch of `kind` was last known to be complete; 0 within one process."""
+        """Return the seconds since the watch of `kind` was last known to be up to date; 0 for an in-memory store."""
         ...
 
     async def read(self, ref: ObjectRef) -> Resource:
-        """Return one object as the store has it now. Raises a KubeError: NotFoundError if there is none of its name.
+        """Return the current object. Raises a KubeError, which is NotFoundError if no object has that name.
 
-        It does not tell what a write of unknown outcome will still do.
+        A write of unknown outcome can still land after this read.
         """
         ...
 
     async def patch_status(self, ref: ObjectRef, status: Mapping[str, Any], *, version: int) -> Resource:
-        """Merge `status` (JSON merge patch, RFC 7386) into the status subresource if `version` is still the newest.
+        """Apply a JSON merge patch (RFC 7386) to the status subresource, if `version` is still current.
 
-        Where the API merges conditions, those that are named replace those of their type, and the others stay.
-        Returns the object as stored. Raises a KubeError; only OutcomeUnknownError leaves open what happened.
+        If the API merges conditions, those in the patch replace the ones of the same type, and the rest are kept.
+        Returns the stored object. Raises a KubeError; only after OutcomeUnknownError can the write have landed.
         """
         ...
 
     async def minor(self) -> int:
-        """Return the minor version of Kubernetes that is spoken, as 38 of 1.38. Raises a KubeError."""
+        """Return the API server's minor version, such as 38 for 1.38. Raises a KubeError."""
         ...
 
     async def bind(self, ref: ObjectRef, target: str, *, version: int) -> None:
-        """Put an object on `target` through its binding subresource, if `version` is still the newest.
+        """Bind an object to `target` through its binding subresource, if `version` is still current.
 
-        Nobody checks that the target is there, and the version that this makes is not told. Raises a KubeError:
-        ConflictError also for another UID, and for what is bound, gated or terminating.
+        The API server neither checks that the target exists nor returns the new version. Raises a KubeError, which is
+        ConflictError also if the UID differs or the object is already bound, gated or terminating.
         """
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Outgoing:
-    """What a status write starts from: the object, the newest version known of it, its conditions as raw JSON."""
+    """The input of a status write: the object, its newest known version, and its conditions as raw JSON."""
 
     ref: ObjectRef
     version: int
@@ -168,56 +167,56 @@ class Outgoing:
 
 
 class Writer(Protocol):
-    """The only way by which Berth writes to Kubernetes. One write slot an item.
+    """Sends all of the scheduler's writes to Kubernetes, with one write in flight per item.
 
-    Each call is one conditional write, and returns the version that it made. Foreign conditions are written back as
-    they are. Raises OutcomeUnknownError for whatever leaves open what happened; any other exception, a bug among them,
-    means that nothing was written.
+    Each call is one conditional write and returns the new version. Other controllers' conditions are preserved. Raises
+    OutcomeUnknownError if the write may have landed. Any other exception, including a bug, means that nothing was
+    written.
     """
 
     async def write(self, item: Outgoing, what: Write) -> int:
-        """Write an assignment or an end. Supersedes a message that waits.
+        """Write an assignment or a terminal status. This supersedes any queued status message.
 
-        A binding does not tell its version: then it is the one above that which the write carried, which no other write
-        of this item can have made.
+        A binding returns no version, so the result is then the sent version plus one. No other write of this item can
+        have produced that version.
         """
         ...
 
     async def invalidate(self, item: Outgoing, sent: int, what: StatusPatch) -> int:
-        """Change a byte of the item at version `sent`: once that succeeds, no other write at `sent` can ever land.
+        """Change one byte of the item at version `sent`, so that no other write with that version can land.
 
-        Raises ConflictError or NotFoundError if something landed already: then a read tells what.
+        Raises ConflictError or NotFoundError if another write landed first. Read the item to find out which.
         """
         ...
 
     async def note(self, item: Outgoing, what: StatusPatch) -> int | None:
-        """Write the message of an item that waits; None: another write took its place."""
+        """Write the status message of a pending item. Return None if another write superseded it."""
         ...
 
     def rewound(self) -> None:
-        """The store was restored to an older version: forget the versions of writes that are done."""
+        """Forget the versions of completed writes, because the store was restored from a backup."""
         ...
 
     def seen(self, uid: str, version: int) -> None:
-        """The view has the item at `version`; a deleted one at infinity: no later write needs what was kept of it."""
+        """Record that the view has reached `version`, to free older write state. Pass 2**63 for a deleted item."""
         ...
 
 
 class Recorder(Protocol):
-    """Kubernetes Events for people who look at one object. Never waits, never fails; what is too much is dropped."""
+    """Emits Kubernetes Events. It never blocks or raises, and drops Events when there are too many."""
 
     def record(
         self, regarding: ObjectRef, reason: str, note: str, *, related: ObjectRef | None = None, decision_id: str = ""
     ) -> None:
-        """Tell that `reason` happened to an object, `related` being its candidate.
+        """Emit an Event about an object. `related` is the object's candidate.
 
-        It is Scheduled, FailedScheduling or GroupBelowMinCount.
+        `reason` is, for example, Scheduled, FailedScheduling or GroupBelowMinCount.
         """
         ...
 
 
 class NoEvents:
-    """The Recorder that tells nobody."""
+    """A Recorder that discards all Events."""
 
     def record(
         self, regarding: ObjectRef, reason: str, note: str, *, related: ObjectRef | None = None, decision_id: str = ""

@@ -1,4 +1,4 @@
-"""The read-only questions that people ask of the service. Nothing here has behaviour."""
+"""The read-only interface for inspecting the scheduler."""
 
 from collections.abc import AsyncGenerator, Sequence
 from typing import TYPE_CHECKING, Protocol
@@ -11,10 +11,10 @@ if TYPE_CHECKING:
 
 
 class Inspection(Protocol):
-    """What the server believes, for people. Changes nothing. Raises `failures.PlacementError` alone."""
+    """Read-only queries on the server's state. Raises only `PlacementError`."""
 
     async def explain(self, request: "explanation.ExplainRequest") -> "explanation.ExplainResult":
-        """Say why an item is where it is, and what would help. Of its place in the queue only the leader knows."""
+        """Explain an item's status and what would make it fit. Only the leader reports its queue position."""
         ...
 
     async def simulate(self, request: "simulation.SimulateRequest") -> "simulation.SimulateResult":
@@ -32,7 +32,7 @@ class Inspection(Protocol):
         page_size: int,
         page_token: str,
     ) -> "results.Page[results.ItemSummary]":
-        """List the items of a kind in view, by namespace and name; all of them if `phases` and `names` are empty."""
+        """List the items of a kind, sorted by namespace and name. Empty `phases` or `names` match all."""
         ...
 
     async def list_groups(
@@ -44,7 +44,7 @@ class Inspection(Protocol):
         page_size: int,
         page_token: str,
     ) -> "results.Page[group_results.GroupSummary]":
-        """List the groups of both kinds with their state, by namespace and name; all of them if `names` is empty."""
+        """List PodGroups and CompositePodGroups, sorted by namespace and name. Empty `names` matches all."""
         ...
 
     async def list_candidates(
@@ -58,31 +58,31 @@ class Inspection(Protocol):
         page_size: int,
         page_token: str,
     ) -> "results.Page[results.CandidateSummary]":
-        """List the candidates for items of a kind, by namespace and name; all if `pool` and `names` are empty."""
+        """List the candidates for a kind of item, sorted by namespace and name. Empty `pool` or `names` match all."""
         ...
 
     async def list_reservations(
         self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
     ) -> "results.Page[results.ReservationInfo]":
-        """List the room that is taken and not yet seen as assigned, oldest first."""
+        """List the reservations whose assignment the watch has not shown yet, oldest first."""
         ...
 
     async def list_pending(
         self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
     ) -> "results.Page[results.PendingItem]":
-        """List what waits in the queue, next first."""
+        """List the keys in the queue, starting with the next to be scheduled."""
         ...
 
     async def queue_stats(self) -> "results.QueueStats":
-        """Tell how many keys are in each state, and how many attempts there were."""
+        """Return the number of keys in each state, and the number of attempts."""
         ...
 
     async def server_info(self) -> "results.ServerInfo":
-        """Tell version, role, ages of the views, profiles and counts."""
+        """Return the server's version, role, view ages, profiles and counts."""
         ...
 
     async def decisions(self, request: "DecisionsRequest") -> "DecisionsResult":
-        """Return the decisions after an id. Any new decision ends the wait, so the answer may be empty early."""
+        """Return the decisions after an id. A decision in any namespace ends the wait, so the result may be empty."""
         ...
 
     async def dump(self, *, redact: bool) -> AsyncGenerator[str, None]:

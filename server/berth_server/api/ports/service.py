@@ -1,4 +1,4 @@
-"""What callers and drivers may ask of the service. Nothing here has behaviour."""
+"""The interface of the scheduler for RPC handlers and drivers."""
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, Protocol
@@ -8,104 +8,104 @@ if TYPE_CHECKING:
 
 
 LEASE_SECONDS: Final = 60.0
-"""How long an attempt lasts if nobody says otherwise."""
+"""The default lease of an attempt."""
 
 
 class Service(Protocol):
-    """Placement as others see it: the driver in process, and every RPC. Raises `failures.PlacementError` alone."""
+    """The scheduler, as the in-process driver and the RPC handlers use it. Raises only `PlacementError`."""
 
     async def filter(self, request: "requests.FilterRequest") -> "results.FilterResult":
-        """Judge every candidate of the item's pool. Changes nothing."""
+        """Run the filters on every candidate in the item's pool. Read-only."""
         ...
 
     async def score(self, request: "requests.ScoreRequest") -> "results.ScoreResult":
-        """Rank the feasible candidates and name the one the cycle would take. Changes nothing."""
+        """Rank the feasible candidates, and name the one that Plan would choose. Read-only."""
         ...
 
     async def plan(self, request: "requests.PlanRequest") -> "results.PlanResult":
-        """Decide, and reserve unless it is a dry run, with no await between."""
+        """Choose a candidate and, unless this is a dry run, reserve it atomically."""
         ...
 
     async def plan_batch(
         self, batch: Sequence["requests.PlanRequest | results.Failure"], *, independent: bool = False
     ) -> "Sequence[results.PlanResult | results.Failure]":
-        """Plan strictly one after another; a failed one does not end the others. A Failure stays where it is.
+        """Plan the requests in order. A failure does not stop the batch, and a Failure in `batch` is passed through.
 
-        A dry run sees those before it, unless they are `independent`.
+        Each dry run accounts for the placements of the earlier ones, unless `independent` is set.
         """
         ...
 
     async def plan_group(self, request: "requests.PlanGroupRequest") -> "group_results.PlanGroupResult":
-        """Say where every member of a tree of groups would go, and what is in its way. Changes nothing."""
+        """Return where each member of a group tree would go, or why it does not fit. Read-only."""
         ...
 
     async def reserve_group(self, request: "requests.ReserveGroupRequest") -> "group_results.ReserveGroupResult":
-        """Decide on a whole tree of groups, and take room for all that goes in one step, or for nobody.
+        """Evaluate a group tree, and reserve all placed members or none.
 
-        Asked again by the same owner it renews what is held.
+        A repeated call by the same owner renews the hold.
         """
         ...
 
     async def bind_group(self, request: "requests.BindGroupRequest") -> "group_results.BindGroupResult":
-        """Check the owner's hold on a tree again, then bind each member by itself. A further call joins the first."""
+        """Recheck the owner's hold on a tree, then bind each member. A repeated call waits for the same result."""
         ...
 
     async def release_group(self, request: "requests.ReleaseGroupRequest") -> int:
-        """Give the held room of a tree's members back; return of how many."""
+        """Release the hold of a tree, and return its number of members."""
         ...
 
     async def reserve(self, request: "requests.ReserveRequest") -> "results.ReserveResult":
-        """Take room on one named candidate after asking every filter again; the same again renews the hold."""
+        """Run the filters on the named candidate, then reserve it. A repeated call renews the hold."""
         ...
 
     async def release(self, request: "requests.ReleaseRequest") -> bool:
-        """Give the room of a held reservation back; False: there was none."""
+        """Release a HELD reservation. Return False if it does not exist."""
         ...
 
     async def bind(self, request: "requests.BindRequest") -> "results.BindResult":
-        """Look again, write the assignment, answer when its outcome is known. A further call joins the first."""
+        """Recheck the reservation, write the assignment, and wait for the outcome. A repeated call waits too."""
         ...
 
     def reservation(self, reservation_id: str) -> "results.ReservationInfo | None":
-        """Return what is reserved under that id; None: nothing, as far as this replica knows."""
+        """Return the reservation with this id, or None if this replica does not have it."""
         ...
 
     async def pop(self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS) -> "Sequence[results.PoppedItem]":
-        """Take what is next from the queue, waiting at most `wait` seconds for something to be there.
+        """Pop the next keys from the queue. If there are none, wait up to `wait` seconds.
 
-        Each attempt ends by itself after `lease` seconds.
+        Each attempt expires after `lease` seconds.
         """
         ...
 
     async def done(self, attempt_id: str) -> None:
-        """End an attempt: what its Plan and Bind came to decides where its key goes. Raises ATTEMPT_OVER."""
+        """End an attempt, and requeue its key according to the results of Plan and Bind. Raises ATTEMPT_OVER."""
         ...
 
     def abandon(self, attempt_ids: "Sequence[str]") -> None:
-        """End the leases of attempts now: whoever took them is gone. Those that are over already are passed over."""
+        """End the attempts of a driver that has disconnected. Attempts that have already ended are ignored."""
         ...
 
 
 class Decided(Protocol):
-    """What a driver looks at of a plan."""
+    """The part of a Plan result that a driver reads."""
 
     @property
     def reservation_id(self) -> str:
-        """The room that the item has; empty: none."""
+        """The id of the item's reservation, or "" if the plan has none."""
         ...
 
 
 class GroupDecided(Protocol):
-    """What a driver looks at of a decision on a tree of groups."""
+    """The part of a ReserveGroup result that a driver reads."""
 
     @property
     def held(self) -> int:
-        """For how many members there is room to be bound."""
+        """The number of members that are reserved and ready to bind."""
         ...
 
 
 class Placing(Protocol):
-    """The part of `Service` that a driver needs, in process or over a channel. Raises `failures.PlacementError`."""
+    """The part of `Service` that a driver needs, in process or over gRPC. Raises `PlacementError`."""
 
     async def pop(self, *, max_items: int, wait: float) -> "Sequence[results.PoppedItem]":
         """See Service."""

@@ -1,6 +1,6 @@
-"""A dump: the whole state at one generation, the recent decisions, and the undo log that leads back to them.
+"""Captures, writes and reads dumps: the state at one generation, the recent decisions, and an undo log.
 
-Taking one copies references in a single step. Encoding takes seconds on a large cluster and runs in short steps.
+Capturing copies references in a single step. Encoding takes seconds on a large cluster, so it runs in short steps.
 """
 
 import asyncio
@@ -45,22 +45,24 @@ class DumpError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Header:
-    """Who wrote a dump, and when. `horizon`: see Journal. `as_of`: where the clock of a cluster from files stood."""
+    """Which server wrote a dump, and when."""
 
     version: str
     instance: str
     generation: int
     horizon: int
+    """The oldest generation that the undo log can restore. See Journal."""
     wall: int
     monotonic: float
     as_of: int | None
+    """The frozen time of a cluster loaded from files."""
     redacted: bool
     config: Config
 
 
 @dataclass(frozen=True, slots=True)
 class Dump:
-    """Everything is of one generation except `queue`, which is listed in the steps that follow."""
+    """The contents of a dump. All parts are from one generation, except `queue`, which is listed afterwards."""
 
     header: Header
     related: Sequence[Related]
@@ -107,7 +109,7 @@ async def take(service: PlacementService, config: Config, as_of: int | None, *, 
         candidates=[(each, state.availability(each)) for each in state.candidates.values()],
         groups=list(state.groups),
         items=list(state.items.values()),
-        # Without the attempt's id, which would let a reader end the attempt.
+        # Omit the attempt id, with which a reader of the dump could end the attempt.
         reservations=[replace(each, attempt_id="") for each in service.reservations],
         queue=queue,
         journal=list(state.journal),
@@ -181,9 +183,9 @@ def _parts(dump: Dump, registry: Registry) -> Iterator[bytes]:
 
 
 class _Redacting(Encoder):
-    """Also hides the tenants' labels that no mark on a field can cover, because Nodes use the same fields.
+    """Also redacts the labels of Namespaces and namespaced candidates, which share their fields with Node labels.
 
-    Labels of Nodes stay: selectors compare them as numbers, and topology domains are tried in the order of their names.
+    Node labels are kept, because selectors compare them as numbers and topology domains are tried in name order.
     """
 
     def __init__(self, dump: Dump, registry: Registry) -> None:

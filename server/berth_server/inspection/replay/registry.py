@@ -48,7 +48,7 @@ class Record:
 
 
 class Registry:
-    """The only classes that a dump can contain, and that reading one can construct."""
+    """The allowlist of classes that a dump can contain and that the decoder may construct."""
 
     def __init__(self, *records: Record) -> None:
         self.by_name = {each.name: each for each in records}

@@ -1,7 +1,7 @@
-"""Makes the decisions of a dump again, each on the state that it was made on, and compares the results.
+"""Repeats each decision of a dump on the state of its time, and compares the results.
 
-Items take the full path through every plugin, not the class cache that the live server used, so a replay also tests
-that cache. Nothing is reserved: the next state comes from the undo log, and one difference does not cause others.
+Items run through every plugin without the class cache, so a replay also tests that cache. Nothing is reserved: each
+state comes from the undo log, so one difference cannot cause others.
 """
 
 from collections import defaultdict
@@ -38,7 +38,7 @@ class Comparison(Enum):
     FEASIBLE = "feasible"
     """The choice cannot be repeated (see Basis), but the filters accept it again."""
     SKIPPED = "skipped"
-    """The state that it was made on cannot be restored."""
+    """The undo log does not reach back to the decision's state."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +75,7 @@ async def replay(
 
 
 def _steps(dump: Dump) -> Iterator[tuple[int, Decision, Placement | None]]:
-    """Yield what to do at which generation: make a decision again, or filter one placement of it.
+    """Yield the replay steps with their generations. A step repeats a decision, or filters one of its placements.
 
     A placement is filtered on the state just before its own reservation, because a large group is reserved in steps.
     """

@@ -1,4 +1,4 @@
-"""Loads a dump into an empty service, and rewinds that copy. The service must not follow a cluster."""
+"""Loads a dump into an empty service, and rewinds its state. The service must not be watching a cluster."""
 
 from typing import Any
 
@@ -15,7 +15,7 @@ class Restored:
         self._service = service
         self._undo = list(dump.journal)
         self._orphaned: dict[str, tuple[str, str]] = {}
-        """Holds of absent items: a deletion removes the item first, so its undo restores the hold first."""
+        """Holds whose item is not restored yet. A deletion removes the item first, so its undo restores it last."""
         for related in dump.related:
             service.state.put_related(related)
         for candidate in dump.candidates:
@@ -27,7 +27,7 @@ class Restored:
         for reservation in dump.reservations:
             service.reservations.restore(reservation)
         for row in dump.queue:
-            # The queue was listed after the state was captured, and may know newer items.
+            # The queue was listed after the state was captured, so it may contain newer items.
             if row.key.uid in service.state.items or service.state.groups.get(row.key.uid) is not None:
                 service.queue.restore(row)
         service.decisions.restore(dump.decisions)
@@ -50,7 +50,7 @@ class Restored:
             case Table.RELATED:
                 state.put_related(value)
             case Table.CANDIDATES:
-                # The verdict on its heartbeat is part of the dump and is not judged again.
+                # Use the availability from the dump instead of evaluating the heartbeat again.
                 candidate, availability = value
                 pulse = Pulse((candidate.unavailable, *(candidate.silent or ())).index(availability))
                 state.put_candidate(candidate, monotonic=0.0, wall=0, pulse=pulse)

@@ -1,4 +1,4 @@
-"""Applies hypothetical changes to a fork. What a copy, a cordon or a quantity is, the kind of the candidate says."""
+"""Applies hypothetical changes to a fork. Each `Kind` defines how to copy, cordon and resize its candidates."""
 
 from collections import Counter
 from collections.abc import Set as AbstractSet
@@ -18,10 +18,10 @@ from berth_server.state.fork import Fork
 
 
 class Editor:
-    """Each change sees the earlier ones. Raises PlacementError UNKNOWN_CANDIDATE or INVALID_FIELD."""
+    """Applies changes in order. Raises PlacementError UNKNOWN_CANDIDATE or INVALID_FIELD."""
 
     def __init__(self, kinds: Kinds, fork: Fork, pause: ShortSteps, pools: AbstractSet[PoolKey]) -> None:
-        """`pools`: those that the steps use."""
+        """`pools` are the pools that the simulation's steps use."""
         self._kinds = kinds
         self._fork = fork
         self._pause = pause
@@ -72,7 +72,7 @@ class Editor:
             units = self._kinds[change.what.kind].units(resource, quantity)
             if units is None:
                 member = self._kinds[change.what.kind].describe_member(candidate.pool)
-                fault = f"{member} can't have {shown(quantity)} of it: check the name, and write 8 or 64Gi"
+                fault = f"{member} can't have {shown(quantity)} of it: check the name, and use a value like 8 or 64Gi"
                 raise invalid_field(f"{change.field}.capacity[{resource}]", fault)
             capacity[resource] = min(units, MAX_UNITS)
         return replace(candidate, capacity=capacity) if change.capacity else candidate

@@ -1,4 +1,4 @@
-"""Runs the steps of a simulation on a fork, with the engine and the group evaluation that place things for real."""
+"""Runs the steps of a simulation on a fork, with the same engine and group evaluation as real scheduling."""
 
 from collections import Counter
 from dataclasses import replace
@@ -34,21 +34,21 @@ from berth_server.state.occupancy import presence_of
 from berth_server.state.trial import Trial
 
 Subject = Item | Group | IncompleteTree | InlineGroup
-"""What a step is about. An item that is not in the cluster has no UID."""
+"""The object that a step places. An item that is not in the cluster has no UID."""
 LIMIT_REACHED: Final = "LimitReached"
 
 
 class _LimitReachedError(Exception):
-    """Ends the evaluation of a tree; the text says which limit it was."""
+    """Aborts the evaluation of a tree. The message names the limit."""
 
 
 class Placer:
-    """For one simulation. What a step places stays in the fork for the later ones."""
+    """Runs the steps of one simulation. Each step sees the placements of the earlier ones."""
 
     def __init__(
         self, reader: Reader, fork: Fork, snapshot: SnapshotInfo, read: ReadOptions, pause: ShortSteps, until: float
     ) -> None:
-        """`until`: the monotonic time after which no further copy is tried. Raises PlacementError INVALID_FIELD."""
+        """No further copy is tried after the monotonic time `until`. Raises PlacementError INVALID_FIELD."""
         self._reader = reader.on(fork)
         self._fork = fork
         self._snapshot = snapshot
@@ -68,7 +68,7 @@ class Placer:
         return await (self._item(step, subject) if isinstance(subject, Item) else self._tree(step, subject))
 
     def _limit(self) -> str:
-        """Return why the simulation stops here; empty if it goes on."""
+        """Return a message if the simulation has reached a limit, otherwise ""."""
         if self._placed >= MAX_PLACED:
             return f"a simulation places at most {MAX_PLACED} items"
         return "the simulation ran out of time" if self._reader.clock.monotonic() >= self._until else ""
@@ -91,7 +91,7 @@ class Placer:
             case None if seat_of(fork, item) is None:
                 return await self._items(result, item)
         seat = fork.candidates.get(seat_of(fork, item) or "")
-        message = f"{item.title} has its place on {item.assigned_name if seat is None else seat.name}."
+        message = f"{item.title} is already placed on {item.assigned_name if seat is None else seat.name}."
         return replace(result, placed=1, reason=WaitReason.ASSIGNED.value, message=message)
 
     async def _items(self, result: StepResult, item: Item) -> StepResult:
@@ -155,7 +155,7 @@ class Placer:
         pending = [item for leaf in leaves(ready.tree) for item in leaf.pending]
         result = replace(result, placed=placed, placements=placements, pools=sorted({item.pool for item in pending}))
         if outcome is not None:
-            # An answer lists a bounded number of members and domains, however many trees the steps name.
+            # Bound the members and domains in the response, regardless of the number of trees.
             in_full = self._described < MAX_MEMBERS and self._domains < MAX_DOMAINS
             self._domains += _domains_in(outcome)
             self._described += sum(state.groups.size(group) for group in ready.objects.values())
@@ -164,7 +164,7 @@ class Placer:
         return replace(result, reason=LIMIT_REACHED, message=limit) if limit else result
 
     async def _keep(self, ready: ReadyTree, outcome: Outcome, *, as_copy: bool) -> None:
-        """Write a decision into the fork. Later steps can join a tree that is no copy."""
+        """Apply a decision to the fork. Unless the tree is a copy, later steps can add members to it."""
         for group in () if as_copy else ready.objects.values():
             self._fork.put_group(group)
         async for each in self._pause.each(outcome.placed):

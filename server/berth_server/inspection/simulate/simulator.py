@@ -32,14 +32,14 @@ from berth_server.placement.groups.trees import Trees
 from berth_server.state.fork import Fork
 
 AT_ONCE: Final = 2
-"""Each simulation holds a fork, and takes one step in every turn of the loop. Further ones wait."""
+"""The limit on concurrent simulations. Each holds a fork and takes one step per iteration of the event loop."""
 MAX_SECONDS: Final = 30.0
 SHARE_OF_DEADLINE: Final = 0.8
-"""The rest is left for the answer, so that a long simulation ends with a lower bound instead of a time-out."""
+"""The rest of the deadline is kept for the response, so a long simulation returns a partial result in time."""
 
 
 class Simulator:
-    """Belongs to one event loop, which it holds for short steps only."""
+    """Runs simulations on the event loop, in short steps. Not thread-safe."""
 
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
@@ -68,7 +68,7 @@ class Simulator:
                 return SimulateResult(snapshot, [await placer.run(*each) for each in steps])
 
     async def _resolved(self, step: Step, read: ReadOptions) -> tuple[Step, Subject]:
-        """Look up what a step is about. A member of a group becomes a step on its tree."""
+        """Look up the subject of a step. For a group member, the subject is its whole tree."""
         reader, what = self._reader, step.what
         if isinstance(what, InlineGroup):
             return step, what
@@ -88,7 +88,7 @@ class Simulator:
         reader.check_kind(what.kind, field)
         item = reader.hypothetical(what, field)
         if item.assigned:
-            raise invalid_field(field, f"{item.title} is assigned to {item.assigned_name}: leave that out")
+            raise invalid_field(field, f"{item.title} is assigned to {item.assigned_name}: remove the assignment")
         if not item.group:
             return step, replace(item, uid="")
         if step.fill or step.requested > MAX_MEMBERS:
@@ -122,7 +122,7 @@ class Simulator:
 
 
 def _namespaces(things: Sequence[Subject | CandidateKey]) -> Iterator[str]:
-    """Yield the namespaces of the pools that can bear on these things. The pool of Nodes has the empty one."""
+    """Yield the namespaces of the pools that can affect these objects. The Node pool's namespace is empty."""
     for thing in things:
         if isinstance(thing, Item):
             yield thing.pool.namespace

@@ -1,4 +1,4 @@
-"""The write that assigns an item, and the read that tells whether it landed. Neither changes a reservation."""
+"""Writes an assignment, and reads back whether it landed. Neither function changes a reservation."""
 
 from berth_server.api.ports import ConflictError, NotFoundError, OutcomeUnknownError
 from berth_server.framework.kind import Kind
@@ -9,14 +9,14 @@ from berth_server.state.reservations import Reservation
 
 
 async def assign(api: ApiClient, kind: Kind, reservation: Reservation, item: Item) -> int:
-    """Write the assignment, and return a version from which on the item shows it.
+    """Write the assignment, and return a version of the item that includes it.
 
-    Raises OutcomeUnknownError, or another KubeError if the item was certainly not assigned to the candidate.
+    Raises OutcomeUnknownError, or another KubeError if the item was definitely not assigned to the candidate.
     """
     try:
         return await api.write(item, kind.assignment(reservation.candidate))
     except ConflictError as conflict:
-        # A proxy that retries turns a success into a conflict with the write's own first copy.
+        # If a proxy retried the write, the conflict may be with our own successful first copy.
         try:
             version = await assigned_at(api, kind, reservation)
         except Exception as error:
@@ -27,9 +27,9 @@ async def assign(api: ApiClient, kind: Kind, reservation: Reservation, item: Ite
 
 
 async def assigned_at(api: ApiClient, kind: Kind, reservation: Reservation) -> int:
-    """Return the version at which the item is read as assigned to the reserved candidate; 0: it is not.
+    """Read the item, and return its version if it is assigned to the reserved candidate, otherwise 0.
 
-    This proves something only after a conflict, when the write can no longer land. Raises a KubeError.
+    The result is conclusive only after a conflict, when the write can no longer land. Raises a KubeError.
     """
     item = reservation.item
     try:

@@ -1,7 +1,7 @@
-"""Bind: look again, send one write, and answer when its outcome is known.
+"""Bind: rechecks a reservation, sends one write, and returns when the outcome is known.
 
-The write belongs to a supervised task, never to the call that asked for it: a call that is cancelled or out of time
-leaves the write to be settled, and the next call joins it. HELD becomes BINDING once, in one synchronous step.
+The write runs in its own task, so it is still settled if the call is cancelled or times out. A repeated call waits for
+the same task. A reservation goes from HELD to BINDING once, in one synchronous step.
 """
 
 import asyncio
@@ -43,7 +43,7 @@ DEFAULT_HOLD_SECONDS: Final = 30.0
 
 @dataclass(eq=False)
 class Binder:
-    """Turns reservations into assignments, at most 64 writes at once."""
+    """Turns reservations into assignments, with at most MAX_BINDS_IN_FLIGHT concurrent writes."""
 
     _reader: Reader
     _reservations: Reservations
@@ -58,7 +58,7 @@ class Binder:
     _writes: dict[str, asyncio.Task[CycleResult[int]]] = field(default_factory=dict)
 
     async def bind(self, request: BindRequest, *, with_group: bool = False) -> results.BindResult:
-        """See ports.Service. `with_group`: BindGroup asks, so the item may be a member."""
+        """See ports.Service. BindGroup sets `with_group`, which allows the item to be a group member."""
         self._attempts.of(request.attempt_id)
         found = await self._target(request)
         if isinstance(found, results.BindResult):
@@ -88,7 +88,7 @@ class Binder:
         while self._writes:
             await asyncio.wait(list(self._writes.values()))
 
-    # --- what is bound --------------------------------------------------------------------------------------------
+    # --- the reservation ------------------------------------------------------------------------------------------
 
     async def _target(self, request: BindRequest) -> Reservation | results.BindResult:
         if isinstance(request.what, str):
@@ -134,7 +134,7 @@ class Binder:
         task.add_done_callback(lambda _: self._writes.pop(reservation.id, None))
 
     def _recheck(self, reservation: Reservation) -> tuple[End, PlacementError] | None:
-        """Evaluate the reservation as if it were new, and return why it is lost; None: it is still valid."""
+        """Evaluate the reservation again. Return why it is no longer valid, or None if it still is."""
         reader, candidate = self._reader, reservation.candidate
         item = reader.state.items.get(reservation.item.uid)
         if item is None or item.attempt != reservation.item.attempt:
@@ -157,7 +157,7 @@ class Binder:
         return None
 
     def _abort(self, reservation: Reservation, end: End, result: CycleResult[int]) -> CycleResult[int]:
-        """Record a failure, then drop the reservation: its end must find the result on the attempt."""
+        """Record a failure, then drop the reservation. The drop's handler needs that result on the attempt."""
         self._attempts.record(reservation.attempt_id, result)
         self._reservations.drop(reservation, end)
         return result
@@ -165,7 +165,7 @@ class Binder:
     # --- the write ------------------------------------------------------------------------------------------------
 
     async def _write(self, reservation: Reservation, item: Item) -> CycleResult[int]:
-        """Send the assignment. The answer of the result is the version that it made."""
+        """Write the assignment. On success, the result's answer is the item's new version."""
         clock, tracer = self._reader.clock, self._telemetry.tracer
         began = clock.monotonic()
         async with self._slots:
@@ -186,7 +186,7 @@ class Binder:
                 except Exception as bug:
                     # Nothing was sent: the writer reports every later failure as an unknown outcome.
                     tracer.failed(bug)
-                    self._telemetry.log.exception("bind failed by a bug", **ids, namespace=item.namespace)
+                    self._telemetry.log.exception("internal error during a bind", **ids, namespace=item.namespace)
                     return self._abort(reservation, End.REFUSED, _internal(item, bug))
         self._telemetry.metrics.cycle_duration["bind"].observe(clock.monotonic() - began)
         self.count_scheduled(reservation)
@@ -195,7 +195,7 @@ class Binder:
         return result
 
     def count_scheduled(self, reservation: Reservation) -> None:
-        """Count that the item was assigned: once, when the success is known."""
+        """Update the breaker and metrics, and emit the Scheduled Event. Call once, when the bind is confirmed."""
         self._breaker.bound(reservation.item)
         self._telemetry.metrics.sync["scheduled"].inc()
         waited = (self._reader.clock.wall() - reservation.item.arrival) / SECOND
@@ -211,18 +211,18 @@ class Binder:
 
     def _unknown(self, reservation: Reservation, error: OutcomeUnknownError) -> CycleResult[int]:
         result = self._attempts.record(reservation.attempt_id, _unconfirmed(reservation.item))
-        # The writer may know a newer version than the view. Versions up to that one say nothing about this write.
+        # The writer may have sent a newer version than the view has. Only later versions can show this write.
         self._reservations.unknown(reservation, max(reservation.version, error.version))
         self._unsettled(reservation)
         return result
 
     def _refused(self, reservation: Reservation, error: KubeError) -> CycleResult[int]:
-        """Count a write that certainly did not land, and return its result."""
+        """Record a write that definitely failed, and return its result."""
         item, answer = reservation.item, _refusal(reservation.item, error)
         rights = self._reader.kind(item).MESSAGES.rights
         if self._attempts.find(reservation.attempt_id) and self._breaker.refused(item, error, rights):
             reason = self._breaker.reason(item.kind)
-            self._telemetry.log.warning("the driver stops taking keys", reason=reason, error=str(error))
+            self._telemetry.log.warning("scheduling is paused", reason=reason, error=str(error))
         if isinstance(error, ConflictError):
             self._telemetry.metrics.reservation_conflicts["bind"].inc()
             return CycleResult(CycleStatus.CONFLICT, answer, stale_version=reservation.version)
@@ -238,7 +238,7 @@ def _internal(item: Item, bug: Exception) -> CycleResult[int]:
 
 
 def _unconfirmed(item: Item) -> CycleResult[int]:
-    message = f"the outcome of binding {item.title} is unknown: call Bind again to follow it."
+    message = f"the outcome of binding {item.title} is unknown: call Bind again to get the result."
     error = PlacementError(Reason.BIND_IN_PROGRESS, message, metadata={"state": State.UNCONFIRMED.value})
     return CycleResult(CycleStatus.RESERVED_BY_OTHER, error)
 
@@ -246,7 +246,7 @@ def _unconfirmed(item: Item) -> CycleResult[int]:
 def _stale_item(item: Item) -> PlacementError:
     return PlacementError(
         Reason.STALE_ITEM,
-        f"{item.title} is gone or in another attempt than the one reserved: plan again.",
+        f"{item.title} was deleted or retried after it was reserved: plan again.",
         metadata={"namespace": item.namespace, "name": item.name, "uid": item.uid},
         retry_after=0.0,
     )
@@ -256,7 +256,7 @@ def _refusal(item: Item, error: KubeError) -> PlacementError:
     if isinstance(error, ConflictError):
         return PlacementError(
             Reason.STALE_ITEM,
-            f"{item.title} was changed by somebody else meanwhile: plan again.",
+            f"{item.title} was changed by another client: plan again.",
             metadata={"namespace": item.namespace, "name": item.name, "uid": item.uid},
         )
     if isinstance(error, NotFoundError):
@@ -264,7 +264,7 @@ def _refusal(item: Item, error: KubeError) -> PlacementError:
     if isinstance(error, FencedError):
         return PlacementError(
             Reason.NO_LEADER,
-            f"{item.title} was not assigned, because this replica is no longer sure that it leads: try again shortly.",
+            f"{item.title} was not assigned, because this replica may no longer be the leader: try again shortly.",
         )
     reason = error.reason if isinstance(error, RefusedError) else type(error).__name__.removesuffix("Error")
     after = error.retry_after if isinstance(error, ThrottledError) else None

@@ -1,7 +1,7 @@
-"""BindGroup: checks the whole hold once more, then binds each member by itself. A write that fails undoes no other.
+"""BindGroup: rechecks a group's hold, then binds each member separately. A failed write undoes no other.
 
-The work belongs to a supervised task, never to the call. A caller that goes away must not leave half a gang bound,
-and its next call joins the task.
+The work runs in its own task, so that a caller that disconnects does not leave a gang half bound. A repeated call waits
+for the same task.
 """
 
 import asyncio
@@ -26,14 +26,17 @@ from berth_server.placement.groups.trees import Trees
 from berth_server.state.reservations import Reservation, Reservations
 
 AT_ONCE: Final = 32
-"""Writes of one group under way: half of all that may be, so that others get theirs."""
+"""Concurrent writes per group. This is half of the binder's limit, so that other items are not starved."""
 TURN_SECONDS: Final = 300.0
-"""How long a member keeps its room while it waits for its turn to be written."""
+"""How long a member stays reserved while it waits for its write to be sent."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Binding:
-    """One hold that is being bound, known by its `first` reservation. A refusal is a result: nobody may be waiting."""
+    """A hold that is being bound, identified by its `first` reservation.
+
+    The task returns errors instead of raising them, because there may be no caller to await it.
+    """
 
     first: Reservation
     task: asyncio.Task[BindGroupResult | PlacementError]
@@ -41,7 +44,7 @@ class _Binding:
 
 @dataclass(eq=False)
 class GroupBinder:
-    """Belongs to one event loop."""
+    """Implements BindGroup. Not thread-safe."""
 
     _reader: Reader
     _reservations: Reservations
@@ -50,7 +53,7 @@ class GroupBinder:
     _holds: GroupHolds
     _binder: Binder
     _bindings: list[_Binding] = field(default_factory=list)
-    """Oldest first. A tree has two if it got a new hold while the last writes of the one before are in flight."""
+    """Oldest first. A tree has two entries if it gets a new hold while the previous one is still being bound."""
 
     async def bind(self, request: BindGroupRequest) -> BindGroupResult:
         """See ports.Service."""
@@ -72,13 +75,13 @@ class GroupBinder:
         return result
 
     async def drain(self) -> None:
-        """Wait until every group that is being bound has had all its writes."""
+        """Wait until all group binds in progress have finished."""
         while self._bindings:
             await asyncio.wait([each.task for each in self._bindings])
 
     def _begin(self, root: Group, held: Sequence[Reservation]) -> _Binding:
         if held[0].checked_generation == self._reader.state.generation:
-            # Nothing has changed since the decision. By the task's first step something may have, and a check costs.
+            # Nothing has changed since the decision. Commit now: once the task starts, a costly recheck may be needed.
             self._commit(root)
             binding = _Binding(held[0], asyncio.create_task(self._all(held), name=f"bind {root.title}"))
         else:
@@ -117,7 +120,7 @@ class GroupBinder:
         return _member(held.item, bound)
 
     async def _already_bound(self, root: Group, request: BindGroupRequest) -> BindGroupResult:
-        """Answer a call that is repeated after its hold was bound, provided that the tree got its minimum."""
+        """Answer a repeated call after the hold was bound. Raises PlacementError if the tree is below its minimum."""
         state = self._reader.state
         self._holds.own(root, request.owner)
         if fault_of(state, root) or not headcount(state, root).enough_soon:
@@ -140,7 +143,7 @@ def _nothing_held(request: BindGroupRequest) -> PlacementError:
     what = request.what
     return PlacementError(
         Reason.UNKNOWN_RESERVATION,
-        f"no room is held for {what.kind} {what.namespace}/{what.name}: it was never reserved, or its hold has ended."
+        f"{what.kind} {what.namespace}/{what.name} has no hold: it was never reserved, or its hold has ended."
         " Reserve the group first.",
         metadata={"kind": what.kind, "namespace": what.namespace, "name": what.name},
     )

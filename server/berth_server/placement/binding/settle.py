@@ -1,9 +1,9 @@
-"""Settles binds whose outcome is unknown: by a write, never by a read.
+"""Resolves binds whose outcome is unknown, using a conditional write.
 
-While the first write is on its way a read shows the item unassigned, at the version that the write carries, and then
-the write lands. So a byte of the status is changed at that very version: if that succeeds, no other write at it can
-land any more, and the room is given back; if it is a conflict, something landed, and now a read tells what. Until one
-of both is known the room stays taken, however long that is.
+A read is not enough: it can show the item as unassigned while the bind is still in flight. So the settler changes one
+byte of the status, conditional on the version that the bind carried. If that succeeds, the bind can never land and the
+reservation is released. If it conflicts, another write has landed, and a read shows whether it was the bind. The
+capacity stays reserved until one of the two happens, with no timeout.
 """
 
 import asyncio
@@ -19,13 +19,13 @@ from berth_server.queue.backoff import Jitter, backoff
 from berth_server.state.reservations import End, Reservation, Reservations, State
 
 _BUG_PAUSE_FAILURES: Final = 5
-"""What a bug counts as: the longest pause, since nothing says that it will pass."""
+"""A bug counts as this many failures, which gives the longest backoff, because it is unlikely to be transient."""
 
 Sleep = Callable[[float], Awaitable[None]]
 
 
 class Settler:
-    """One task, `run`, that settles everything handed to `take`. `landed` is told of each bind that turns out well."""
+    """Settles the reservations passed to `take`, in the task `run`. Calls `landed` for each bind that succeeded."""
 
     def __init__(
         self,
@@ -48,11 +48,11 @@ class Settler:
         self._taken: asyncio.Queue[Reservation] = asyncio.Queue()
 
     def take(self, reservation: Reservation) -> None:
-        """The outcome of this reservation's write is unknown."""
+        """Queue a reservation whose write has an unknown outcome."""
         self._taken.put_nowait(reservation)
 
     async def run(self) -> None:
-        """Settle until cancelled; what is not settled then is forgotten with everything else."""
+        """Settle reservations until cancelled. Any that are still unsettled then are abandoned."""
         async with asyncio.TaskGroup() as tasks:
             while True:
                 reservation = await self._taken.get()
@@ -68,18 +68,18 @@ class Settler:
                 failures += 1
                 pause = error.retry_after if isinstance(error, ThrottledError) else 0.0
                 if failures == 1:
-                    self._say(reservation, str(error))
+                    self._log_unsettled(reservation, str(error))
             except Exception as error:
                 failures = _BUG_PAUSE_FAILURES
                 self._telemetry.log.exception(
-                    "settling failed by a bug", run_uid=reservation.item.uid, reason=repr(error)
+                    "internal error while settling a bind", run_uid=reservation.item.uid, reason=repr(error)
                 )
             else:
                 return
             await self._sleep(max(backoff(failures, self._jitter), pause))
 
     async def _try(self, reservation: Reservation) -> None:
-        """Settle, or raise the KubeError that leaves it open."""
+        """Try once to settle the reservation. Raises KubeError if the outcome is still unknown."""
         write = self._reader.kind(reservation.item).invalidate(reservation.version)
         try:
             await self._api.writer.invalidate(outgoing(reservation.item), reservation.version, write)
@@ -88,7 +88,7 @@ class Settler:
         else:
             version = 0
         if not self._open(reservation):
-            # The watch was faster.
+            # A watch event has settled it meanwhile.
             return
         if version:
             self._landed(reservation)
@@ -99,6 +99,8 @@ class Settler:
     def _open(self, reservation: Reservation) -> bool:
         return self._reservations.get(reservation.id) is not None and reservation.state is State.UNCONFIRMED
 
-    def _say(self, reservation: Reservation, why: str) -> None:
+    def _log_unsettled(self, reservation: Reservation, why: str) -> None:
         item = reservation.item
-        self._telemetry.log.warning("bind not settled yet", run_uid=item.uid, namespace=item.namespace, reason=why)
+        self._telemetry.log.warning(
+            "outcome of a bind is still unknown; retrying", run_uid=item.uid, namespace=item.namespace, reason=why
+        )

@@ -19,7 +19,7 @@ class ApiClient:
     budget: WriteBudget = field(default_factory=WriteBudget)
 
     async def write(self, item: Item, what: Write) -> int:
-        """Assign, unassign or end an item, and count that in the budget. See Writer.write."""
+        """Assign, unassign or terminate an item, and count the write in the budget. See Writer.write."""
         self.budget.record_write(self.clock.monotonic())
         return await self.writer.write(outgoing(item), what)
 

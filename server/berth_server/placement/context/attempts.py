@@ -1,7 +1,7 @@
-"""Attempts: the keys that drivers have popped, each with the result of its latest cycle.
+"""Tracks attempts: the queue keys that drivers have popped, each with the result of its latest cycle.
 
-Done carries no result, because the server has recorded it. A call that comes after the attempt's lease fails with
-ATTEMPT_OVER and changes nothing.
+The Done call carries no result, because the server has already recorded it. A call that arrives after the attempt's
+lease has expired fails with ATTEMPT_OVER and changes nothing.
 """
 
 import secrets
@@ -24,23 +24,23 @@ _RESERVED = CycleResult(CycleStatus.RESERVED, None)
 
 @dataclass(slots=True)
 class Attempt:
-    """One key in flight. Times are monotonic seconds."""
+    """One queue key between Pop and Done. Times are monotonic seconds."""
 
     id: str
     number: int
-    """Its name in the queue."""
+    """The queue's number for this attempt."""
     uid: str
-    """Of the item, or of the root of the tree of groups."""
+    """The UID of the item, or of the root of the group tree."""
     started: float
     lease_until: float
     result: CycleResult[Any] = field(default_factory=lambda: _NO_RESULT)
-    """Set by `Attempts.record` alone."""
+    """The latest result. Only `Attempts.record` sets it."""
     trace: object = None
-    """The span of its cycle."""
+    """The trace span of the scheduling cycle."""
     is_group: bool = False
     lease: float = 0.0
     parts: "dict[str, Attempt]" = field(default_factory=dict)
-    """Of a tree: an attempt for each reserved member, by UID, which gets the result of that member's bind."""
+    """For a group tree: a child attempt for each reserved member, by UID. It records that member's bind."""
 
 
 class Attempts:
@@ -56,7 +56,7 @@ class Attempts:
         self._leases: LazyHeap[str, float] = LazyHeap()
 
     def planning(self, attempt_id: str, uid: str | None, trace: object = None) -> Attempt | None:
-        """A cycle starts: only later events can wake the key. Returns and raises as `of` does."""
+        """Record the start of a cycle, so that only later events can wake the key. Returns and raises like `of`."""
         attempt = self.of(attempt_id, uid)
         if attempt is not None:
             attempt.trace = trace
@@ -64,18 +64,18 @@ class Attempts:
         return attempt
 
     def record(self, attempt_id: str, result: CycleResult[T]) -> CycleResult[T]:
-        """Keep a result for the attempt, if that is still in flight, and return the result."""
+        """Store the result on the attempt if it is still in flight, and return the result."""
         attempt = self.find(attempt_id)
         if attempt is not None and result.status is not CycleStatus.NOTHING:
             attempt.result = result
             if result.status is CycleStatus.RESERVED:
-                # Other keys of its class may fit too.
+                # Other keys of the same equivalence class may fit too.
                 self._queue.reserved(attempt.number, self._clock.monotonic())
                 self._notifier.notify()
         return result
 
     def start(self, number: int, uid: str, *, now: float, lease: float, is_group: bool = False) -> Attempt:
-        """Begin an attempt on that item, or on the tree of groups with that root."""
+        """Start an attempt for the item or group root with this UID."""
         attempt = Attempt(secrets.token_hex(16), number, uid, now, now + lease, is_group=is_group, lease=lease)
         self._attempts[attempt.id] = attempt
         self._leases.push(attempt.id, attempt.lease_until)
@@ -83,7 +83,7 @@ class Attempts:
         return attempt
 
     def part(self, whole: Attempt, uid: str) -> Attempt:
-        """Begin the attempt of a member that is being reserved. It ends with the whole."""
+        """Start the child attempt of a member that is being reserved. It ends with its parent, `whole`."""
         attempt = Attempt(
             f"{whole.id}/{uid}", whole.number, uid, whole.started, whole.lease_until, _RESERVED, whole.trace
         )
@@ -91,14 +91,14 @@ class Attempts:
         return attempt
 
     def extend(self, attempt_id: str, now: float) -> None:
-        """Start the lease again: the server has made progress on the attempt, or on that part of it."""
+        """Renew the lease because the attempt made progress. The id of a child attempt renews its parent."""
         attempt = self._attempts.get(attempt_id.partition("/")[0])
         if attempt is not None:
             attempt.lease_until = now + attempt.lease
             self._leases.push(attempt.id, attempt.lease_until)
 
     def end(self, attempt_id: str) -> Attempt:
-        """Take the attempt out, with all its parts. Raises PlacementError ATTEMPT_OVER."""
+        """Remove and return the attempt, with its children. Raises PlacementError ATTEMPT_OVER."""
         attempt = self._attempts.pop(attempt_id, None)
         if attempt is None:
             raise _over(attempt_id)
@@ -108,9 +108,9 @@ class Attempts:
         return attempt
 
     def of(self, attempt_id: str, uid: str | None = None) -> Attempt | None:
-        """Return the attempt that a call belongs to; None if it names none.
+        """Return the attempt with this id, or None if the id is empty.
 
-        Raises PlacementError ATTEMPT_OVER, also if the attempt is on another item than `uid`.
+        Raises PlacementError ATTEMPT_OVER if the attempt has ended or is for an item other than `uid`.
         """
         if not attempt_id:
             return None
@@ -120,16 +120,16 @@ class Attempts:
         return attempt
 
     def find(self, attempt_id: str) -> Attempt | None:
-        """Return the attempt, or the part of one, if it is in flight."""
+        """Return the attempt or child attempt with this id, or None if it is not in flight."""
         return self._attempts.get(attempt_id) or self._parts.get(attempt_id)
 
     def overdue(self, now: float) -> Iterator[Attempt]:
-        """Yield those whose lease has ended. Each must be ended before the next is taken."""
+        """Yield the attempts whose lease has expired. The caller must end each one before it takes the next."""
         while (head := self._leases.head()) is not None and head[0] <= now:
             yield self._attempts[head[1]]
 
     def next_end(self) -> float:
-        """Monotonic time at which the next lease ends; infinity: none is in flight."""
+        """Return the monotonic time at which the next lease expires, or infinity if there is none."""
         head = self._leases.head()
         return inf if head is None else head[0]
 
@@ -143,6 +143,6 @@ class Attempts:
 def _over(attempt_id: str) -> PlacementError:
     return PlacementError(
         Reason.ATTEMPT_OVER,
-        f"attempt {attempt_id} is over: its lease ended or it was done. Nothing was changed; pop again.",
+        f"attempt {attempt_id} is over: its lease expired or Done was called. Nothing was changed; pop again.",
         metadata={"attempt_id": attempt_id},
     )

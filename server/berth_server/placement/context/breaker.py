@@ -1,8 +1,8 @@
-"""When to stop taking keys: too many writes are unsettled, or the API server refuses one item after the other.
+"""Pauses scheduling when too many writes have an unknown outcome, or the API server keeps refusing binds.
 
-Going on would only add load: each attempt takes room, is refused, and gives the room back. Each kind has its own brake,
-because each is written with its own right. A brake is reported once, with the remedy, and probed with one item at a
-time until a bind succeeds. Only refusals of attempts count, not those of what an outside caller asked for.
+Further attempts would only add load. Each kind has its own brake, because each needs its own RBAC permission. An
+engaged brake is logged once, with the remedy, and then lets one item through at a time as a probe until a bind
+succeeds. Only binds of queue attempts count as refusals; direct Bind calls do not.
 """
 
 from collections import defaultdict
@@ -30,24 +30,26 @@ class _Refusals:
     items: set[str] = field(default_factory=set)
     bound: int = 0
     bound_before: dict[str, int] = field(default_factory=dict)
-    """Item UID -> how many binds had succeeded when it was first refused."""
+    """For each item UID, the value of `bound` when the item was first refused."""
 
 
 @dataclass(slots=True)
 class _Brake:
-    """A brake that is on. `probe`: the key in flight whose write is not refused yet. `probed`: keys that had a turn."""
+    """An engaged brake."""
 
     reason: str
     probe_at: float = 0.0
     probe: str = ""
+    """The UID of the probe in flight, until its write is refused."""
     probed: set[str] = field(default_factory=set)
+    """The UIDs of the keys that have already served as probes."""
 
 
 class CircuitBreaker:
-    """Watches the outcomes of binds. Written by `placement.bind` and `placement.work`."""
+    """Tracks the results of binds, and limits which keys the work queue hands out."""
 
     def __init__(self, reservations: Reservations, clock: Clock, schedule_wakeup: ScheduleWakeup) -> None:
-        """`schedule_wakeup` is told when the next probe may go."""
+        """`schedule_wakeup` is called with the time of the next probe."""
         self._reservations = reservations
         self._clock = clock
         self._schedule_wakeup = schedule_wakeup
@@ -57,7 +59,7 @@ class CircuitBreaker:
     # --- outcomes -------------------------------------------------------------------------------------------------
 
     def bound(self, item: Item) -> None:
-        """A bind succeeded, which releases the brake of its kind."""
+        """Record a successful bind, which releases the brake of the item's kind."""
         refusals = self._refusals[item.kind]
         refusals.bound += 1
         refusals.bound_before.pop(item.uid, None)
@@ -65,9 +67,9 @@ class CircuitBreaker:
         self._on.pop(item.kind, None)
 
     def refused(self, item: Item, error: KubeError, rights: str) -> bool:
-        """A bind of an attempt was refused; return whether that engages the brake. Conflicts and throttling never do.
+        """Record a refused bind, and return whether it engages the brake. Conflicts and throttling never do.
 
-        `rights`: what a bind writes, as RBAC names it.
+        `rights` is the RBAC resource that a bind writes.
         """
         if brake := self._on.get(item.kind):
             brake.probe = ""
@@ -81,8 +83,10 @@ class CircuitBreaker:
         refusals.items.add(item.uid)
         if refusals.in_a_row < REFUSALS_IN_A_ROW or len(refusals.items) < DIFFERENT_ITEMS:
             return False
-        remedy = f"the rights on {rights} and the admission webhooks" if error.code else "the way to the API server"
-        # Every caller may read this. The error's own text names an item of some tenant, and goes to the log only.
+        remedy = (
+            f"the rights on {rights} and the admission webhooks" if error.code else "the connection to the API server"
+        )
+        # Any caller can read this reason. The error text names a tenant's item, so it goes to the log only.
         self._on[item.kind] = brake = _Brake(
             f"the API server refused {refusals.in_a_row} binds of {len(refusals.items)} items in a row"
             f" ({cause}): check {remedy}; one bind is tried every few seconds"
@@ -91,14 +95,14 @@ class CircuitBreaker:
         return True
 
     def is_alone(self, uid: str) -> bool:
-        """Whether the item is refused while others of its kind are bound."""
+        """Whether binds of the same kind have succeeded since this item was first refused."""
         return any(
             each.bound > each.bound_before.get(uid, each.bound) and kind not in self._on
             for kind, each in self._refusals.items()
         )
 
     def forget(self, uid: str) -> None:
-        """The item waits no more."""
+        """Forget an item that is no longer pending."""
         for refusals in self._refusals.values():
             refusals.bound_before.pop(uid, None)
         for brake in self._on.values():
@@ -107,48 +111,48 @@ class CircuitBreaker:
     # --- taking keys ----------------------------------------------------------------------------------------------
 
     def reason(self, kind: str = "") -> str:
-        """Why keys of that kind (default: of any kind) are not taken, with the remedy; empty: they are."""
+        """Return why scheduling of `kind` (default: any kind) is paused, with the remedy, or "" if it is not."""
         return "; ".join(brake.reason for name, brake in self._on.items() if kind in {"", name}) or self.unsettled()
 
     def unsettled(self) -> str:
-        """Why no key at all is taken, not even a probe; empty: not so many writes are unsettled."""
+        """Return a reason to pause all keys, even probes, if too many writes are unconfirmed; otherwise ""."""
         if len(self._reservations) < MAX_UNCONFIRMED:
             return ""
         unconfirmed = sum(each.state is State.UNCONFIRMED for each in self._reservations)
         if unconfirmed < MAX_UNCONFIRMED:
             return ""
-        return f"{unconfirmed} writes of unknown outcome wait to be settled: check the way to the API server"
+        return f"{unconfirmed} writes have an unknown outcome: check the connection to the API server"
 
     def paused(self) -> set[str]:
-        """Return the kinds whose brake is on and whose next probe is not due."""
+        """Return the kinds whose brake is engaged and whose next probe is not due yet."""
         return {kind for kind, brake in self._on.items() if self._clock.monotonic() < brake.probe_at}
 
     def room(self, wanted: int) -> tuple[int, set[str]]:
-        """Return how many keys may be taken now, at most `wanted`, and the keys that probes have tried already."""
+        """Return how many of `wanted` keys may be popped now, and the keys to skip because they were probed."""
         if self.unsettled():
             return 0, set()
         due = [brake for brake in self._on.values() if brake.probe_at <= self._clock.monotonic()]
         return min(wanted, 1) if due else wanted, {uid for brake in due for uid in brake.probed}
 
     def taken(self, kind: str, uid: str) -> None:
-        """A key was taken. If the brake of its kind is on, it is the probe, and the next one waits."""
+        """Record that a key was popped. If its kind's brake is engaged, the key is the probe."""
         if brake := self._on.get(kind):
             if uid in brake.probed:
-                # Every item that waits had its turn.
+                # Every pending item has been probed, so start over.
                 brake.probed.clear()
             brake.probe = uid
             brake.probed.add(uid)
             self._wait_for_probe(brake)
 
     def ended(self, uid: str) -> None:
-        """The attempt of a key is over. A probe that found no room has tested nothing: the next one goes at once."""
+        """Record the end of an attempt. If it was a probe that sent no bind, allow the next probe at once."""
         for brake in self._on.values():
             if brake.probe == uid:
                 brake.probe, brake.probe_at = "", -inf
                 brake.probed.discard(uid)
 
     def next_probe(self) -> float:
-        """Monotonic time at which the next probe falls due; infinity: none is waited for."""
+        """Return the monotonic time of the next probe, or infinity if none is scheduled."""
         return min((self._on[kind].probe_at for kind in self.paused()), default=inf) if self._on else inf
 
     def _wait_for_probe(self, brake: _Brake) -> None:

@@ -1,7 +1,7 @@
-"""How many messages may be written now, so that assignments never wait for them at the API server.
+"""Rate-limits status messages, so that they never delay assignments at the API server.
 
-An API server takes a few hundred status writes a second. Assignments and ends go first: they are counted here and never
-held back. Messages get fifty a second, and while others are written no more than a tenth of those.
+An API server handles a few hundred status writes per second. Assignments and terminal statuses are counted but never
+delayed. Messages are limited to 50 per second and, while other writes are being sent, to a tenth of their rate.
 """
 
 from math import inf
@@ -13,27 +13,27 @@ _SECOND: Final = 1.0
 
 
 class WriteBudget:
-    """Counts by the second, on the monotonic clock. Written by those who write; belongs to one event loop."""
+    """Counts writes in one-second windows of the monotonic clock. Not thread-safe."""
 
     __slots__ = ("_before", "_began", "_messages", "_others")
 
     def __init__(self) -> None:
         self._began = -inf
         self._messages = self._others = self._before = 0
-        """Of this second; `_before`: the others of the last one."""
+        """The counts of the current window. `_before` is the previous window's value of `_others`."""
 
     def record_write(self, now: float) -> None:
-        """Count a write that is no message."""
+        """Count a write other than a status message."""
         self._roll(now)
         self._others += 1
 
     def record_message(self, now: float) -> None:
-        """Count a message."""
+        """Count a status message."""
         self._roll(now)
         self._messages += 1
 
     def free_at(self, now: float) -> float:
-        """Return when the next message may be written: `now`, or later."""
+        """Return the earliest time, `now` or later, at which the next message may be written."""
         self._roll(now)
         others = max(self._others, self._before)
         limit = min(MESSAGES_A_SECOND, max(1, others // SHARE)) if others else MESSAGES_A_SECOND

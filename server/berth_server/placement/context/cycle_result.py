@@ -15,18 +15,18 @@ class CycleStatus(Enum):
     """How a cycle ended."""
 
     NOTHING = auto()
-    """No cycle ran, or the call leaves the attempt's result as it is."""
+    """No cycle ran, or the call must not change the attempt's result."""
     RESERVED = auto()
     RESERVED_BY_OTHER = auto()
-    """Another owner has the reservation, or a write of unknown outcome holds it."""
+    """The item is reserved by another owner, or by a write whose outcome is unknown."""
     BOUND = auto()
     SETTLED = auto()
-    """The item is assigned, gone, terminal or terminating."""
+    """Nothing to schedule: the item is assigned, deleted, terminal, terminating, gated or another scheduler's."""
     UNSCHEDULABLE = auto()
     NOT_JUDGED = auto()
     """The item has a constraint that Berth cannot evaluate."""
     HELD = auto()
-    """Only a change of the item or its group can help."""
+    """The item must wait until it or its group changes."""
     CONFLICT = auto()
     INVALID = auto()
     CANCELLED = auto()
@@ -39,7 +39,7 @@ class CycleStatus(Enum):
 
 
 class CycleResult(Struct, Generic[T_co], frozen=True):
-    """What the caller gets, and what the queue needs to know."""
+    """The answer for the caller, and the details that the queue needs to requeue the key."""
 
     status: CycleStatus
     answer: T_co | Exception
@@ -48,10 +48,10 @@ class CycleResult(Struct, Generic[T_co], frozen=True):
     not_before: float = 0.0
     """The earliest retry, in monotonic seconds."""
     stale_version: int = 0
-    """The version of the item that a conflict proved to be old."""
+    """The item's version that a write conflict proved to be outdated."""
     decision_id: str = ""
     size: int = 1
-    """How many items were to be placed."""
+    """The number of items that the cycle tried to place."""
 
     def unwrap(self) -> T_co:
         """Return the answer, or raise it if it is an error."""

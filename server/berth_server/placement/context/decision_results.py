@@ -8,7 +8,7 @@ from berth_server.state.cluster import ClusterState
 
 
 def of_cycle(cycle: Cycle, row: int, diagnosis: Diagnosis) -> Result:
-    """Return the result for an item that goes to `row`, or nowhere if that is negative."""
+    """Return the result for an item placed on `row`. A negative row means that it is unschedulable."""
     if row < 0:
         return Result((), diagnosis)
     item, columns = cycle.item, cycle.view.columns

@@ -1,6 +1,7 @@
-"""The newest decisions of this process, in a bounded ring that any number of watchers read at their own pace.
+"""A bounded ring buffer of this process's recent decisions, which watchers read at their own pace.
 
-A watcher has a cursor and no queue: one that falls behind is told of a gap and costs no memory. Recording never waits.
+Each watcher has a cursor instead of a queue, so a slow watcher costs no memory: it receives a `Gap`. Recording a
+decision never blocks.
 """
 
 import re
@@ -20,12 +21,12 @@ from berth_server.state.cluster import ClusterState
 
 CAPACITY: Final = 2048
 MAX_PLACEMENTS: Final = 32_768
-"""In all decisions together: a gang can have thousands."""
+"""The limit on placements across all stored decisions. One gang can have thousands."""
 _ID: Final = re.compile(r"(.+)-([0-9]{1,19})")
 
 
 class DecisionRing:
-    """Written by `placement.decide`. An id is the start of the instance's name and a sequence number: `3f9a1c2e-42`."""
+    """Stores recent decisions. An id is a prefix of the instance name and a sequence number: `3f9a1c2e-42`."""
 
     def __init__(self, instance: str, state: ClusterState, clock: Clock, tracer: Tracer) -> None:
         self._prefix = instance[:8]
@@ -51,10 +52,10 @@ class DecisionRing:
         basis: Basis = Basis.SNAPSHOT,
         began: tuple[int, float] | None = None,
     ) -> str:
-        """Keep a decision, put its id on the open span, and return the id.
+        """Store a decision, add its id to the current span, and return the id.
 
-        Call it before room is reserved; for Basis.INTERLEAVED, after all of it is.
-        `began`: the wall and monotonic time at which the evaluation began, if that is not now.
+        Call this before reserving capacity, or after the last reservation for Basis.INTERLEAVED. `began` is the wall
+        and monotonic time at which the evaluation started; the default is now.
         """
         self._newest += 1
         wall, monotonic = began or (self._clock.wall(), self._clock.monotonic())
@@ -78,7 +79,7 @@ class DecisionRing:
         return decision.id
 
     def restore(self, decisions: Iterable[Decision]) -> None:
-        """Fill an empty ring with the decisions of a dump of the same instance."""
+        """Fill an empty ring with the decisions from a dump of the same instance."""
         for decision in decisions:
             self._newest = _parse(decision.id)[1]
             self._keep(decision)

@@ -1,9 +1,8 @@
-"""Events in: the one way by which observations of the cluster reach the state.
+"""Applies lists and watch events to the state. This is the only path from the cluster into the state.
 
-A listing replaces what is known of a kind, a watch event changes it; an object older than the one held is ignored. Of
-what can't be decoded the last good version stays, while its UID is there. No decision is made here. Whoever wants to
-know what changed subscribes: facts about the state, and each item before and after. One task per kind follows its
-stream; applying an event is synchronous.
+A list replaces all objects of a kind, and a watch event changes one. An object older than the stored one is ignored. If
+an object cannot be decoded, its last good version is kept for as long as its UID exists. Subscribers receive each item
+before and after a change, and the state's events. One task watches each kind, and applies events synchronously.
 """
 
 import asyncio
@@ -31,28 +30,28 @@ from berth_server.state.events import StateEvent
 
 RELIST_PAUSE_SECONDS: Final = 1.0
 RESTORED_LISTS: Final = 10
-"""So many lists in a row that are older than the view are no lag: the store was restored to an older version."""
+"""After this many consecutive lists older than the view, assume that etcd was restored from a backup."""
 
 
 class Update(Struct, frozen=True):
-    """What one observation changed: an item before and after (None: it was not, or is not, there), and facts.
-
-    `group`: the UID of a group that was observed, or is gone.
-    """
+    """The changes that one list entry or watch event caused."""
 
     before: Item | None
+    """The item before the change, or None if it is new or no item changed."""
     after: Item | None
+    """The item after the change, or None if it was deleted or no item changed."""
     events: tuple[StateEvent, ...]
     group: str = ""
+    """The UID of a group that was added, updated or deleted."""
 
 
 Subscriber = Callable[[Update], None]
 Rewound = Callable[[], None]
-"""Called before anything of a store that was restored is taken: versions that were seen say nothing any more."""
+"""Called when the store was restored from a backup, before any relist. Earlier versions are then invalid."""
 
 
 class Ingest:
-    """Keeps a `ClusterState` in step with a `Store`. Belongs to one event loop."""
+    """Keeps a `ClusterState` in sync with a `Store`. Not thread-safe."""
 
     def __init__(self, store: Store, state: ClusterState, kinds: Kinds, clock: Clock, log: Log) -> None:
         self.state = state
@@ -72,59 +71,59 @@ class Ingest:
     # --- following the store --------------------------------------------------------------------------------------
 
     async def start(self) -> None:
-        """List every kind, and follow each from then on. Returns once the state is complete."""
+        """List every kind and start watching it. Returns once the state is complete."""
         for kind in self.views:
             await self.relist(kind)
             self._tasks.append(asyncio.create_task(self._follow(kind), name=f"ingest {kind}"))
 
     async def follow(self) -> None:
-        """Wait while the kinds are followed. Raises what ended one of them: a bug, after which the state is unsure."""
+        """Wait for the watch tasks. Raises the bug that ended one of them, after which the state is unreliable."""
         await asyncio.gather(*self._tasks)
 
     async def stop(self) -> None:
-        """Stop following."""
+        """Cancel the watch tasks."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     async def wait_for(self, kind: str, version: int, deadline: float) -> bool:
-        """Wait until the view of `kind` is at `version`; False if monotonic time `deadline` comes first."""
+        """Wait until the view of `kind` reaches `version`. Return False if monotonic `deadline` comes first."""
         while self.views[kind].version < version:
             left = deadline - self._clock.monotonic()
             if left <= 0:
                 return False
             self._moved.clear()
-            # Not wait_for: before Python 3.12 it swallows a cancellation that comes together with the move.
+            # Before Python 3.12, asyncio.wait_for swallows a cancellation that coincides with the event.
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(left):
                     await self._moved.wait()
         return True
 
     async def catch_up(self, kind: str, version: int, patience: float) -> None:
-        """Wait until the view of `kind` is at `version`, and list anew if the watch has not shown it in `patience`.
+        """Wait until the view of `kind` reaches `version`. Relist if that takes more than `patience` seconds.
 
-        A watch may be silent for no fault of its own, and one that lags can't be told from it.
+        A healthy watch can be silent, and is then indistinguishable from one that lags.
         """
         while not await self.wait_for(kind, version, self._clock.monotonic() + patience):
-            watch = self._watches.pop(kind, None)  # None: it is being listed
+            watch = self._watches.pop(kind, None)  # None while the kind is being listed
             if watch is not None:
                 watch.reschedule(0.0)
 
     @property
     def synced(self) -> bool:
-        """Whether every kind was listed."""
+        """Whether every kind has been listed."""
         return all(view.listed for view in self.views.values())
 
     def age(self, kind: str) -> float:
-        """Return how many seconds ago the view of `kind` was last known to be complete."""
+        """Return the seconds since the view of `kind` was last known to be up to date."""
         return self._store.age(kind)
 
     def subscribe(self, subscriber: Subscriber) -> None:
-        """Call `subscriber` with every change, in the step that makes it."""
+        """Call `subscriber` synchronously after every change."""
         self._subscribers.append(subscriber)
 
     def subscribe_rewound(self, rewound: Rewound) -> None:
-        """Call `rewound` when the store turns out to be older than what was seen of it."""
+        """Call `rewound` when the store turns out to have been restored from a backup."""
         self._rewound.append(rewound)
 
     async def _follow(self, kind: str) -> None:
@@ -132,7 +131,7 @@ class Ingest:
         while True:
             try:
                 if gone and not await self.relist(kind):
-                    # An API server that lags has a list too old to be taken: its next watch would be refused as well.
+                    # The list is older than the view. The API server lags, and would refuse a watch as well.
                     older += 1
                     if older == RESTORED_LISTS:
                         self._rewind(kind)
@@ -147,7 +146,7 @@ class Ingest:
                 await asyncio.sleep(RELIST_PAUSE_SECONDS)
 
     async def _watch(self, kind: str) -> None:
-        """Take events until the watch ends. Raises TimeoutError when it was given up, see `catch_up`."""
+        """Apply events until the watch ends. Raises TimeoutError if `catch_up` or `_rewind` aborts the watch."""
         async with asyncio.timeout(None) as self._watches[kind]:
             try:
                 async for event in self._store.watch(kind, self.views[kind].version):
@@ -156,12 +155,12 @@ class Ingest:
                 self._watches.pop(kind, None)
 
     async def relist(self, kind: str) -> bool:
-        """List a kind; False: the list is older than the view. Nobody else may do so at the same time."""
+        """List a kind. Return False if the list is older than the view. Do not run two lists of a kind at once."""
         pages = self._store.list(kind)
         if self.views[kind].absent and self._kinds.followed[kind].role is Role.ITEM:
             pages = assigned_first(pages, self._kinds[kind])
         async for page in pages:
-            # A page is short work, and a list of everything is not: the rest of the loop goes on in between.
+            # A full list takes long, so yield to the event loop between pages.
             await asyncio.sleep(0)
             if not self.replace(page):
                 return False
@@ -169,12 +168,12 @@ class Ingest:
         return True
 
     def _rewind(self, kind: str) -> None:
-        """Forget how far every view is, and list all kinds anew: one store has them all.
+        """Reset the versions of all views and relist every kind, because one restore affects them all.
 
-        What was seen stays in view until the list says otherwise; a decision on it meets a conflict.
+        Objects stay in the view until the new list arrives. A write that is based on a stale one gets a conflict.
         """
         self._log.warning(
-            "the API server's store is older than what was seen of it, as after a restore: everything is listed anew",
+            "the API server's resource versions went backwards, as after a restore of etcd: relisting everything",
             kind=kind,
             seen=self.views[kind].version,
         )
@@ -194,14 +193,14 @@ class Ingest:
         return self.state.heartbeats.next_change()
 
     def pass_time(self, now: float) -> None:
-        """See Timed. Also tells of a wall clock that was stepped, which nothing else shows."""
+        """See Timed. Also detects a jump of the wall clock, for which there is no event."""
         self.state.advance(monotonic=now, wall=self._clock.wall())
         self.flush_events()
 
     # --- observations ---------------------------------------------------------------------------------------------
 
     def replace(self, page: Listing) -> bool:
-        """Take a page of a listing; False: it is older than the view. With its last one, that is all of its kind."""
+        """Apply one page of a list, or return False if it is outdated. The last page removes unlisted objects."""
         view = self.views[page.kind]
         if page.absent:
             self._set_absence(page.kind, page.absent)
@@ -225,7 +224,7 @@ class Ingest:
     def _conclude(self, page: Listing) -> None:
         view = self.views[page.kind]
         if not view.nameless:
-            # One that can't be told from what is not listed may be any of it: then nothing is concluded to be gone.
+            # An object with unreadable metadata could be any of the unlisted ones, so it prevents all removals.
             for key in view.unlisted:
                 self._drop(page.kind, key)
         view.unlisted = {}
@@ -235,7 +234,7 @@ class Ingest:
         self._advance_to(page.kind, page.version)
 
     def _set_absence(self, resource: str, absent: Absence | None) -> None:
-        """Record why a resource counts as empty, and keep the markers of a forbidden one in the state."""
+        """Record why a resource is treated as empty. A forbidden resource also gets a marker in the state."""
         if self.views[resource].absent is absent:
             return
         self.views[resource].absent = absent
@@ -248,7 +247,7 @@ class Ingest:
         self.flush_events()
 
     def apply(self, event: WatchEvent) -> None:
-        """Take one event of a watch."""
+        """Apply one watch event."""
         found = event.resource or event.undecodable
         if found is not None:
             if event.type is EventType.DELETED and found.metadata is not None:
@@ -258,7 +257,7 @@ class Ingest:
         self._advance_to(event.kind, event.version)
 
     def flush_events(self) -> None:
-        """Publish the events that no observation caused. Timers and `Reservations` call this after their changes."""
+        """Publish state events that no watch caused. Timers and `Reservations` call this after their changes."""
         if not self._publishing:
             self._publish(None, None)
 
@@ -267,25 +266,25 @@ class Ingest:
         fault = found.fault if isinstance(found, Undecodable) else ""
         if metadata is None:
             view.nameless += 1
-            self._warn(kind, fault, "which one it is neither, so a list that has it frees nothing")
+            self._warn(kind, fault, "its name is unreadable, so a list that contains it removes no objects")
             return
         key = key_of(metadata)
         uid, version = view.held.get(key, ("", 0))
         if metadata.version < version:
-            # Whatever its UID: versions of one kind are one sequence, so it was before the one that is held. The one
-            # that is held need not be decodable: the view never goes back behind what was seen.
+            # The versions of a kind form one sequence, so this is older than the stored object even if the UID differs.
+            # The view never goes back, even if the stored version could not be decoded.
             return
         if uid and uid != metadata.uid:
-            # Deleted and created again while nobody looked: the watch may show it as one modification.
+            # The object was deleted and recreated. A watch may report that as a single modification.
             self._drop(kind, key)
         view.held[key] = (metadata.uid, metadata.version)
         if not isinstance(found, Undecodable):
             view.odd.discard(key)
             self._put(found)
         elif key not in view.odd:
-            # Said once, and not with every heartbeat.
+            # Warn once, not on every heartbeat.
             view.odd.add(key)
-            self._warn(kind, fault, "its last good version stays" if uid == metadata.uid else "it is not in view")
+            self._warn(kind, fault, "keeping its last good version" if uid == metadata.uid else "ignoring it")
 
     def _put(self, resource: Resource) -> None:
         if isinstance(resource, GroupResource):
@@ -312,7 +311,7 @@ class Ingest:
                 self._hide(kind, role, resource.kind, (metadata.namespace, metadata.name), metadata.uid)
 
     def _hide(self, kind: Kind, role: Role, resource: str, name: Named, uid: str) -> None:
-        """Let a kind see that an object is gone, or is nothing to it any more."""
+        """Remove an object that was deleted, or that no longer matters to this kind, from the state."""
         before = None
         match role:
             case Role.ITEM:
@@ -327,7 +326,7 @@ class Ingest:
     def _delete(self, kind: str, metadata: Identity) -> None:
         key = key_of(metadata)
         known = self.views[kind].held.get(key)
-        # If one that came later was deleted, the one that is held was deleted before it came.
+        # If a newer object of this name was deleted, the stored one must have been deleted earlier.
         if known is not None and (known[0] == metadata.uid or known[1] < metadata.version):
             self._drop(kind, key)
 
@@ -341,7 +340,7 @@ class Ingest:
             self._hide(kind, role, resource, key, uid)
 
     def _publish(self, before: Item | None, after: Item | None, group: str = "") -> None:
-        """Notify the subscribers of an update, and then of the events that they cause, until none is left."""
+        """Pass an update to the subscribers, followed by any events that they cause."""
         update = Update(before, after, tuple(self.state.take_events()), group)
         self._publishing = True
         try:

@@ -16,24 +16,23 @@ Named = tuple[str, str]
 
 @dataclass(slots=True)
 class KindView:
-    """How far the view of one kind is.
-
-    `unlisted`: what was held and no page of a listing has named so far. `held`: (namespace, name) -> (uid, version) of
-    the newest that was seen of what is there. `odd`: those of them that
-    can't be decoded at that version; the state has their last good one, or nothing. `nameless`: how many were seen, in
-    the last list and since, of which not even the identity can be read. `absent`: why the kind counts as empty.
-    """
+    """The progress of the list and watch of one kind."""
 
     version: int = 0
     listed: bool = False
     unlisted: dict[Named, tuple[str, int]] = field(default_factory=dict)
+    """During a list: the entries of `held` that no page has contained yet."""
     held: dict[Named, tuple[str, int]] = field(default_factory=dict)
+    """The UID and newest observed version of each existing object."""
     odd: set[Named] = field(default_factory=set)
+    """Objects whose newest version cannot be decoded. The state has their last good version, if any."""
     nameless: int = 0
+    """The number of objects with unreadable metadata, counted from the start of the last list."""
     absent: Absence | None = None
+    """Why the kind is treated as empty, if it is."""
 
     def shows(self, found: Resource | Undecodable) -> bool:
-        """Whether the state has this very version: most of what is listed again."""
+        """Whether the state already has this exact version, as is true for most objects in a relist."""
         if found.metadata is None:
             return False
         key = key_of(found.metadata)
@@ -41,7 +40,7 @@ class KindView:
 
     @property
     def undecodable(self) -> int:
-        """How many objects can't be decoded now."""
+        """The number of objects that currently cannot be decoded."""
         return len(self.odd) + self.nameless
 
 
@@ -51,9 +50,10 @@ def key_of(metadata: Identity) -> Named:
 
 
 async def assigned_first(pages: AsyncIterator[Listing], kind: Kind) -> AsyncIterator[Listing]:
-    """Reorder a listing so that pending items come after all others.
+    """Reorder a list so that pending items come last.
 
-    An API that appears is listed while the driver runs. No item may be placed before all used capacity is known.
+    An API that is installed later is listed while the driver is running. No item may be placed until all used capacity
+    is known.
     """
     pending: list[Listing] = []
     async for page in pages:

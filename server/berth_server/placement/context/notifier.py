@@ -1,4 +1,4 @@
-"""Lets many callers wait for the next news of the work list. It does not know what the news is."""
+"""A broadcast signal that wakes all waiting tasks. It carries no data."""
 
 import asyncio
 from functools import partial
@@ -8,7 +8,7 @@ from berth_server.placement.context.timekeeper import ring
 
 
 class Notifier:
-    """Wakes everybody who waits. Belongs to one event loop."""
+    """Wakes all waiting tasks at once. Not thread-safe."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -18,16 +18,16 @@ class Notifier:
         return len(self._waiting)
 
     def notify(self) -> None:
-        """There is news: wake everybody who waits for it."""
+        """Wake every task that is waiting in `until`."""
         waiting, self._waiting = self._waiting, set()
         for waiter in waiting:
             ring(waiter)
 
     async def until(self, deadline: float) -> None:
-        """Wait for news, at most until `deadline` (monotonic seconds).
+        """Wait for `notify`, or until `deadline` in monotonic seconds.
 
-        Each waiter has a future of its own, in place before the first await: an event that one of them clears could
-        lose the news of another.
+        Each waiter registers its own future before the first await. With a shared asyncio.Event, one waiter could clear
+        the signal before another had seen it.
         """
         waiter = asyncio.get_running_loop().create_future()
         self._waiting.add(waiter)

@@ -37,21 +37,20 @@ ANSWER_SECONDS: Final = 0.1
 
 @dataclass(slots=True)
 class Replica:
-    """Who answers: the process, and whether it is the leader. Changed by an election alone.
-
-    `elects`: it waits for its turn to lead, or looks who does. `other`: it knows of another that leads, and of its
-    `address`, if that says one.
-    """
+    """This process and its role. Only leader election changes it."""
 
     instance: str
     leader: bool = True
     elects: bool = False
+    """Whether this replica takes part in leader election or observes it."""
     other: bool = False
+    """Whether another replica is known to be the leader."""
     address: str = ""
+    """The address of that leader, if it advertises one."""
 
 
 class Reader:
-    """Changes nothing, and runs no timers."""
+    """A read-only view of the cluster state. It runs no timers."""
 
     def __init__(self, ingest: Ingest, kinds: Kinds, engines: Engines, clock: Clock, replica: Replica) -> None:
         self.state = ingest.state
@@ -61,10 +60,10 @@ class Reader:
         self.replica = replica
         self._ingest = ingest
 
-    # --- finding what is asked about ------------------------------------------------------------------------------
+    # --- lookups --------------------------------------------------------------------------------------------------
 
     async def locate(self, ref: ItemRef, read: ReadOptions) -> Item:
-        """Return the item as the view has it, waiting for the version that the caller has seen.
+        """Return the item, after waiting until the view has reached the caller's `min_version`.
 
         Raises PlacementError: NOT_SYNCED, VIEW_TOO_OLD, VIEW_BEHIND, UNKNOWN_ITEM, STALE_ITEM, INVALID_FIELD.
         """
@@ -77,12 +76,12 @@ class Reader:
         return self.find(ref)
 
     async def wait_for(self, kind: str, version: int, read: ReadOptions) -> None:
-        """Wait until the view of a kind is at a version; 0: at any. Raises PlacementError VIEW_BEHIND."""
+        """Wait until the view of `kind` reaches `version`, unless that is 0. Raises PlacementError VIEW_BEHIND."""
         if not version:
             return
         now = self.clock.monotonic()
         left = DEFAULT_WAIT_SECONDS if read.deadline is None else read.deadline - now
-        # Not to the last moment: the answer that says why must reach the caller before it gives up.
+        # Stop shortly before the deadline, so that the error reaches the caller before it times out.
         if not await self._ingest.wait_for(kind, version, now + left - min(ANSWER_SECONDS, left / 4)):
             raise PlacementError(
                 Reason.VIEW_BEHIND,
@@ -91,7 +90,7 @@ class Reader:
             )
 
     def find(self, ref: ExistingItem) -> Item:
-        """Return the item as the view has it now. Raises PlacementError: UNKNOWN_ITEM, STALE_ITEM."""
+        """Return the item from the current view. Raises PlacementError: UNKNOWN_ITEM, STALE_ITEM."""
         uid = self.state.item_uids.get((ref.kind, ref.namespace, ref.name))
         if uid is not None and ref.uid in (uid, ""):
             return self.state.items[uid]
@@ -111,54 +110,54 @@ class Reader:
         )
 
     def hypothetical(self, ref: HypotheticalItem, field: str) -> Item:
-        """Return the item of a manifest. Raises PlacementError INVALID_FIELD at `field`."""
+        """Build an item from a manifest. Raises PlacementError INVALID_FIELD for `field`."""
         item = self.kinds[ref.kind].translate(self.decode(ref, field), monotonic=self.clock.monotonic(), before=None)
         assert isinstance(item, Item)
         if self.state.items.get(item.uid, item).namespace != item.namespace:
-            # Rights were checked in the manifest's namespace, so it must not stand for an item of another one.
+            # Access was checked for the manifest's namespace, so the UID must not refer to an item in another one.
             item = replace(item, uid="")
-        # It was never seen: whatever version the manifest carries is none of this view.
+        # The manifest's resourceVersion did not come from this view, so ignore it.
         return replace(item, version=0)
 
     def decode(self, ref: HypotheticalItem, field: str) -> Resource:
-        """Decode a manifest of a followed kind. Raises PlacementError INVALID_FIELD at `field`."""
+        """Decode the manifest of a watched kind. Raises PlacementError INVALID_FIELD for `field`."""
         try:
             return self.kinds.decoder.decode(ref.kind, ref.manifest)
         except DecodeError as error:
             raise invalid_field(field, str(error)) from None
 
     def check_kind(self, kind: str, field: str) -> None:
-        """Raise PlacementError INVALID_FIELD for a kind of items that this server does not follow."""
+        """Raise PlacementError INVALID_FIELD if this server does not watch items of this kind."""
         if kind not in self.kinds:
             known = ", ".join(each.NAME for each in self.kinds)
-            description = f"this server does not follow {kind}s, only {known}: see `kinds` in its configuration"
+            description = f"this server does not watch {kind}s, only {known}: see `kinds` in its configuration"
             raise invalid_field(field, description)
 
     def require_leader(self) -> None:
-        """Raise PlacementError NOT_LEADER, or NO_LEADER if nobody is known to lead, unless this replica decides."""
+        """Unless this replica is the leader, raise PlacementError NOT_LEADER, or NO_LEADER if none is known."""
         if not self.replica.leader:
             raise _not_leader(self.replica)
 
     def engine(self, profile: str, kind: str) -> Engine:
-        """Return the engine of that profile, "" for the default, for items of a kind.
+        """Return a profile's engine for one kind of item. An empty name selects the default profile.
 
         Raises PlacementError INVALID_FIELD.
         """
         return self.engines_of(profile)[kind]
 
     def engines_of(self, profile: str) -> Mapping[str, Engine]:
-        """Return the engines of that profile by kind, "" for the default. Raises PlacementError INVALID_FIELD."""
+        """Return a profile's engines by kind; "" is the default profile. Raises PlacementError INVALID_FIELD."""
         engines = self.engines.get(profile or next(iter(self.engines)))
         if engines is None:
             raise invalid_field("read.profile", f"no profile {profile!r}; this server has {', '.join(self.engines)}")
         return engines
 
     def signature(self, item: Item) -> tuple[Hashable, ...]:
-        """Return all that the filters of the default profile look at in an item now. Raises PluginError."""
+        """Return the values of the item that the default profile's filters read. Raises PluginError."""
         return self.engine("", item.kind).signature(item, self.state.view(item))
 
     def new_cycle(self, item: Item, profile: str = "", trial: Trial | None = None) -> Cycle:
-        """Run PreFilter for `item` on the current state, or on a trial. The cycle is valid until the next await."""
+        """Start a cycle for `item` on the current state or a trial, valid until the next await. PreFilter is lazy."""
         view = self.state.view(item) if trial is None else trial.view(item)
         return self.engine(profile, item.kind).cycle(item, view)
 
@@ -175,11 +174,11 @@ class Reader:
         return self.kinds.of(item)
 
     def ineligibility(self, item: Item) -> Ineligibility | None:
-        """Return why the item cannot be scheduled now; None: it can. Reservations are not considered."""
+        """Return why the item cannot be scheduled now, or None if it can. Ignores reservations."""
         return self.kinds.of(item).ineligibility(item, wall=self.clock.wall(), monotonic=self.clock.monotonic())
 
     def member_ineligibility(self, item: Item) -> Ineligibility | None:
-        """Return why a member cannot be scheduled with its group now; None: it can."""
+        """Return why a member cannot be scheduled with its group now, or None if it can."""
         why = self.ineligibility(item)
         if isinstance(why, Member):
             return self.kinds.of(item).delayed(item, wall=self.clock.wall(), monotonic=self.clock.monotonic())
@@ -188,11 +187,11 @@ class Reader:
     # --- the view -------------------------------------------------------------------------------------------------
 
     def snapshot(self, cycle: Cycle) -> results.SnapshotInfo:
-        """Say what a cycle was computed on."""
+        """Describe the snapshot that a cycle used."""
         return self._snapshot(str(cycle.view.columns.epoch))
 
     def snapshot_of_all(self) -> results.SnapshotInfo:
-        """Say what is known now, of whatever pool."""
+        """Describe the current snapshot, without reference to a pool."""
         return self._snapshot("")
 
     def _snapshot(self, pool_epoch: str) -> results.SnapshotInfo:
@@ -207,11 +206,11 @@ class Reader:
         )
 
     def view_age(self) -> float:
-        """Return how many seconds ago the oldest of the views was last known to be complete."""
+        """Return the seconds since the stalest view was last known to be up to date."""
         return max(map(self._ingest.age, self._ingest.views))
 
     def check_view(self, read: ReadOptions) -> None:
-        """Raise PlacementError unless the view is whole, new enough, and that of a replica which may answer."""
+        """Raise PlacementError unless the view is synced and meets the consistency and age that `read` requires."""
         if read.consistency is Consistency.LEADER:
             self.require_leader()
         if not self._ingest.synced:
@@ -227,12 +226,12 @@ class Reader:
 def _not_leader(replica: Replica) -> PlacementError:
     if replica.elects and not replica.other:
         return PlacementError(
-            Reason.NO_LEADER, "no replica is known to lead just now: try again shortly; Filter and Score are answered."
+            Reason.NO_LEADER, "there is no leader at the moment: try again shortly. Filter and Score still work."
         )
     leader = f"the leader at {replica.address}" if replica.address else "the leader"
     return PlacementError(
         Reason.NOT_LEADER,
-        f"this replica reads and decides nothing: call {leader}, or ask Filter or Score with"
+        f"this replica is not the leader: call {leader}, or call Filter or Score with"
         " read.consistency CONSISTENCY_ANY.",
         metadata={"leader_address": replica.address} if replica.address else {},
     )

@@ -1,4 +1,4 @@
-"""Long work in short steps: whoever computes for longer than a moment lets the rest of the loop run in between."""
+"""Splits long computations into short steps, so that they do not block the event loop."""
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable
@@ -8,11 +8,11 @@ from berth_server.objects.clock import Clock
 
 T = TypeVar("T")
 STEP_SECONDS: Final = 0.01
-"""Of one step at most, but for the shortest piece of work that is not divided."""
+"""The target length of a step. An indivisible piece of work can exceed it."""
 
 
 class ShortSteps:
-    """For one piece of work. `groups.algorithm.context.Pause`."""
+    """Yields to the event loop at intervals during one computation. Implements `groups.algorithm.context.Pause`."""
 
     __slots__ = ("_clock", "_until")
 
@@ -21,7 +21,7 @@ class ShortSteps:
         self._until = clock.monotonic() + STEP_SECONDS
 
     async def __call__(self) -> bool:
-        """Let the loop run if the step has been long enough, and say whether it was."""
+        """Yield to the event loop if the current step is used up. Return whether it yielded."""
         if self._clock.monotonic() < self._until:
             return False
         await asyncio.sleep(0)
@@ -29,7 +29,7 @@ class ShortSteps:
         return True
 
     async def each(self, values: Iterable[T]) -> AsyncIterator[T]:
-        """Yield values that take microseconds each, with pauses. Nobody else may change `values` meanwhile."""
+        """Iterate over values that take microseconds each, with pauses. `values` must not change meanwhile."""
         for number, value in enumerate(values):
             if not number % 64:
                 await self()

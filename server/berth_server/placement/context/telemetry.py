@@ -1,4 +1,4 @@
-"""Where the scheduler reports what it does."""
+"""Bundles the scheduler's observability outputs."""
 
 from dataclasses import dataclass
 

@@ -13,51 +13,51 @@ from berth_server.objects.clock import Clock
 
 
 class Timed(Protocol):
-    """Something that changes by itself when its time comes."""
+    """A component that has timers."""
 
     def next_due(self) -> float:
-        """Monotonic time of its next change; infinity: it changes by nothing but events."""
+        """Return the monotonic time of the next timer, or infinity if none is set."""
         ...
 
     def pass_time(self, now: float) -> None:
-        """Let everything happen that is due by `now`. Afterwards `next_due` is later than that."""
+        """Run all timers that are due by `now`. Afterwards `next_due` must be later than `now`."""
         ...
 
 
 class Timekeeper:
-    """Belongs to one event loop. Sources are added once, in the order in which they are let change."""
+    """Runs the timers of its sources, in the order in which the sources were added. Not thread-safe."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._sources: list[Timed] = []
         self._due = inf
-        """Nothing falls due before this. May be too early by what was taken back, never too late."""
+        """A lower bound on the next deadline. It can be too early if a timer was cancelled, but never too late."""
         self._waiter: asyncio.Future[None] | None = None
 
     def add(self, source: Timed) -> None:
-        """Let a source change when its time comes."""
+        """Register a source of timers. Add each source once."""
         self._sources.append(source)
         self.schedule_wakeup(source.next_due())
 
     def schedule_wakeup(self, at: float) -> None:
-        """Something falls due at `at`. Whoever waits for a later moment looks again."""
+        """Make sure that the timers run no later than monotonic time `at`."""
         if at < self._due:
             self._due = at
             if self._waiter is not None:
                 ring(self._waiter)
 
     def catch_up(self) -> None:
-        """Let everything happen that is due by now. Costs a comparison when nothing is."""
+        """Run all timers that are due. If none is due, this costs one comparison."""
         now = self._clock.monotonic()
         while now >= self._due:
             self._due = inf
             for source in self._sources:
                 source.pass_time(now)
-            # A source may have set a deadline of another one, through `schedule_wakeup`.
+            # One source may have set another's deadline through `schedule_wakeup`.
             self._due = min([self._due, *(source.next_due() for source in self._sources)])
 
     async def keep(self) -> None:
-        """Let time pass for ever, also while nobody looks at anything. Run it once."""
+        """Run timers as they become due, until cancelled. Start this task only once."""
         while True:
             self.catch_up()
             self._waiter = asyncio.get_running_loop().create_future()
@@ -70,6 +70,6 @@ class Timekeeper:
 
 
 def ring(waiter: asyncio.Future[None]) -> None:
-    """Wake whoever waits, if nobody did so before."""
+    """Resolve the future unless it is already done."""
     if not waiter.done():
         waiter.set_result(None)

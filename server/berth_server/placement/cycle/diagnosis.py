@@ -1,7 +1,7 @@
-"""The verdict on a whole pool, in counts. Its text is what a waiting item's status carries.
+"""Counts a pool's rejections by reason, and builds the status message of a pending item.
 
-The text holds reason words and counts only, so its length depends on the code and never on users' data, and it tells
-nothing about other tenants. Names and numbers stand beside it.
+The message contains only reasons and counts. So its length does not depend on users' data, and it reveals nothing about
+other tenants. Names and amounts are in separate fields.
 """
 
 from collections.abc import Sequence
@@ -29,7 +29,7 @@ def diagnose(cycle: Cycle, codes: Codes, kind: Kind, now: int | None = None) -> 
 
 
 def diagnose_rows(cycle: Cycle, rows: Rows, codes: Codes, kind: Kind, now: int | None = None) -> Diagnosis:
-    """Count the rejections of some rows, with their nearest misses. `codes` has one entry for each of `rows`."""
+    """Count the rejections of `rows`, with their nearest misses. `codes` has one entry for each row."""
     ranked = _ranked(np.bincount(codes).tolist())
     return _diagnosis(
         len(rows), [with_nearest_miss(kind, cycle, rows[codes == code], code, now) for code in ranked], kind
@@ -37,7 +37,7 @@ def diagnose_rows(cycle: Cycle, rows: Rows, codes: Codes, kind: Kind, now: int |
 
 
 def summarize(cycle: Cycle, counts: Sequence[int], kind: Kind) -> Diagnosis:
-    """Return a diagnosis without nearest misses. `counts[code]` rows have that code."""
+    """Return a diagnosis without nearest misses. `counts[code]` is the number of rows with that code."""
     reasons = [ReasonCount(*cycle.profile.reasons[code - 1], counts[code]) for code in _ranked(counts)]
     return _diagnosis(sum(counts), reasons, kind)
 
@@ -53,7 +53,7 @@ def _ranked(counts: Sequence[int]) -> list[int]:
 
 
 def _diagnosis(considered: int, reasons: Sequence[ReasonCount], kind: Kind) -> Diagnosis:
-    """The message reads `0/12 runtime pods: 7 InsufficientCapacity, 5 StaleHeartbeat`."""
+    """Build a diagnosis with a message like `0/12 runtime pods: 7 InsufficientCapacity, 5 StaleHeartbeat`."""
     if feasible := considered - sum(each.count for each in reasons):
         return Diagnosis(considered, feasible, tuple(reasons), "")
     words = kind.MESSAGES

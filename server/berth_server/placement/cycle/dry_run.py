@@ -1,6 +1,7 @@
-"""What Plan would come to, without the reservation: for dry runs, and for whoever explains or simulates one.
+"""Computes the result of Plan without reserving anything, for dry runs and Explain.
 
-It passes over a reservation and a membership, but says so. Nothing but the trial that it is given is changed.
+A dry run evaluates an item even if it is reserved or belongs to a group, and reports both in the result. It changes
+only the trial that it is given.
 """
 
 from collections.abc import Sequence
@@ -23,7 +24,7 @@ BEST_ROWS: Final = 3
 def dry_run(
     reader: Reader, reservations: Reservations, cycle: Cycle, trial: Trial | None = None, *, now: int | None = None
 ) -> results.PlanResult:
-    """Evaluate the cycle's item, and place it in `trial` if it fits. `now`: see `diagnose`."""
+    """Evaluate the cycle's item, and place it in `trial` if it fits. See `diagnose` for `now`."""
     item, kind = cycle.item, reader.kind(cycle.item)
     why = kind.settled(item) or kind.delayed(item, wall=reader.clock.wall(), monotonic=reader.clock.monotonic())
     if why is not None:
@@ -34,7 +35,7 @@ def dry_run(
     reservation = None if held is None else reservation_info(reader.clock, held)
     group = item.group or ""
     if trial is not None and row >= 0 and held is None:
-        # What is reserved has its room already, and keeps it.
+        # A reserved item already uses capacity, so it is not placed again.
         trial.place(item, cycle.view.columns.uids[row])
     result: results.PlanOutcome = (
         results.Unschedulable(reservation, group)
@@ -52,5 +53,5 @@ def answered(
     result: results.PlanOutcome,
     best: Sequence[results.ScoredCandidate] = (),
 ) -> results.PlanResult:
-    """Return what a cycle came to, with what it looked at."""
+    """Wrap the outcome of a cycle in a PlanResult, with the cycle's snapshot and pool."""
     return results.PlanResult(reader.snapshot(cycle), cycle.item.pool, diagnosis, result, best)

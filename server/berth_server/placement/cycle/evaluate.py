@@ -63,6 +63,6 @@ async def score_candidates(reader: Reader, request: ScoreRequest) -> results.Sco
 
 
 def _unevaluable(reader: Reader, item: Item) -> results.Diagnosis | None:
-    """Return the diagnosis of an item whose spec cannot be evaluated; None: it can."""
+    """Return a diagnosis if the item's spec cannot be evaluated, otherwise None."""
     found = reader.kind(item).unevaluable(item)
     return None if found is None else of_fault(*found)

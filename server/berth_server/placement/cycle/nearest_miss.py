@@ -1,4 +1,4 @@
-"""Nearest misses: how close the best rejected candidate comes to fitting. All their wording is here."""
+"""Computes and words nearest misses: how close the best rejected candidate comes to fitting."""
 
 from collections.abc import Sequence
 
@@ -12,7 +12,7 @@ from berth_server.state.view import Rows, View
 
 
 def with_nearest_miss(kind: Kind, cycle: Cycle, rows: Rows, code: int, now: int | None) -> ReasonCount:
-    """Describe the rows that have one rejection code. `now`: see `diagnose`."""
+    """Describe the rows that were rejected with `code`, and their nearest miss. See `diagnose` for `now`."""
     (plugin, reason), view = cycle.profile.reasons[code - 1], cycle.view
     if now is not None and reason in kind.MESSAGES.unavailable and (silent := _longest_silent(view, rows)):
         text = "no heartbeat yet" if silent.stamp is None else f"oldest {max(now - silent.stamp, 0) // SECOND} s"
@@ -30,9 +30,10 @@ def with_nearest_miss(kind: Kind, cycle: Cycle, rows: Rows, code: int, now: int 
 def group_miss_text(
     kind: Kind, members: int, totals: Sequence[tuple[Lack, int]], others: Sequence[ReasonCount], *, exact: bool
 ) -> str:
-    """Say what a group lacks: `lacks 2 members: gpu 14 of 16 free`.
+    """Describe what a group lacks, for example `lacks 2 members: gpu 14 of 16 free`.
 
-    `totals`: what the group needs of each resource, with one member's request. `others`: rejections without amounts.
+    `totals` pairs the group's shortage of each resource with one member's request. `others` are the rejections that are
+    not about resources.
     """
     words = [_free(kind, *each) for each in totals] + [f"{each.count} {each.reason}" for each in others]
     count = "1 member" if members == 1 else f"{'' if exact else 'up to '}{members} members"
@@ -52,7 +53,7 @@ def _free(kind: Kind, total: Lack, request: int) -> str:
 
 
 def _ties(cycle: Cycle, rows: Rows, lacks: Sequence[Lack]) -> int:
-    """Count the rows that would fit with exactly what the nearest one lacks."""
+    """Count the rows that would fit the item if they gained the amounts that the nearest row lacks."""
     free = cycle.view.free()
     for resource, amount in (dict(cycle.item.requests) | {lack.resource: lack.free for lack in lacks}).items():
         if (index := cycle.view.columns.resources.get(resource)) is not None:

@@ -48,7 +48,7 @@ _OF_INELIGIBLE: Final = {
 
 @dataclass(eq=False)
 class Planner:
-    """Plans one item at a time, each in a transaction of its own."""
+    """Implements Plan and PlanBatch. Each item is decided atomically."""
 
     _reader: Reader
     _reservations: Reservations
@@ -58,7 +58,7 @@ class Planner:
     _reserver: Reserver
 
     async def plan(self, request: PlanRequest, trial: Trial | None = None) -> results.PlanResult:
-        """See ports.Service. A dry run sees what is placed in `trial`, and is placed there if it fits."""
+        """See ports.Service. A dry run accounts for the items in `trial`, and adds its own item if it fits."""
         reader = self._reader
         if request.dry_run:
             item = await reader.locate(request.item, request.read)

@@ -1,7 +1,7 @@
-"""How much room one caller may hold without binding it, so that nobody starves the others. It decides on no candidate.
+"""Limits the capacity that one caller may reserve without binding it, so that it cannot starve others.
 
-A caller is its identity, whatever owner tokens it chooses. Whoever is trusted by the way in (the driver of this
-process, a unix socket, a port that asks nobody) has no quota: all of them are one identity.
+The quota applies to the caller's identity, across all its owner tokens. The in-process driver and unauthenticated
+listeners (a Unix socket or a port) have no quota, because all callers of such a listener share one identity.
 """
 
 from collections import Counter
@@ -16,17 +16,17 @@ from berth_server.state.reservations import Reservation, Reservations, State
 from berth_server.state.view import View
 
 MOST_HELD: Final = 64
-"""The hold of a whole tree of groups counts as one."""
+"""The maximum number of holds per caller. The hold of a group tree counts as one."""
 SHARE: Final = 4
-"""Together at most one part in so many of the pool's capacity, of each resource that is asked for."""
+"""A caller may hold at most 1/SHARE of a pool's capacity of each requested resource."""
 TRUSTED: Final = frozenset({"driver", "unix", "local"})
 _SOON: Final = 0.1
 
 
 def check_quota(reader: Reader, reservations: Reservations, items: Sequence[Item], owner: str) -> None:
-    """Raise PlacementError TOO_MANY_HELD if one more hold, of an item or of a group's members, is too much.
+    """Raise PlacementError TOO_MANY_HELD if reserving `items` would exceed the caller's quota.
 
-    Whoever holds nothing in a pool may have one hold there, however large it is.
+    A caller's first hold in a pool is exempt from the limit on capacity.
     """
     identity = identity_of(owner)
     if identity in TRUSTED:
@@ -56,14 +56,14 @@ def identity_of(owner: str) -> str:
 
 
 def _counts(held: Reservation) -> bool:
-    # The queue hands a driver its groups, of whatever size, and the lease of the attempt bounds their hold.
+    # Exempt groups that a driver popped: the queue chose them, and the attempt's lease bounds their hold.
     return held.state is State.HELD and not (held.group and held.attempt_id)
 
 
 def _capacity(view: View, resource: str) -> int:
     columns = view.columns
     index = columns.resources.get(resource)
-    # As Python's integers: a sum of a few capacities may exceed 64 bits. Not advertised is negative.
+    # Sum as Python integers, because the total can exceed 64 bits. A negative capacity means "not advertised".
     return 0 if index is None else sum(max(amount, 0) for amount in columns.capacity[index].tolist())
 
 
@@ -77,7 +77,7 @@ def _requested(items: Iterable[Item]) -> Counter[tuple[PoolKey, str]]:
 def _too_many(what: str, identity: str, soonest: float) -> PlacementError:
     return PlacementError(
         Reason.TOO_MANY_HELD,
-        f"{what}: bind or release some, or wait until the first of them ends.",
+        f"{what}: bind or release some reservations, or wait until one expires.",
         metadata={"subject": identity},
         retry_after=soonest,
     )

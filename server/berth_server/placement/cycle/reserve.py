@@ -1,4 +1,4 @@
-"""Reserve and Release: room on a candidate that the caller names. Synchronous between the look and the record."""
+"""Reserve and Release on a candidate that the caller names. There is no await between check and reservation."""
 
 from dataclasses import dataclass
 
@@ -32,7 +32,7 @@ from berth_server.state.reservations import End, Reservation, Reservations, Stat
 
 @dataclass(eq=False)
 class Reserver:
-    """Takes and gives back room by name. Natural keys make calls idempotent: the same again renews the same hold."""
+    """Creates and releases reservations. Calls are idempotent: repeating a Reserve renews the same hold."""
 
     _reader: Reader
     _reservations: Reservations
@@ -62,7 +62,7 @@ class Reserver:
         return True
 
     def take(self, cycle: Cycle, request: ReserveRequest) -> Reservation:
-        """Reserve or renew, on a look that was just taken. Raises PlacementError; then nothing new is held."""
+        """Create or renew a reservation, using a fresh cycle. On PlacementError, nothing new is reserved."""
         item = cycle.item
         self._attempts.of(request.attempt_id, item.uid)
         why = self._reader.ineligibility(item) or blocked(self._reader.kind(item), cycle)
@@ -77,9 +77,9 @@ class Reserver:
     def hold(
         self, cycle: Cycle, row: int, request: PlanRequest | ReserveRequest, diagnosis: results.Diagnosis | None = None
     ) -> CycleResult[Reservation]:
-        """Run every filter on `row` once more, then reserve it. Raises PlacementError TOO_MANY_HELD.
+        """Run all filters on `row` again, then reserve it. Raises PlacementError TOO_MANY_HELD.
 
-        `diagnosis`: of the cycle that chose the row; None if the caller named it.
+        `diagnosis` comes from the cycle that chose the row. It is None if the caller named the candidate.
         """
         item, clock = cycle.item, self._reader.clock
         if code := cycle.filter_one(row):
@@ -125,13 +125,13 @@ class Reserver:
 
 
 def blocked(kind: Kind, cycle: Cycle) -> Ineligible | None:
-    """Return the item's constraints that Berth cannot evaluate, as a reason not to place it; None: it has none."""
+    """Return NOT_JUDGED if the item has constraints that Berth cannot evaluate, otherwise None."""
     blockers = kind.blockers(cycle.item, cycle.view)
     return Ineligible(IneligibleReason.NOT_JUDGED, detail=f"not judged: {', '.join(blockers)}") if blockers else None
 
 
 def row_of(cycle: Cycle, candidate: CandidateRef, kind: Kind) -> int:
-    """Return the row of a candidate that a caller names. Raises PlacementError UNKNOWN_CANDIDATE or STALE_TARGET."""
+    """Return the row of the named candidate. Raises PlacementError UNKNOWN_CANDIDATE or STALE_TARGET."""
     columns, item = cycle.view.columns, cycle.item
     row = columns.row_of_name.get(candidate.name)
     if row is None:
@@ -146,7 +146,7 @@ def row_of(cycle: Cycle, candidate: CandidateRef, kind: Kind) -> int:
 
 
 def stale_target(item: Item, candidate: CandidateRef, uid: str, kind: Kind) -> PlacementError:
-    """Return the error for a candidate that was replaced by another of its name, or left ("")."""
+    """Return the error for a candidate that was recreated with `uid`, or that left the pool if `uid` is empty."""
     now = f"has uid {uid} now" if uid else f"is not {kind.describe_member(item.pool)} any more"
     return PlacementError(
         Reason.STALE_TARGET,
@@ -160,6 +160,6 @@ def _in_progress(reservation: Reservation) -> PlacementError:
     item = reservation.item
     return PlacementError(
         Reason.BIND_IN_PROGRESS,
-        f"{item.title} is being bound to {reservation.candidate.name}: call Bind to join it.",
+        f"{item.title} is being bound to {reservation.candidate.name}: call Bind to wait for the result.",
         metadata={"candidate": reservation.candidate.name, "state": reservation.state.value},
     )

@@ -8,7 +8,7 @@ from berth_server.objects.candidate import CandidateRef
 
 
 def chosen(kind: Kind, cycle: Cycle, best: int) -> int:
-    """Return the row that is taken, `best` being that of the best scores: another one if room was made there."""
+    """Return the row of the item's nominated candidate if it is feasible, otherwise the top-scoring row `best`."""
     name = kind.nominated(cycle.item)
     row = cycle.view.columns.row_of_name.get(name, -1) if name else -1
     return row if row >= 0 and not cycle.filter_one(row) else best
@@ -20,7 +20,7 @@ def candidate_at(cycle: Cycle, row: int) -> CandidateRef:
 
 
 def rejection_at(cycle: Cycle, row: int, code: int) -> results.Rejection:
-    """Return, for people, why `row` has that code."""
+    """Return the readable form of rejection `code` for `row`."""
     plugin, reason = cycle.profile.reasons[code - 1]
     return results.Rejection(plugin, reason, cycle.detail(row, code))
 
@@ -31,7 +31,7 @@ def best_rows(cycle: Cycle, ranked: Ranked, limit: int) -> list[results.ScoredCa
 
 
 def filter_row(cycle: Cycle, codes: Codes, row: int, *, all_plugins: bool) -> results.FilterRow:
-    """Return a row with its first rejection, or with that of every plugin."""
+    """Return a row with its first rejection or, with `all_plugins`, the rejections of all plugins."""
     code = int(codes[row])
     found = cycle.filter_all(row) if all_plugins and code else [code] if code else []
     return results.FilterRow(candidate_at(cycle, row), [rejection_at(cycle, row, code) for code in found])

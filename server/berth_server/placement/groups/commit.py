@@ -1,7 +1,7 @@
-"""Turns a decision on a tree of groups into reservations: for all members that it places, or for none.
+"""Turns the decision for a group tree into reservations, either for all placed members or for none.
 
-Thousands of reservations take too long for one step of the event loop, so they are checked and taken in chunks. If a
-chunk no longer fits, the earlier ones are given back. Nothing here binds, and nobody may bind before the commit ends.
+Thousands of reservations would block the event loop, so they are checked and created in chunks. If a chunk no longer
+fits, the earlier ones are released. No member may be bound until the commit has finished.
 """
 
 import asyncio
@@ -29,18 +29,20 @@ _Member = tuple[Region, Placed]
 
 @dataclass(frozen=True, slots=True)
 class GroupDecision:
-    """An evaluated tree. `generation` of the state and `began` (wall, monotonic) are of the evaluation's start."""
+    """An evaluated tree."""
 
     request: ReserveGroupRequest
     ready: ReadyTree
     outcome: Outcome
     generation: int
+    """The state's generation when the evaluation started."""
     began: tuple[int, float]
+    """The wall and monotonic time when the evaluation started."""
 
 
 @dataclass(eq=False)
 class GroupCommitter:
-    """Commits one tree at a time, so two trees never hold a part of their room each."""
+    """Commits one tree at a time, so that two trees never each hold a part of the capacity they need."""
 
     _reader: Reader
     _reservations: Reservations
@@ -58,9 +60,9 @@ class GroupCommitter:
         return self._decisions.record(root, result, request.owner, profile, basis, decision.began)
 
     async def commit(self, decision: GroupDecision) -> list[Reservation] | None:
-        """Reserve what a decision places; None: something that it rests on has changed, and nothing is reserved.
+        """Reserve the placed members. Return None, with nothing reserved, if the decision is no longer valid.
 
-        Raises PlacementError ATTEMPT_OVER, and as `check_quota` does.
+        Raises PlacementError ATTEMPT_OVER or TOO_MANY_HELD.
         """
         request = decision.request
         held: list[Reservation] = []
@@ -69,7 +71,8 @@ class GroupCommitter:
                 check_quota(
                     self._reader, self._reservations, [each.item for each in decision.outcome.placed], request.owner
                 )
-            # A replay needs the state before the reservations. What can't be replayed is recorded once it has held.
+            # A replay needs the state before the reservations, so record now. If the state has already changed, the
+            # decision cannot be replayed, and is recorded after the commit succeeds.
             decision_id = "" if self._reader.state.journal.changed_since(decision.generation) else self.record(decision)
             try:
                 if await self._take(decision, held):
@@ -100,7 +103,7 @@ class GroupCommitter:
         *first, last = chunks([(leaf.region, each) for leaf in placed_leaves(outcome) for each in leaf.placed])
 
         def moved() -> bool:
-            """Whether anything has changed since the decision began, other than by these reservations."""
+            """Whether the state has changed since the evaluation started, apart from these reservations."""
             return state.generation != decision.generation + len(held)
 
         for some in first:

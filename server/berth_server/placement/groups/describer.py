@@ -1,4 +1,4 @@
-"""Describes what an evaluation of groups came to, in the words of an answer: by group, by domain, by member."""
+"""Converts the evaluation of a group tree to API results for each group, domain and member."""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -30,29 +30,29 @@ if TYPE_CHECKING:
     from berth_server.state.view import View
 
 MAX_DOMAINS: Final = 5000
-"""Once an answer lists this many, further groups list none. An answer is built and encoded in one step."""
+"""Once a response has this many domains, later groups list none, because it is built and encoded in one step."""
 _OUTCOME: Final = {
     Verdict.FITS: GroupOutcome.FITS,
     Verdict.UNSCHEDULABLE: GroupOutcome.UNSCHEDULABLE,
     Verdict.UNRESOLVABLE: GroupOutcome.UNRESOLVABLE,
     Verdict.ERROR: GroupOutcome.SCHEDULER_ERROR,
 }
-_NOT_TRIED: Final = "not tried: too few are left whatever becomes of it"
+_NOT_TRIED: Final = "not tried: the group can no longer reach its minimum"
 _WOULD_FIT: Final = "it would fit, but not its whole group"
 
 
 def verdict_of(outcome: Outcome) -> tuple[GroupOutcome, str]:
-    """Return the outcome and the message that an answer has for one group."""
+    """Return the API outcome and message for one group."""
     if outcome.message == NOBODY and not any(leaf.pending for leaf in leaves(outcome.group)):
         return GroupOutcome.SCHEDULED, ""
     return _OUTCOME[outcome.verdict], outcome.message
 
 
 class GroupDescriber:
-    """For one answer, in the step in which the evaluation ended."""
+    """Builds one response. Use it directly after the evaluation, with no await in between."""
 
     def __init__(self, reader: Reader, ready: ReadyTree, state: ClusterState) -> None:
-        """`state`: what the tree was assembled from."""
+        """`state` is the state from which the tree was assembled."""
         self._state = state
         self._misses = NearestMisses(reader.kinds)
         self._reader = reader
@@ -64,7 +64,7 @@ class GroupDescriber:
         return self._group(outcome.group, outcome)
 
     def _group(self, tree: Tree, outcome: Outcome | None) -> GroupResult:
-        """Describe one group; None: the evaluation did not come to it."""
+        """Describe one group. `outcome` is None if the evaluation did not reach it."""
         group, below = self._ready.objects[tree.uid], list(leaves(tree))
         counts = Counts(
             minimum=tree.minimum,
@@ -96,17 +96,17 @@ class GroupDescriber:
         )
 
     def _children(self, tree: Composite, outcome: Outcome) -> list[GroupResult]:
-        """Describe the children: the first ones were tried."""
+        """Describe the children. Only the first ones have an outcome if the evaluation stopped early."""
         return [self._group(child, found) for child, found in zip_longest(tree.children, outcome.children)]
 
     # --- members --------------------------------------------------------------------------------------------------
 
     def _members(self, leaf: Leaf, outcome: Outcome | None) -> list[MemberResult]:
-        """Describe the members: those that are somewhere, then the others as they are tried."""
+        """Describe the members: first the scheduled ones, then pending ones in evaluation order, then the rest."""
         group = self._state.groups.get(leaf.uid)
         here = [] if group is None else self._state.groups.members(group)
         aside = {item.uid: item for item in self._ready.aside}
-        # Whoever got a place while this was worked out is told where it would have gone.
+        # A member that was scheduled during the evaluation is still reported with its evaluated placement.
         pending = {item.uid for item in leaf.pending}
         found = [each for uid in here if uid not in pending and (each := self._scheduled(uid)) is not None]
         found += self._pending(leaf, outcome)

@@ -1,6 +1,6 @@
-"""Finds the Pods of Jobs that are asked about and already exist. It must not change the state.
+"""Finds the existing Pods of the Jobs in an inline group. It must not change the state.
 
-A Job's Pods and PodGroup have generated names, so a manifest can't replace them by name alone.
+A Job's Pods and PodGroup have generated names, so they cannot be matched to a manifest by name.
 """
 
 from collections.abc import Sequence
@@ -13,7 +13,7 @@ from berth_server.state.cluster import ClusterState
 
 
 async def pods_of_jobs(state: ClusterState, inline: InlineGroup, steps: ShortSteps) -> dict[str, list[Item]]:
-    """Return, by name of each given Job, its Pods that are in a group and are not ending or ended."""
+    """Return each Job's Pods that belong to a group and are neither terminal nor terminating, by Job name."""
     found: dict[str, list[Item]] = {each.job: [] for each in inline.objects if each.job}
     async for item in steps.each(list(state.items.values()) if found else []):
         if item.group and item.namespace == inline.namespace:
@@ -24,7 +24,7 @@ async def pods_of_jobs(state: ClusterState, inline: InlineGroup, steps: ShortSte
 
 
 def names_of_copies(template: Item, copies: int, existing: Sequence[Item]) -> list[str]:
-    """Name the copies of a member: first after the `existing` ones of its group, then by number."""
+    """Return names for the copies of a member: first those of `existing` members of its group, then numbered ones."""
     taken = {each.name for each in existing if each.group == template.group}
     numbered = (name for number in count() if (name := f"{template.name}-{number}") not in taken)
     return list(islice(chain(sorted(taken), numbered), copies))

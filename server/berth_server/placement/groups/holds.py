@@ -1,6 +1,6 @@
-"""The hold of a whole tree of groups, between ReserveGroup and BindGroup: whose it is, and whether it is still good.
+"""Checks and releases the hold of a group tree: its reservations between ReserveGroup and BindGroup.
 
-A hold stands or falls as one. This module must not take room, and must not write to the cluster.
+A hold is kept or released as a whole. This module must not create reservations or write to the cluster.
 """
 
 from collections.abc import Sequence
@@ -24,12 +24,12 @@ from berth_server.state.reservations import End, Reservation, Reservations, Stat
 
 
 class _OutdatedError(Exception):
-    """Something that a hold rests on has changed; the text says what."""
+    """A hold is no longer valid. The message gives the reason."""
 
 
 @dataclass(eq=False)
 class GroupHolds:
-    """Keeps no state of its own: the holds are in `Reservations`."""
+    """Operations on group holds. The holds themselves are stored in `Reservations`."""
 
     _reader: Reader
     _reservations: Reservations
@@ -42,9 +42,9 @@ class GroupHolds:
         return [state.items[uid] for group in self._trees.below(root) for uid in state.groups.members(group)]
 
     def own(self, root: Group, owner: str | None) -> list[Reservation]:
-        """Return the hold that `owner` (None: anybody) has on a tree; empty if nobody has one.
+        """Return the tree's hold, which is empty if it has none. It must belong to `owner`, unless that is None.
 
-        Raises PlacementError RESERVED_BY_OTHER, or BIND_IN_PROGRESS while members wait for their turn to be bound.
+        Raises PlacementError RESERVED_BY_OTHER, or BIND_IN_PROGRESS while members are waiting to be bound.
         """
         hold = self._reservations.of_group(root.uid)
         some = hold or filter(None, map(self._reservations.of_item, members_below(self._reader.state, root)))
@@ -64,9 +64,9 @@ class GroupHolds:
         return len(held)
 
     async def confirm(self, root: Group, held: Sequence[Reservation], stage: str) -> None:
-        """Check in short steps that a hold is still good; on return every member is HELD.
+        """Check in short steps that a hold is still valid. On return, every reservation in it is HELD.
 
-        Raises PlacementError RESERVATION_CONFLICT, counted under `stage`; then the whole hold is given back.
+        Otherwise release the whole hold, count a conflict for `stage`, and raise PlacementError RESERVATION_CONFLICT.
         """
         if held[0].checked_generation == self._reader.state.generation:
             return
@@ -80,7 +80,7 @@ class GroupHolds:
             self._telemetry.metrics.reservation_conflicts[stage].inc()
             if self._is_whole(held[0]):
                 self._reservations.drop_all(held, End.REJECTED)
-            message = f"the hold of {root.title} is over: {error}. Reserve the group again."
+            message = f"the hold of {root.title} is no longer valid: {error}. Reserve the group again."
             raise PlacementError(Reason.RESERVATION_CONFLICT, message, metadata=about(root), retry_after=0.0) from None
 
     def _check_member(self, held: Reservation) -> None:
@@ -97,7 +97,7 @@ class GroupHolds:
 
     def _check_tree(self, ready: ReadyTree | IncompleteTree | InvalidTree, held: Sequence[Reservation]) -> None:
         if not self._is_whole(held[0]):
-            raise _OutdatedError("it ended while it was checked")
+            raise _OutdatedError("it ended during the check")
         if not isinstance(ready, ReadyTree):
             raise _OutdatedError(ready.message)
         context = self._trees.context(held[0].profile)
@@ -106,7 +106,7 @@ class GroupHolds:
             raise _OutdatedError("one of its PodGroups is gone")
 
     def _check_groups(self, context: PlacementContext, ready: ReadyTree, tree: Tree, names: AbstractSet[str]) -> int:
-        """Check minimum and domain of these PodGroups and their ancestors; return how many of them are in `tree`."""
+        """Check the minimum and domain of the named PodGroups and their ancestors. Return how many are in `tree`."""
         if isinstance(tree, Leaf):
             found = int(tree.name in names)
         else:
@@ -132,6 +132,6 @@ def about(group: Group) -> dict[str, str]:
 
 
 def reserved_by_other(root: Group) -> PlacementError:
-    """Return the error for a tree on which another owner has a hold."""
+    """Return the error for a tree that another owner has reserved."""
     message = f"{root.title} is reserved by another owner: wait until that hold ends."
     return PlacementError(Reason.RESERVED_BY_OTHER, message, metadata=about(root))

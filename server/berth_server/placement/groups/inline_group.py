@@ -1,7 +1,7 @@
-"""Builds the tree of groups that would exist once some manifests were applied. It must not change the real state.
+"""Builds the group tree that would exist if some manifests were applied. It must not change the real state.
 
-The manifests are laid over the cluster. They may form a new tree, add members to one that exists, or replace a group
-or a waiting member of the same name. A member that already has a place keeps it.
+The manifests are overlaid on the cluster. They can form a new tree, add members to an existing one, or replace a group
+or pending member of the same name. A member that is already assigned or reserved is not replaced.
 """
 
 from collections.abc import Mapping
@@ -28,9 +28,9 @@ if TYPE_CHECKING:
     from berth_server.groups.model.outcome import Region
 
 MAX_TRIES: Final = 100_000
-"""Pairs of a group and a topology domain. An evaluation keeps a record of each."""
+"""The limit on (group, topology domain) pairs, because an evaluation keeps a record of each."""
 _MADE_UP: Final = "inline:"
-"""Prefix of the UIDs that tell inline objects apart during an evaluation."""
+"""The prefix of the synthetic UIDs that identify inline objects during an evaluation."""
 _Name = tuple[str, str]
 """(kind, name)."""
 T = TypeVar("T", Group, Item)
@@ -38,25 +38,26 @@ T = TypeVar("T", Group, Item)
 
 @dataclass(frozen=True, slots=True)
 class Draft:
-    """`state`: read-only; its groups and items are those of one tree, everything else is the real state's."""
+    """The result of overlaying manifests on the cluster."""
 
     state: ClusterState
+    """Read-only. It has only this tree's groups and items, and shares everything else with the real state."""
     root: Group | IncompleteTree | InvalidTree
 
 
 def shown_uid(uid: str) -> str:
-    """Return the UID that an answer shows: none for an object that does not exist."""
+    """Return the UID for a response, or "" if it is synthetic."""
     return "" if uid.startswith(_MADE_UP) else uid
 
 
 async def draft_of(reader: Reader, inline: InlineGroup) -> Draft:
-    """Lay the manifests over the cluster as it is on return. Raises PlacementError INVALID_FIELD."""
+    """Overlay the manifests on the current cluster state. Raises PlacementError INVALID_FIELD."""
     groups: dict[_Name, Group] = {}
     members: dict[_Name, Item] = {}
-    fields: dict[_Name, str] = {}  # each group that is given or named -> the first manifest that does so
+    fields: dict[_Name, str] = {}  # for each group, the first manifest that defines or names it
     pause, now = ShortSteps(reader.clock), reader.clock.wall()
     jobs = await pods_of_jobs(reader.state, inline, pause)
-    generated: dict[str, str] = {}  # a Job that exists and brings its PodGroup -> the real name of that
+    generated: dict[str, str] = {}  # for each existing Job, the real name of its PodGroup
     for each in inline.objects:
         await pause()
         pods = jobs.get(each.job, [])
@@ -83,7 +84,7 @@ async def draft_of(reader: Reader, inline: InlineGroup) -> Draft:
 
 
 async def check_size(context: PlacementContext, root: Tree, field: str) -> None:
-    """Raise PlacementError INVALID_FIELD if evaluating an inline tree could take more than MAX_TRIES."""
+    """Raise PlacementError INVALID_FIELD if an inline tree has more than MAX_TRIES (group, domain) pairs."""
     left: list[tuple[Tree, list[Region]]] = [(root, [()])]
     tries = 0
     while left:
@@ -95,7 +96,7 @@ async def check_size(context: PlacementContext, root: Tree, field: str) -> None:
                 places += context.placements(tree, region)
         tries += max(len(places), len(regions))
         if tries > MAX_TRIES:
-            fault = f"its groups would be tried in more than {MAX_TRIES} topology domains in all: ask about fewer"
+            fault = f"its groups would be tried in more than {MAX_TRIES} topology domains in total: send fewer groups"
             raise invalid_field(field, fault)
         left += [] if isinstance(tree, Leaf) else [(child, places) for child in tree.children]
 
@@ -103,7 +104,7 @@ async def check_size(context: PlacementContext, root: Tree, field: str) -> None:
 def _group(reader: Reader, given: InlineObject) -> Group:
     kind = given.what.kind
     if kind not in reader.kinds.followed:
-        raise invalid_field(given.field, f"this server does not follow {kind}s: see `groups` in its configuration")
+        raise invalid_field(given.field, f"this server does not watch {kind}s: see `groups` in its configuration")
     resource = reader.decode(given.what, given.field)
     assert isinstance(resource, GroupResource)
     return group_of(resource)
@@ -116,7 +117,7 @@ def _member(reader: Reader, given: InlineObject) -> Item:
         link = "spec.schedulingGroup.podGroupName of a Pod, or the annotation berth.dev/pod-group-name of a Run"
         raise invalid_field(given.field, f"{item.title} names no PodGroup: set {link}")
     if item.assigned:
-        raise invalid_field(given.field, f"{item.title} is assigned to {item.assigned_name}: leave that out")
+        raise invalid_field(given.field, f"{item.title} is assigned to {item.assigned_name}: remove the assignment")
     return item
 
 
@@ -128,7 +129,7 @@ def _add(into: dict[_Name, T], thing: T, name: str, now: int, field: str) -> Non
 
 
 def _groups(real: Groups, namespace: str, given: Mapping[_Name, Group], names: list[_Name]) -> Groups:
-    """Collect the named groups and all that are linked to them, whether given or real."""
+    """Collect the named groups and the rest of their trees, from the manifests and from the cluster."""
     found, priority = Groups(), 0
     while names:
         kind, name = names.pop()
@@ -157,7 +158,7 @@ def _items(real: ClusterState, groups: Groups, given: Mapping[_Name, Item]) -> d
             else:
                 found[there.kind, there.name] = replace(new, uid=uid, arrival=there.arrival)
     if real.nominations:
-        # Nominations are compared with the real groups, or else with the member's own priority.
+        # Nominations are compared with the priority of a real group, or else of the item. So copy it to the items.
         return {item.uid: replace(item, priority=groups.priority_of(item)) for item in found.values()}
     return {item.uid: item for item in found.values()}
 
@@ -168,12 +169,13 @@ def _root(state: ClusterState, namespace: str, fields: Mapping[_Name, str]) -> G
         group = state.groups.named(kind, namespace, name)
         if group is None:
             return IncompleteTree(
-                IncompleteReason.GROUP_NOT_FOUND, f"{kind} {namespace}/{name} is neither given nor in the cluster"
+                IncompleteReason.GROUP_NOT_FOUND,
+                f"{kind} {namespace}/{name} is neither in the request nor in the cluster",
             )
         root = root_of(state, group)
         if not isinstance(root, Group):
             return root
         if roots and root is not roots[0]:
-            raise invalid_field(field, f"belongs to {root.title}, others to {roots[0].title}: ask about one tree")
+            raise invalid_field(field, f"belongs to {root.title}, but others to {roots[0].title}: send one tree")
         roots.append(root)
     return roots[0]

@@ -1,6 +1,6 @@
-"""How close a group came to fitting in a topology domain: `rack r7 lacks 2 members: gpu 14 of 16 free`.
+"""Computes how close a group came to fitting in a domain: `rack r7 lacks 2 members: gpu 14 of 16 free`.
 
-It reads what an evaluation recorded. It must not evaluate anything again, or it could disagree with the verdict.
+It only reads what the evaluation recorded. A second evaluation could disagree with the verdict.
 """
 
 from collections.abc import Mapping, Sequence
@@ -24,21 +24,22 @@ from berth_server.state.view import Rows
 
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """Why a member found no place. `left`: of each resource that it lacked, what the full candidates still had."""
+    """Why no candidate was feasible for a member."""
 
     diagnosis: Diagnosis
     left: Mapping[str, int]
+    """For each resource that the member lacked, the total still free on the candidates that were too full."""
 
 
 def refusal_of(kind: Kind, cycle: Cycle, rows: Rows, codes: Codes, *, first: bool) -> Refusal:
-    """Record why none of `rows` takes a member. Amounts cost most, so only the `first` one in a domain gets them."""
+    """Record why all `rows` reject a member. Amounts are costly, so only the `first` refusal in a domain has them."""
     diagnosis = (
         diagnose_rows(cycle, rows, codes, kind) if first else summarize(cycle, np.bincount(codes).tolist(), kind)
     )
     short = [each for each in diagnosis.reasons if each.lacks]
     if not short:
         return Refusal(diagnosis, {})
-    # Room on a candidate that is cordoned or tainted is of no use to the group.
+    # Count only candidates that were too full. The group cannot use free capacity on cordoned or tainted ones.
     full = rows[np.isin(codes, [cycle.profile.reasons.index((each.plugin, each.reason)) + 1 for each in short])]
     view, left = cycle.view, {}
     room = view.free()[:, full]
@@ -50,7 +51,7 @@ def refusal_of(kind: Kind, cycle: Cycle, rows: Rows, codes: Codes, *, first: boo
 
 
 class NearestMisses:
-    """For one answer. The evaluation must have explained its refusals with `refusal_of`."""
+    """Computes the nearest misses for one response. The evaluation must have used `refusal_of` for its refusals."""
 
     def __init__(self, kinds: Kinds) -> None:
         self._kinds = kinds
@@ -58,7 +59,7 @@ class NearestMisses:
         self._alike_from: dict[str, int] = {}
 
     def of_group(self, outcome: Outcome) -> NearestMiss | None:
-        """Return the miss of the domain that lacks the fewest members; None if room is not what the group lacks."""
+        """Return the miss of the domain that lacks the fewest members, or None if capacity is not the problem."""
         if outcome.verdict is not Verdict.UNSCHEDULABLE or any(each.verdict is Verdict.FITS for each in outcome.tried):
             return None
         if outcome.tried and isinstance(outcome.group, Leaf):
@@ -71,7 +72,7 @@ class NearestMisses:
         return self._of_children(outcome.children)
 
     def of_domain(self, group: Tree, tried: Tried) -> NearestMiss | None:
-        """Return what the group lacks in one domain; None as in `of_group`."""
+        """Return what the group lacks in one domain, or None if capacity is not the problem."""
         if tried.verdict is not Verdict.UNSCHEDULABLE:
             return None
         key, value = tried.region[-1]
@@ -93,7 +94,7 @@ class NearestMisses:
             return None
         refusal: Refusal = first.why
         kind = self._kinds.of(first.item)
-        # Everybody before the first refusal has a place, and took room that was free before the group came.
+        # All members before the first refusal were placed. Add their requests back to get what was free initially.
         before = next(number for number in range(found, -1, -1) if leaf.pending[number].uid == first.item.uid)
         amounts = [
             Lack(name, self._asked(leaf, name, needed), min(left + self._asked(leaf, name, before), MAX_UNITS))
@@ -101,19 +102,19 @@ class NearestMisses:
         ]
         totals = [(each, dict(first.item.requests).get(each.resource, 0)) for each in amounts]
         others, members = [each for each in refusal.diagnosis.reasons if not each.lacks], needed - found
-        # The evaluation stops once the group is hopeless. Members of another shape that it did not try may fit.
+        # The evaluation stops once the minimum is unreachable, so untried members with another spec might fit.
         message = group_miss_text(kind, members, totals, others, exact=before >= self._last_shape(leaf))
         return NearestMiss(leaf.name, members, message, lacks=[each for each in amounts if each.free < each.needs])
 
     def _asked(self, leaf: Leaf, resource: str, count: int) -> int:
-        """Return what the first `count` pending members request together."""
+        """Return the total request of the first `count` pending members."""
         sums = self._sums.setdefault((leaf.uid, resource), [0])
         for item in leaf.pending[len(sums) - 1 : count]:
             sums.append(min(sums[-1] + dict(item.requests).get(resource, 0), MAX_UNITS))
         return sums[count]
 
     def _last_shape(self, leaf: Leaf) -> int:
-        """Return the position from which on all pending members have the same spec."""
+        """Return the index from which all remaining pending members have the same spec."""
         if leaf.uid not in self._alike_from:
             last = leaf.pending[-1].spec
             others = (n for n, item in enumerate(leaf.pending, 1) if item.spec is not last and item.spec != last)

@@ -1,7 +1,7 @@
-"""Places a whole tree of groups: decides on a trial, and takes room for all that goes or for nobody.
+"""The scheduling cycle of a group tree: evaluates it on a trial, then reserves all placed members or none.
 
-A large tree is decided in short steps, between which the cluster goes on. So the decision is looked at again before
-room is taken: it stands unless something changed that it rests on, and then it is made anew, a few times at most.
+The cluster can change while a large tree is evaluated in short steps, so the decision is checked again when it is
+reserved. If it is no longer valid, the tree is evaluated again, up to TRIES times in total.
 """
 
 import asyncio
@@ -41,12 +41,12 @@ if TYPE_CHECKING:
 
 _Result = CycleResult[ReserveGroupResult]
 TRIES: Final = 4
-"""How often a tree is decided before its attempt ends in a conflict."""
+"""How many times a tree is evaluated before the call fails with RESERVATION_CONFLICT."""
 
 
 @dataclass(eq=False)
 class GroupPlacer:
-    """Reserves one tree at a time, each in a transaction of its own."""
+    """Implements ReserveGroup."""
 
     _reader: Reader
     _reservations: Reservations
@@ -59,7 +59,7 @@ class GroupPlacer:
     _decided: Callable[[ReadyTree, Outcome], None]
     """Called with the outcome of each tree, to update its conditions."""
     _locks: WeakValueDictionary[str, asyncio.Lock] = field(default_factory=WeakValueDictionary)
-    """By root. A second call on a tree must find the whole hold of the first or none, never a part of it."""
+    """One lock per root UID, so that a second call on a tree sees either the first call's whole hold or none."""
 
     async def reserve(self, request: ReserveGroupRequest) -> ReserveGroupResult:
         """See ports.Service."""
@@ -126,7 +126,7 @@ class GroupPlacer:
         return CycleResult(CycleStatus.RESERVED, answer, decision_id=held[0].decision_id, size=_size(ready))
 
     async def _commit(self, decision: GroupDecision, pause: Pause) -> list[Reservation] | None:
-        """Reserve as `GroupCommitter.commit` does, and note what the checks before the binds must let pass."""
+        """Commit the decision, and record on each reservation which rejections its pre-bind check must ignore."""
         context = self._trees.context(decision.request.read.profile, pause)
         try:
             waived = await caused_by_later(context, decision.outcome.placed)
@@ -139,7 +139,7 @@ class GroupPlacer:
         return taken
 
     def _steps(self, attempt_id: str) -> Pause:
-        """Return pauses that extend the lease of the attempt: a long decision is not its driver's fault."""
+        """Return a Pause that also renews the attempt's lease, so that a long evaluation does not let it expire."""
         steps = ShortSteps(self._reader.clock)
 
         async def pause() -> bool:
@@ -151,7 +151,7 @@ class GroupPlacer:
         return pause
 
     async def _renew(self, root: Group, request: ReserveGroupRequest, attempt: Attempt | None) -> _Result | None:
-        """Return the result for a tree that is reserved; None: it is not."""
+        """Renew the tree's hold and return the result, or return None if the tree has no hold."""
         try:
             held = self._holds.own(root, request.owner)
         except PlacementError as error:
@@ -175,7 +175,7 @@ class GroupPlacer:
         return None
 
     async def _blocked(self, outcome: Outcome, pause: Pause) -> str:
-        """Name a placed member's constraints that Berth cannot evaluate; empty: no member has any."""
+        """Return a message about the first placed member with constraints that Berth cannot evaluate, or ""."""
         for some in chunks(outcome.placed):
             await pause()
             views: dict[PoolKey, View] = {}

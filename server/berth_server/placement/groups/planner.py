@@ -1,6 +1,6 @@
-"""PlanGroup: where every member of a whole tree of groups would go, and what is in its way. Reserves nothing.
+"""PlanGroup: a dry run that reports where each member of a group tree would go, or why it does not fit.
 
-The members may be another scheduler's: then the answer is what this one would do in its place.
+If the members belong to another scheduler, the result shows what Berth would do with them.
 """
 
 from dataclasses import dataclass, replace
@@ -25,7 +25,7 @@ from berth_server.state.view import Rows
 
 @dataclass(eq=False)
 class GroupPlanner:
-    """Answers on the state as of now. A large tree lets others have their turn between two members."""
+    """Evaluates trees on the current state. For a large tree it yields to the event loop between members."""
 
     _reader: Reader
     _trees: Trees
@@ -51,7 +51,7 @@ class GroupPlanner:
         return self.evaluated(ready, outcome, state)
 
     def not_evaluated(self, why: IncompleteTree | InvalidTree) -> PlanGroupResult:
-        """Answer for a tree that is none yet, or never will be as it is."""
+        """Return the result for an incomplete or invalid tree."""
         snapshot = self._reader.snapshot_of_all()
         if isinstance(why, InvalidTree):
             outcome = GroupOutcome.POD_GROUP_ERROR
@@ -59,16 +59,19 @@ class GroupPlanner:
         return PlanGroupResult(snapshot, GroupOutcome.HELD, why.why.value, why.message)
 
     def evaluated(self, ready: ReadyTree, outcome: Outcome, state: ClusterState | None = None) -> PlanGroupResult:
-        """Describe what was decided with `explain`, in the step in which that ended. `state`: of an inline group."""
+        """Return the full result of an evaluation that used `explain`. There must be no await since it ended.
+
+        For an inline group, `state` is the state of its draft.
+        """
         root = GroupDescriber(self._reader, ready, state or self._reader.state).describe(outcome)
         pools = sorted({item.pool for leaf in leaves(ready.tree) for item in leaf.pending})
         return replace(self.briefly(outcome), root=root, pools=pools)
 
     def briefly(self, outcome: Outcome) -> PlanGroupResult:
-        """Answer with the verdict on the root alone."""
+        """Return a result with only the root's outcome."""
         came, message = verdict_of(outcome)
         return PlanGroupResult(self._reader.snapshot_of_all(), came, "" if came.is_success else came.value, message)
 
     def explain(self, cycle: Cycle, rows: Rows, codes: Codes, first: bool) -> Refusal:  # noqa: FBT001 -- Explain
-        """Say why none of `rows` takes a member. `groups.algorithm.filling.Explain`."""
+        """Return why all `rows` reject a member. Implements `groups.algorithm.filling.Explain`."""
         return refusal_of(self._reader.kind(cycle.item), cycle, rows, codes, first=first)

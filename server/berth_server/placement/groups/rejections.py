@@ -1,4 +1,4 @@
-"""What keeps a group from being placed, in the words by which the queue knows what can cure it."""
+"""Collects the reasons why a group was rejected, which select the queueing hints that can wake it."""
 
 from typing import Final
 
@@ -15,7 +15,7 @@ from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
 from berth_server.state.view import Rows
 
 TOPOLOGY: Final = "TopologyConstraint"
-"""A reason of every group with a topology key that finds no place: other labels may mend it."""
+"""An extra reason for every unschedulable group with a topology key, because a label change may make it fit."""
 HINTS: Final[QueueingHints] = {
     TOPOLOGY: frozenset(
         {
@@ -28,7 +28,7 @@ HINTS: Final[QueueingHints] = {
 
 
 class Rejections:
-    """Collects the reasons of one evaluation, as an `Explain` around another, if there is one."""
+    """An `Explain` callback that collects the reasons of one evaluation. It can wrap another `Explain`."""
 
     def __init__(self, kinds: Kinds, explain: Explain | None = None) -> None:
         self._kinds = kinds
@@ -48,12 +48,12 @@ class Rejections:
         return None if self._explain is None else self._explain(cycle, rows, codes, first)
 
     def reasons(self, ready: ReadyTree) -> tuple[str, ...]:
-        """Return all reasons, the empty pool among them if that is one."""
+        """Return all rejection reasons, or the reasons for an empty pool if there are none."""
         found = list(self._reasons)
         if any(group.key for group in ready.objects.values()):
             found.append(TOPOLOGY)
         return tuple(found) or tuple(sorted({kind.MESSAGES.none for kind in self._kinds}))
 
     def told(self, message: str) -> str:
-        """Return what is said of the group, with what the first member met that found no place."""
+        """Return the group's message, followed by the diagnosis of the first member that did not fit."""
         return f"{message}; {self._first}" if self._first else message

@@ -1,4 +1,4 @@
-"""Finds the tree of groups that is meant, and builds it as of now: for whoever asks, and for whoever places it."""
+"""Looks up the group that a request refers to, and assembles its tree from the current state."""
 
 from collections.abc import Iterator
 
@@ -26,15 +26,15 @@ from berth_server.state.trial import Trial
 
 
 class Trees:
-    """Changes nothing."""
+    """Finds and assembles group trees. Read-only."""
 
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
 
     async def find(self, what: GroupRef | ExistingItem, read: ReadOptions) -> Group | IncompleteTree:
-        """Return the group that is meant, by itself or by a member, waiting for the version that the caller has seen.
+        """Return the named group, or the PodGroup of the named member, after waiting for `min_version`.
 
-        Raises PlacementError as `Reader.locate` does.
+        Raises the same PlacementErrors as `Reader.locate`.
         """
         self.check_followed()
         self._reader.check_view(read)
@@ -43,7 +43,7 @@ class Trees:
             return self._named(what)
         item = await self._reader.locate(what, read)
         if not item.group:
-            raise invalid_field("member", f"{item.title} belongs to no group; ask Plan with dry_run about it alone")
+            raise invalid_field("member", f"{item.title} is not in a group: call Plan with dry_run instead")
         group = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group)
         missing = f"{item.title} names PodGroup {item.namespace}/{item.group}, which is not there"
         return group or IncompleteTree(IncompleteReason.GROUP_NOT_FOUND, missing)
@@ -51,9 +51,9 @@ class Trees:
     async def drafted(
         self, inline: InlineGroup, read: ReadOptions
     ) -> tuple[ReadyTree | IncompleteTree | InvalidTree, ClusterState]:
-        """Build the tree of an inline group; return it with the state that holds its groups and members.
+        """Assemble the tree of an inline group. Return it with a state that contains its groups and members.
 
-        Raises PlacementError as `find` does.
+        Raises the same PlacementErrors as `find`.
         """
         self.check_followed()
         self._reader.check_view(read)
@@ -61,13 +61,13 @@ class Trees:
         return self._assembled(draft.state, draft.root), draft.state
 
     def assembled(self, found: Group | IncompleteTree) -> ReadyTree | IncompleteTree | InvalidTree:
-        """Build the tree that a group belongs to, as of now."""
+        """Assemble the current tree that a group belongs to."""
         return self._assembled(self._reader.state, self._root_now(found))
 
     async def assembled_in_steps(
         self, found: Group | IncompleteTree, pause: Pause
     ) -> ReadyTree | IncompleteTree | InvalidTree:
-        """Do the same with pauses. Members that arrive meanwhile are left out, and the others may have changed."""
+        """Like `assembled`, but with pauses. Members added meanwhile are left out, and others may be outdated."""
         state, root = self._reader.state, self._root_now(found)
         roster = Roster(state, takes_part=self._takes_part, is_gated=self._is_gated)
         for some in chunks(members_below(state, root) if isinstance(root, Group) else ()):
@@ -78,7 +78,7 @@ class Trees:
 
     def _root_now(self, found: Group | IncompleteTree) -> Group | IncompleteTree | InvalidTree:
         if isinstance(found, Group):
-            # As it is by now: this may be asked again about a group that was found a while ago.
+            # Look the group up again, because `found` may be outdated.
             now = self._reader.state.groups.get(found.uid)
             found = now or IncompleteTree(IncompleteReason.GROUP_NOT_FOUND, f"{found.title} is gone")
         return root_of(self._reader.state, found) if isinstance(found, Group) else found
@@ -96,18 +96,18 @@ class Trees:
         return PlacementContext(reader.state, reader.engines_of(profile), reader.kinds, Trial(reader.state), pause)
 
     def root(self, found: Group | IncompleteTree) -> Group | None:
-        """Return the root of the tree that a group is in, as of now; None: there is none."""
+        """Return the current root of a group's tree, or None if the tree is incomplete or invalid."""
         root = self._root_now(found)
         return root if isinstance(root, Group) else None
 
     def below(self, group: Group) -> Iterator[Group]:
-        """Yield a group and all below it, to the depth that a tree may have."""
+        """Yield a group and its descendants, down to the maximum depth of a tree."""
         return below(self._reader.state, group)
 
     def check_followed(self) -> None:
-        """Raise PlacementError INVALID_FIELD unless this server follows groups."""
+        """Raise PlacementError INVALID_FIELD unless this server watches PodGroups."""
         if POD_GROUP not in self._reader.kinds.followed:
-            raise invalid_field("group", "this server does not follow PodGroups: see `groups` in its configuration")
+            raise invalid_field("group", "this server does not watch PodGroups: see `groups` in its configuration")
 
     # --- by name --------------------------------------------------------------------------------------------------
 

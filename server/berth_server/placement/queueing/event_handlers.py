@@ -1,6 +1,6 @@
-"""Feeds the queue with what happens: items that come, change and go, and facts that cure what others wait for.
+"""Turns changes of items, groups and the cluster state into queue operations.
 
-It decides nothing about an item; whether one waits, and in which place, is the queue's.
+The queue itself decides whether an item waits, and in which sub-queue.
 """
 
 from collections.abc import Iterable
@@ -28,7 +28,7 @@ from berth_server.state.reservations import End, Reservation, Reservations
 
 MANY_EVENTS: Final = 16
 _GIVEN_BACK: Final = {End.HANDED_OVER, End.RELEASED, End.LEASE_ENDED}
-"""Ends of a reservation that are no conflict to the attempt which made it."""
+"""Ways for a reservation to end that do not count as a conflict for its attempt."""
 
 
 @dataclass(eq=False)
@@ -49,7 +49,7 @@ class EventHandlers:
 
     def reservation_ended(self, reservation: Reservation, end: End) -> None:
         """Activate the key of an item whose reservation ended without an assignment."""
-        # Whatever it ended by, it may have been one of those that held a brake.
+        # This may have been one of the unconfirmed writes that paused scheduling, so wake the drivers.
         self._notifier.notify()
         attempt = self._attempts.find(reservation.attempt_id)
         if attempt is not None and attempt.result.status is CycleStatus.RESERVED and end not in _GIVEN_BACK:
@@ -57,7 +57,7 @@ class EventHandlers:
         item = self._reader.state.items.get(reservation.item.uid)
         if end is End.HANDED_OVER or item is None or not self._is_ours(item):
             return
-        # An activation would outrun what Done knows of the failure.
+        # If Done will requeue the failed attempt, do not activate the key now: that would bypass its backoff.
         if attempt is None or not self._is_requeued_by(attempt, item):
             self._wake(item)
             self._metrics.queue_activations["reservation_ended"].inc()
@@ -91,7 +91,7 @@ class EventHandlers:
             self._happened(event)
 
     def rewound(self) -> None:
-        """The store was restored to an older version: forget all versions seen so far."""
+        """Forget all observed versions, because the store was restored from a backup."""
         self._stale.clear()
         self._writer.rewound()
         self._reservations.rewound()
@@ -121,14 +121,14 @@ class EventHandlers:
                 self._metrics.queue_activations[words.causes[event.change]].inc(woken)
 
     def _wake(self, item: Item) -> None:
-        """Activate the key that an item waits under: its own, or that of its group."""
+        """Activate the item's key, or its group's key if it is a member."""
         if self._groups.has(item):
             self._groups.freed(item)
         else:
             self._enqueue(item)
 
     def _enqueue(self, item: Item, *, reset: bool = False) -> None:
-        """Queue an item by itself, unless its group is queued for it."""
+        """Queue the item under its own key, unless it is queued with its group."""
         if self._groups.has(item):
             self._queue.remove(item.uid, self._reader.clock.monotonic())
             return
@@ -143,12 +143,12 @@ class EventHandlers:
         self._breaker.forget(uid)
 
     def _is_ours(self, item: Item) -> bool:
-        """Whether the queue has to do with the item at all."""
+        """Whether the item belongs in this scheduler's queue."""
         return self._reader.kind(item).is_queued(item)
 
 
 def _merged(events: Iterable[StateEvent]) -> Iterable[StateEvent]:
-    """Return one of all that say the same to those who wait: a gang that got room makes thousands in one step."""
+    """Deduplicate events that have the same effect on the queue. Reserving a gang can emit thousands at once."""
     return {
         (event.change, event.pool, event.subject if event.change is ChangeKind.CANDIDATE_REMOVED else ""): event
         for event in events

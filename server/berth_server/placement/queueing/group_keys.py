@@ -1,8 +1,8 @@
-"""Keeps one key in the queue for each tree of groups that has members to place, and none for these members themselves.
+"""Keeps one queue key for each group tree that has pending members. The members get no keys of their own.
 
-A key is that of the root, or of whatever is topmost while a parent is missing. Whatever happens to a member or to a
-group of the tree is a change of the key: it ends the waiting for a cure. Changes are gathered, and looked at when
-somebody looks at the queue next, so a thousand members that come together cost one look.
+The key is the root's UID, or that of the topmost existing group while a parent is missing. A change of any member or
+group activates the key. Changes are batched until the timers run next, so a thousand members that arrive together cause
+one update.
 """
 
 from collections.abc import Collection
@@ -38,7 +38,7 @@ _Named = tuple[str, str]
 
 
 class GroupKeys:
-    """Written by `Arrivals`, which sees every change, and by whoever ends attempts."""
+    """Maintains the queue keys of group trees. `EventHandlers` reports every change of a member or group to it."""
 
     def __init__(
         self, reader: Reader, queue: PendingQueue, schedule_wakeup: ScheduleWakeup, notifier: Notifier
@@ -48,37 +48,37 @@ class GroupKeys:
         self._schedule_wakeup = schedule_wakeup
         self._notifier = notifier
         self._waiting: dict[_Named, set[str]] = {}
-        """PodGroup, there or not -> UIDs of the members that are to be placed; some may be reserved."""
+        """The UIDs of each PodGroup's unassigned members, including reserved ones. The PodGroup need not exist."""
         self._seen: dict[str, Group] = {}
-        """The groups, as of the last look at each."""
+        """The last observed version of each group, by UID."""
         self._top: dict[str, str] = {}
-        """UID of a PodGroup -> UID of the group whose key it is in."""
+        """For each PodGroup's UID, the UID of its tree's key."""
         self._changed: dict[str, None] = {}
-        """UIDs of PodGroups of whose tree something changed."""
+        """The UIDs of PodGroups whose tree has changed since the keys were last updated."""
         self._delays: LazyHeap[str, float] = LazyHeap()
-        """UID of a member -> when its retry delay ends."""
+        """When each member's retry delay ends, by UID."""
         self._latest_ends: LazyHeap[str, float] = LazyHeap()
-        """The same for a delay that only the wall clock has ended: a step back brings it back, without an event."""
+        """Monotonic ends of delays that the wall clock has already ended. A backward jump can revive such a delay."""
         self._incomplete: dict[str, QueueKey] = {}
-        """Keys that wait for more members. They are not worked out again for each member that arrives."""
+        """Keys that wait for more members, cached so that they are not recomputed for each new member."""
         self.news: set[str] = set()
-        """UIDs of the trees in which something changed; for whoever empties it now and then."""
+        """The UIDs of trees that have changed. `PartialGroups` reads and clears this periodically."""
 
-    # --- what happened --------------------------------------------------------------------------------------------
+    # --- changes --------------------------------------------------------------------------------------------------
 
     def has(self, item: Item) -> bool:
-        """Whether an item that waits is queued with its group, and never by itself."""
+        """Whether a pending item is queued under its group's key instead of its own."""
         if not item.group or self._reader.kind(item).settled(item) is not None:
             return False
         return self._reader.state.groups.named(POD_GROUP, item.namespace, item.group) is not None
 
     def key_of(self, item: Item) -> str:
-        """Return the UID of the key that an item waits under: that of its tree, or its own."""
+        """Return the UID of the item's queue key: its tree's, or its own."""
         leaf = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
         return self._top_of(leaf).uid if leaf is not None and self.has(item) else item.uid
 
     def member_changed(self, before: Item | None, after: Item | None, held: str | None) -> None:
-        """An item was observed, or is gone. `held`: the candidate on which it was reserved until then."""
+        """Handle an added, updated or deleted item. `held` is the UID of the candidate it was reserved on."""
         was_delayed = before is not None and (before.uid in self._delays or before.uid in self._latest_ends)
         for item in (before, after):
             if item is not None and item.group:
@@ -86,30 +86,30 @@ class GroupKeys:
                 waits = item is after and kind.is_queued(item) and kind.settled(item) is None
                 self._note(item, waits=waits)
                 self._time_delay(item, waits=waits)
-        was, now = self._bearing(before, held), self._bearing(after, None)
+        was, now = self._relevant_fields(before, held), self._relevant_fields(after, None)
         if was != now or was_delayed:
             for item in (before, after):
                 if item is not None and item.group:
                     self._touch(self._reader.state.groups.named(POD_GROUP, item.namespace, item.group))
 
     def freed(self, item: Item) -> None:
-        """A member can be placed again: its retry delay ended, or its reservation did without an assignment."""
+        """Update the key of a member whose retry delay ended, or whose reservation ended without an assignment."""
         self._touch(self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or ""))
 
     def group_changed(self, uid: str) -> list[Item]:
-        """A group was observed, or is gone. Return the members that are queued otherwise than before."""
+        """Handle an added, updated or deleted group. Return the members that now belong under a different key."""
         groups = self._reader.state.groups
         before, after = self._seen.pop(uid, None), groups.get(uid)
         if after is not None:
             self._seen[uid] = after
         else:
-            # Its key may have outlived its leaves, through an attempt that was in flight when they went.
-            self._bring_up(uid, self._reader.clock.monotonic())
-        if before is not None and after is not None and _rules(before) == _rules(after):
+            # The key can outlive the group's leaves if an attempt was in flight when they were deleted.
+            self._update_key(uid, self._reader.clock.monotonic())
+        if before is not None and after is not None and _without_version(before) == _without_version(after):
             return []
         moved: list[Item] = []
         for group in filter(None, (before, after)):
-            # The rest of the tree, too: a composite without leaves can make it invalid.
+            # A composite without leaves can make its tree invalid, so then update the rest of the tree.
             for leaf in self._leaves(group) or self._leaves(self._top_of(group)):
                 self._touch(leaf)
             if group.kind == POD_GROUP and (before is None or after is None):
@@ -118,7 +118,7 @@ class GroupKeys:
         return moved
 
     def _note(self, item: Item, *, waits: bool) -> None:
-        """Keep who waits in which PodGroup."""
+        """Add the item to, or remove it from, the pending members of its PodGroup."""
         name = (item.namespace, item.group or "")
         if waits:
             self._waiting.setdefault(name, set()).add(item.uid)
@@ -127,8 +127,8 @@ class GroupKeys:
             if not self._waiting[name]:
                 del self._waiting[name]
 
-    def _bearing(self, item: Item | None, held: str | None) -> object:
-        """Return what of a member bears on its group. Whoever has a place is nothing but that place to it."""
+    def _relevant_fields(self, item: Item | None, held: str | None) -> object:
+        """Return the properties of a member that affect its group. For a placed member, that is only its candidate."""
         if item is None or not item.group:
             return None
         seat = held or seat_of(self._reader.state, item)
@@ -152,11 +152,11 @@ class GroupKeys:
         return -inf if self._changed else min(heads, default=(inf, ""))[0]
 
     def pass_time(self, now: float) -> None:
-        """See Timed: bring the keys up to date of all trees in which something changed."""
+        """See Timed. Ends retry delays, and updates the keys of all trees that have changed."""
         for ends in (self._delays, self._latest_ends):
             while (head := ends.head()) is not None and head[0] <= now:
                 item = self._reader.state.items[head[1]]
-                self._time_delay(item, waits=True)  # a step of the wall clock may have made it longer
+                self._time_delay(item, waits=True)  # a jump of the wall clock may have extended the delay
                 self.freed(item)
         if not self._changed:
             return
@@ -170,11 +170,11 @@ class GroupKeys:
                 tops[self._top[uid]] = None
         for uid in filter(None, tops):
             self.news.add(uid)
-            self._bring_up(uid, now)
+            self._update_key(uid, now)
         self._notifier.notify()
 
     def waiting(self, uid: str) -> list[Item]:
-        """Return the members that the key of that UID has to place now, in no order."""
+        """Return the pending, unreserved members under the key with this UID, in no particular order."""
         state = self._reader.state
         return [state.items[each] for uids in self._waiting_by_leaf(uid) for each in uids if each not in state.holds]
 
@@ -184,21 +184,21 @@ class GroupKeys:
         return [self._waiting.get((leaf.namespace, leaf.name), ()) for leaf in leaves]
 
     def key(self, uid: str) -> QueueKey | None:
-        """Return the key that a tree should have as of now; None: none, because it has nobody to place yet."""
+        """Return the current queue key of a tree, or None if it has no member to place now."""
         top, waiting = self._reader.state.groups.get(uid), self.waiting(uid)
         waiting = [item for item in waiting if item.uid not in self._delays]
         if top is None or not waiting:
             return None
         pools = {item.pool for item in waiting}
         if any(group.key for group in below(self._reader.state, top)):
-            # What a Node says of topology domains concerns no pool, but the kind.
+            # Changes of a Node's topology labels are events for the whole kind, not for one pool.
             pools |= {PoolKey(pool.kind, "", "") for pool in pools}
         first, *others = sorted(pools, reverse=True)
         rank = rank_of(self._reader.state, self._reader.kinds, top)
         return QueueKey(uid, first, top.priority, top.arrival, is_group=True, others=tuple(others), rank=rank)
 
     def signature(self, uid: str) -> Signature:
-        """Return all that decides about a tree whose members are nowhere yet; None: it is like no other.
+        """Return the signature of a tree, or None if it has none. See `signature.signature`.
 
         Raises PluginError.
         """
@@ -213,7 +213,7 @@ class GroupKeys:
         self._notifier.notify()
 
     def _time_delay(self, item: Item, *, waits: bool) -> None:
-        """Note when the retry delay of a member ends, if it has one."""
+        """Update the timer for the end of a member's retry delay."""
         clock = self._reader.clock
         self._delays.discard(item.uid)
         self._latest_ends.discard(item.uid)
@@ -226,26 +226,26 @@ class GroupKeys:
                 self._schedule_wakeup(delay.retry_at)
                 return
 
-    def _bring_up(self, uid: str, now: float) -> None:
+    def _update_key(self, uid: str, now: float) -> None:
         queue, top = self._queue, self._reader.state.groups.get(uid)
         why, key = None if top is None else self._held(top), self._incomplete.pop(uid, None)
         if why is None or key is None or not any(self._waiting_by_leaf(uid)):
             key = self.key(uid)
         if key is None:
-            # An attempt in flight may be what has placed them all: its end decides.
+            # An attempt in flight may have reserved all members. In that case Done decides about the key.
             if queue.state_of(uid) is not PendingState.IN_FLIGHT or top is None:
                 queue.remove(uid, now)
             return
         if why is None:
             queue.add(key, now)
-            # It gets an attempt of its own even if others like it wait: the status of its groups comes from that.
+            # Give the tree its own attempt even if equivalent trees are waiting, because that sets its conditions.
             queue.activate(uid, now)
         else:
             self._incomplete[uid] = key
             queue.hold(key, *why, now)
 
     def _held(self, top: Group) -> tuple[str, str] | None:
-        """Return why a tree can't be decided yet, as far as that can be told at a glance."""
+        """Return a reason and message if a cheap check shows that the tree is incomplete, otherwise None."""
         state = self._reader.state
         root = root_of(state, top)
         if not isinstance(root, (Group, InvalidTree)):
@@ -256,7 +256,7 @@ class GroupKeys:
     # --- trees ----------------------------------------------------------------------------------------------------
 
     def _top_of(self, leaf: Group) -> Group:
-        """Return the root; the topmost group that is there if one is missing; the leaf itself in a circle."""
+        """Return the topmost existing ancestor of a leaf, or the leaf itself if its parents form a cycle."""
         at = leaf
         for _ in range(MAX_DEPTH):
             parent = self._reader.state.groups.parent(at)
@@ -269,6 +269,6 @@ class GroupKeys:
         return [each for each in below(self._reader.state, group) if each.kind == POD_GROUP]
 
 
-def _rules(group: Group) -> object:
-    """Return a group without what every write on it changes."""
+def _without_version(group: Group) -> object:
+    """Return the group without its version, so that a comparison ignores it."""
     return replace(group, version=0)

@@ -1,4 +1,4 @@
-"""A row of the queue in the words of an answer. Changes nothing."""
+"""Converts queue rows to API results."""
 
 from berth_server.api import results
 from berth_server.api.results import PendingState
@@ -9,7 +9,7 @@ from berth_server.queue.key import PendingRow
 
 
 def shown_row(reader: Reader, row: PendingRow) -> results.PendingItem:
-    """Return a row of the queue, as it is now, in the words of an answer."""
+    """Return a queue row as a PendingItem, with its remaining backoff as of now."""
     uid, clock = row.key.uid, reader.clock
     item = reader.state.groups.by_uid(uid) if row.key.is_group else reader.state.items[uid]
     due, left = None, 0.0

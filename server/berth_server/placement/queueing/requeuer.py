@@ -1,6 +1,6 @@
-"""The table that decides where a key goes after its attempt, for items and for trees of groups.
+"""Decides how a key is requeued after its attempt, for items and for group trees.
 
-Members of a group that were bound stay bound. The others are tried again, and the bound ones count towards the minimum.
+Group members that were bound stay bound and count towards the minimum. The other members are retried.
 """
 
 from collections.abc import Sequence
@@ -45,7 +45,7 @@ _SYNC_RESULTS: Final = {
 
 @dataclass(eq=False)
 class Requeuer:
-    """Ends attempts that were taken out of `Attempts`."""
+    """Finishes attempts after they have been removed from `Attempts`."""
 
     _reader: Reader
     _reservations: Reservations
@@ -58,13 +58,13 @@ class Requeuer:
     _groups: GroupKeys
 
     async def end(self, attempt: Attempt) -> None:
-        """Count, report and requeue an attempt that is done. The key leaves the attempt even if this is cancelled."""
+        """Count, report and requeue a finished attempt. The key is requeued even if this call is cancelled."""
         self._telemetry.metrics.sync_duration.observe(self._reader.clock.monotonic() - attempt.started)
         requeue: Requeue = Error("the attempt was not ended")
         try:
             requeue = await self._requeue(attempt, *self._status(attempt))
         except Exception as error:  # a bug: this key backs off, and the others go on
-            self._telemetry.log.exception("attempt failed by a bug", run_uid=attempt.uid)
+            self._telemetry.log.exception("internal error during an attempt", run_uid=attempt.uid)
             requeue = Error(repr(error))
         finally:
             self._count(attempt.result.status, requeue)
@@ -74,12 +74,12 @@ class Requeuer:
             self._reporter.look()
 
     def lose(self, attempt: Attempt) -> None:
-        """Requeue an attempt whose driver is gone. A write in flight goes on, and its end activates the key."""
+        """Requeue an attempt whose driver is gone. A write in flight continues, and activates the key when it ends."""
         self._release(attempt)
         self._queue.done(attempt.number, Error("the lease of the attempt ended"), self._reader.clock.monotonic())
 
     def _status(self, attempt: Attempt) -> tuple[CycleStatus, Sequence[Attempt]]:
-        """Return the status that decides, and the attempts that have it. A reserved tree has its worst member's."""
+        """Return the status to requeue by, and the attempts that have it. A reserved tree takes its worst member's."""
         key = self._groups.key(attempt.uid) if attempt.is_group else None
         if key is not None:
             # The tree's rank depends on which members are bound.
@@ -105,7 +105,7 @@ class Requeuer:
             case CycleStatus.HELD:
                 return Held(result.reasons[0], result.message)
             case CycleStatus.RESERVED_BY_OTHER if attempt.is_group:
-                # A hold that gets bound does not change the key, so no event would wake the members that it left out.
+                # Binding the other owner's hold does not change the key, so no event would wake the remaining members.
                 return RetryAt(self._reader.clock.monotonic() + RESERVED_RETRY_SECONDS)
             case CycleStatus.RESERVED_BY_OTHER:
                 return ReservedForOther()
@@ -120,7 +120,7 @@ class Requeuer:
                 return Error("reserved, but not bound before the attempt was done", size=size)
             case CycleStatus.REFUSED:
                 what = f"to assign {len(having)} of {len(attempt.parts)} members" if attempt.parts else "the assignment"
-                # If other binds succeeded since, the API server refuses these items alone, which then wait longer.
+                # If other binds have succeeded since, the refusal is specific to these items, so they back off longer.
                 alone = all(self._breaker.is_alone(each.uid) for each in having)
                 message = f"the API server refuses {what}: {result.reasons[0]}"
                 return Error(message, not_before, refused=True, alone=alone, size=size)
@@ -128,13 +128,13 @@ class Requeuer:
                 return Error(result.message, not_before, size=size)
 
     def _bound(self, uid: str) -> Requeue:
-        """Forget the key, unless the item is Pending again: the view may have passed the assignment already."""
+        """Forget the key of a bound item, unless the view already shows the item as Pending again."""
         item = self._reader.state.items.get(uid)
         pending = item is not None and self._reader.kind(item).is_queued(item)
         return Conflict() if pending and self._reservations.of_item(uid) is None else Forget()
 
     def _conflict(self, attempts: Sequence[Attempt]) -> Requeue:
-        """Retry at once, unless the view of an item is known to be old: that write would be refused again."""
+        """Retry at once, unless the view of an item is known to be stale, which would cause another conflict."""
         times = 0
         for each in attempts:
             item = self._reader.state.items.get(each.uid)
@@ -142,7 +142,7 @@ class Requeuer:
                 self._stale.forget(each.uid)
             else:
                 times = max(times, self._stale.refused(each.uid, each.result.stale_version))
-        # The next update of the item activates the key. The timer is for an update that never comes.
+        # The item's next update activates the key. The timer is a fallback in case no update arrives.
         return RetryAt(self._reader.clock.monotonic() + backoff(times, lambda: 0.0)) if times else Conflict()
 
     async def _terminate(self, uid: str, reason: str, message: str) -> Requeue:
@@ -175,7 +175,7 @@ class Requeuer:
             metrics.no_pods.inc()
 
     def _report(self, attempt: Attempt, requeue: Requeue) -> None:
-        """Write on the waiting items why they wait. Members of an incomplete group get no message."""
+        """Report in the items' status why they are pending. Members of an incomplete group get no message."""
         result, item = attempt.result, self._reader.state.items.get(attempt.uid)
         if not isinstance(requeue, (Unschedulable, Held, Error)) or (
             isinstance(requeue, Error) and not requeue.refused

@@ -1,4 +1,4 @@
-"""What trees of groups have in common, so that one of them is tried for all."""
+"""Computes signatures of group trees, so that the queue can try one tree on behalf of all equivalent ones."""
 
 from collections.abc import Hashable, Sequence
 from typing import Final
@@ -9,18 +9,18 @@ from berth_server.placement.context.reader import Reader
 from berth_server.queue.unschedulable import Signature
 
 MOST_MEMBERS: Final = 256
-"""Of a tree that is compared with others: larger ones are few, and each waits for itself."""
+"""Larger trees get no signature. They are rare, so each is tried separately."""
 
 
 def signature(reader: Reader, top: Group, waiting: Sequence[Item]) -> Signature:
-    """Return all that decides about a tree whose members are nowhere yet; None: it is like no other.
+    """Return the values that determine whether a tree with no placed members fits, or None if it has no signature.
 
-    That is so where members of one PodGroup differ: then it matters who goes first. Raises PluginError.
+    A tree has none if the members of one PodGroup differ, because their order then matters. Raises PluginError.
     """
     if not 0 < len(waiting) <= MOST_MEMBERS or any(reader.kind(item).nominated(item) for item in waiting):
         return None
     if len(waiting) < _size(reader, top):
-        return None  # some are somewhere, or have ended
+        return None  # some members are placed or have finished
     # Filters ignore labels that no placed item selects, but a member may select those of its siblings.
     selects = any(item.terms or not reader.kind(item).is_independent(item) for item in waiting)
     found = _of(reader, top, labelled=selects)
@@ -28,7 +28,7 @@ def signature(reader: Reader, top: Group, waiting: Sequence[Item]) -> Signature:
 
 
 def _of(reader: Reader, group: Group, *, labelled: bool) -> tuple[Hashable, ...]:
-    """Do the same for a part of a tree; None is in it if members differ. `labelled`: their labels count."""
+    """Return the signature of a subtree, which contains None if members differ. `labelled` includes their labels."""
     rules = (group.minimum, group.key)
     if group.kind != POD_GROUP:
         parts = [_of(reader, child, labelled=labelled) for child in reader.state.groups.children(group)]

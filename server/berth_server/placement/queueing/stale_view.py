@@ -1,6 +1,6 @@
-"""Remembers items whose writes were refused because the view is older than the API server.
+"""Tracks items whose writes conflicted because the view lags behind the API server.
 
-Trying those again on the same view would be refused again, and again. The view's next step is what they wait for.
+A retry on the same view would conflict again, so these items wait for their next update.
 """
 
 from dataclasses import dataclass
@@ -10,14 +10,14 @@ from berth_server.objects.item import Item
 
 @dataclass(frozen=True, slots=True)
 class _Refused:
-    """A write was refused because its version is old, and the view has no newer one. `times`: how often in a row."""
+    """The outdated version that a write carried, and the number of consecutive conflicts."""
 
     version: int
     times: int
 
 
 class StaleViewTracker:
-    """Item UID -> the version that was refused. An entry lasts until the view has passed that version."""
+    """Maps item UIDs to the version that was refused, until the view has a newer one."""
 
     def __init__(self) -> None:
         self._refused: dict[str, _Refused] = {}
@@ -26,13 +26,13 @@ class StaleViewTracker:
         return len(self._refused)
 
     def refused(self, uid: str, version: int) -> int:
-        """Note a refusal, and return how often in a row the item was refused."""
+        """Record a conflict, and return the item's number of consecutive conflicts."""
         times = self._refused[uid].times + 1 if uid in self._refused else 1
         self._refused[uid] = _Refused(version, times)
         return times
 
     def caught_up(self, item: Item) -> bool:
-        """Whether the item was behind and is not any more."""
+        """Forget the item and return True if it is tracked and now has a newer version."""
         known = self._refused.get(item.uid)
         if known is None or item.version <= known.version:
             return False
@@ -40,9 +40,9 @@ class StaleViewTracker:
         return True
 
     def forget(self, uid: str) -> None:
-        """The item is no longer behind, or is gone."""
+        """Stop tracking an item."""
         self._refused.pop(uid, None)
 
     def clear(self) -> None:
-        """The store was restored to an older version: versions seen before mean nothing."""
+        """Forget all items, because a restore of the store has invalidated their versions."""
         self._refused.clear()

@@ -24,7 +24,7 @@ NO_ROOM: Final = (0, frozenset[str]())
 
 @dataclass(eq=False)
 class WorkQueue:
-    """The queue as drivers see it."""
+    """The drivers' interface to the queue."""
 
     _reader: Reader
     _reservations: Reservations
@@ -37,16 +37,16 @@ class WorkQueue:
     notifier: Notifier
     popped: int = 0
     ended: int = 0
-    """Attempts since the start."""
+    """`popped` and `ended` count attempts since the server started."""
 
-    # --- keys out -------------------------------------------------------------------------------------------------
+    # --- pop and done ---------------------------------------------------------------------------------------------
 
     async def pop(self, *, max_items: int, wait: float, lease: float) -> Sequence[results.PoppedItem]:
         """See ports.Service."""
         deadline = self._reader.clock.monotonic() + wait
         while True:
             popped = self.take(max_items, lease)
-            while not popped and self._passes_on():
+            while not popped and self._has_ready_keys():
                 await asyncio.sleep(0)
                 popped = self.take(max_items, lease)
             if popped or deadline <= self._reader.clock.monotonic():
@@ -54,7 +54,7 @@ class WorkQueue:
             await self.notifier.until(deadline)
 
     def take(self, max_items: int, lease: float = LEASE_SECONDS) -> Sequence[results.PoppedItem]:
-        """Take what is next now, without waiting."""
+        """Pop up to `max_items` keys without waiting."""
         now = self._reader.clock.monotonic()
         found = []
         paused = self._breaker.paused()
@@ -78,8 +78,8 @@ class WorkQueue:
         independent = self._reader.kind(item).is_independent(item)
         return results.PoppedItem(attempt.id, named, item.attempt, attempt.lease_until, is_independent=independent)
 
-    def _passes_on(self) -> bool:
-        """Whether the queue has more than it looked at: those that joined their class took its time."""
+    def _has_ready_keys(self) -> bool:
+        """Whether keys are still ready. A pop can return nothing if it spent its step adding keys to classes."""
         now = self._reader.clock.monotonic()
         return self._queue.ready(now, self._breaker.paused()) and self._breaker.room(1)[0] > 0
 
@@ -111,7 +111,7 @@ class WorkQueue:
         )
 
     def pass_time(self, now: float) -> None:
-        """See Timed: holds, leases, backoffs, retry delays, probes and messages."""
+        """See Timed. Covers holds, leases, backoffs, retry delays, probes and status messages."""
         self._reservations.pass_time(now)
         for attempt in self._attempts.overdue(now):
             self._requeuer.lose(self._attempts.end(attempt.id))

@@ -1,7 +1,7 @@
-"""The sweep for trees of groups: a dry run of a few that wait, to find one that would fit.
+"""Periodically dry-runs a few unschedulable group trees, and activates those that fit.
 
-Members are placed greedily, so a change that cures no rejection can still make room: an earlier member goes elsewhere,
-and a later one fits. A tree that is found here is therefore counted, but it is not proof of a bug.
+Members are placed greedily, so a change that matches no queueing hint can still make a tree fit: an earlier member goes
+elsewhere and leaves space for a later one. A tree found here is counted, but does not prove a bug.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ TREES_A_SWEEP: Final = 16
 
 @dataclass(eq=False)
 class GroupSweeper:
-    """Goes round all trees that wait for a cure, oldest first."""
+    """Cycles through the trees that are waiting for an event, oldest first."""
 
     _reader: Reader
     _queue: PendingQueue
@@ -30,7 +30,7 @@ class GroupSweeper:
     _left: list[Group] = field(default_factory=list)
 
     async def sweep(self) -> int:
-        """Look at the next trees and activate those that would fit; return how many."""
+        """Check the next batch of trees, activate those that would fit, and return their number."""
         waits = self._queue.waits_for_event
         if not self._left:
             self._left = sorted(
@@ -44,5 +44,5 @@ class GroupSweeper:
                 rescued += 1
                 self._keys.retry_now(root.uid)
                 self._telemetry.metrics.queue_activations["group_sweep"].inc()
-                self._telemetry.log.warning("a group fits and no event woke it", group=root.title)
+                self._telemetry.log.warning("the sweep activated a group that fits", group=root.title)
         return rescued

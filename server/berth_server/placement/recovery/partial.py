@@ -1,8 +1,8 @@
-"""Lets go of what groups hold and can't use.
+"""Unassigns the members of gangs that are stuck below their minimum.
 
-A server that died between two binds, or writes that failed, leave a group with a part of what it needs, and nobody has
-begun with that. Such groups are tried before all others. But two of them may each hold what the other one lacks: then,
-after a while, the least important gives back what it has, and the others are tried before the next one does.
+A crash between two binds, or failed writes, can leave a group partly bound with no member started. Such groups go first
+in the queue, but two of them can deadlock, each holding what the other needs. After a timeout, the group with the
+lowest priority is unassigned, and the others are retried before another one is.
 """
 
 import asyncio
@@ -20,19 +20,19 @@ from berth_server.placement.queueing.group_keys import GroupKeys
 from berth_server.queue.key import Rank
 
 TURN_SECONDS: Final = 10.0
-"""How long the others have to take what one gave back."""
+"""How long the other groups have to use the freed capacity."""
 MOST_AT_ONCE: Final = 16
-"""Writes under way: assignments come first."""
+"""The limit on concurrent writes, so that binds take priority."""
 REASON: Final = "GroupBelowMinCount"
 
 
 class PartialGroups:
-    """Looks when it is told to, every few seconds. Belongs to one event loop; writes only where this process leads."""
+    """Finds partly bound groups when `look` is called, every few seconds. Only the leader writes. Not thread-safe."""
 
     def __init__(
         self, reader: Reader, api: ApiClient, telemetry: Telemetry, groups: GroupKeys, *, timeout: float
     ) -> None:
-        """`timeout`: seconds for which a group may stay so; 0: for ever."""
+        """`timeout` is how many seconds a group may stay partly bound. 0 means no limit."""
         self._reader = reader
         self._api = api
         self._telemetry = telemetry
@@ -41,18 +41,18 @@ class PartialGroups:
         self._not_before = 0.0
         self._work: asyncio.Task[None] | None = None
         self._since: dict[str, float] = {}
-        """UID of the root -> when it was first seen to be partly bound, in monotonic seconds."""
+        """When each tree was first seen to be partly bound, in monotonic seconds, by root UID."""
 
     def __len__(self) -> int:
         return len(self._since)
 
     @property
     def oldest_age(self) -> float:
-        """For how many seconds the first of them has been so; 0 if there is none."""
+        """The longest time for which any group has been partly bound, in seconds, or 0 if there is none."""
         return self._reader.clock.monotonic() - min(self._since.values()) if self._since else 0.0
 
     def look(self) -> None:
-        """See which groups are partly bound, and let one go that has been so for too long, if there is any."""
+        """Update the set of partly bound groups, and unassign at most one that has exceeded the timeout."""
         now = self._reader.clock.monotonic()
         self._groups.pass_time(now)  # brings `news` up to date
         looked, self._groups.news = {*self._since, *self._groups.news}, set()
@@ -65,7 +65,7 @@ class PartialGroups:
         late.sort(key=lambda group: (group.priority, -group.arrival, group.uid))
         least = next(filter(self._unclaimed, late), None)
         if least is not None:
-            self._work = asyncio.create_task(self._let_go(least), name=f"let go of {least.title}")
+            self._work = asyncio.create_task(self._unassign_group(least), name=f"let go of {least.title}")
 
     def _partly_bound(self, uid: str) -> Group | None:
         group = self._reader.state.groups.get(uid)
@@ -76,26 +76,26 @@ class PartialGroups:
         )
 
     async def drain(self) -> None:
-        """Wait until no write is under way."""
+        """Wait until no write is in flight."""
         if self._work is not None:
             await self._work
 
-    async def _let_go(self, group: Group) -> None:
+    async def _unassign_group(self, group: Group) -> None:
         try:
             left = sorted(self._unclaimed(group), key=lambda item: (-item.arrival, item.name))
-            message = f"{group.title} had fewer members than it needs for {self._timeout:.0f} s"
+            message = f"{group.title} was below its minimum for {self._timeout:.0f} s"
             returned = 0
             while left and self._partly_bound(group.uid) is not None:
                 some, left = left[:MOST_AT_ONCE], left[MOST_AT_ONCE:]
-                returned += sum(await asyncio.gather(*(self._take_back(item, message) for item in some)))
+                returned += sum(await asyncio.gather(*(self._unassign(item, message) for item in some)))
             if returned:
                 ref = ObjectRef(group.kind, group.namespace, group.name, group.uid)
-                note = f"{returned} members that nobody had begun with were given back"
+                note = f"unassigned {returned} members that had not started"
                 self._telemetry.recorder.record(ref, REASON, note)
                 self._telemetry.log.warning(
                     "a group was partly bound for too long", group=group.title, members=returned
                 )
-                # The backoff of a large group is longer than its turn.
+                # Retry the others now, because a large group's backoff can be longer than TURN_SECONDS.
                 for uid in sorted(self._since.keys() - {group.uid}):
                     self._groups.retry_now(uid)
         finally:
@@ -103,7 +103,7 @@ class PartialGroups:
             self._not_before = self._reader.clock.monotonic() + TURN_SECONDS
 
     def _unclaimed(self, group: Group) -> list[Item]:
-        """Return the members whose assignment can be taken back: nobody has begun them, and their kind allows it."""
+        """Return the assigned members that have not started and whose kind supports unassigning."""
         kinds = {kind.NAME for kind in self._reader.kinds if kind.unassigned(REASON, "") is not None}
         members = (self._reader.state.items[uid] for uid in members_below(self._reader.state, group))
         return [
@@ -112,8 +112,8 @@ class PartialGroups:
             if item.kind in kinds and item.holds_capacity and self._reader.kind(item).is_unclaimed(item)
         ]
 
-    async def _take_back(self, item: Item, message: str) -> bool:
-        """Undo one assignment, unless somebody begins with it first: that write and this one exclude each other."""
+    async def _unassign(self, item: Item, message: str) -> bool:
+        """Unassign one item, and return whether that succeeded. The write conflicts if the item starts first."""
         write = self._reader.kind(item).unassigned(REASON, message)
         assert write is not None
         try:
@@ -121,6 +121,6 @@ class PartialGroups:
         except (ConflictError, NotFoundError):
             return False
         except KubeError as error:
-            self._telemetry.log.warning("an assignment was not taken back", run_uid=item.uid, reason=str(error))
+            self._telemetry.log.warning("failed to unassign a group member", run_uid=item.uid, reason=str(error))
             return False
         return True

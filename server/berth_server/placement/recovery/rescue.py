@@ -1,8 +1,8 @@
-"""Takes back assignments to candidates that were gone before anybody began.
+"""Unassigns items whose candidate disappeared before they started.
 
-Whoever executes items claims them on the candidate that they were assigned to. When that is gone first, nobody will:
-the item would stay assigned for ever. The write carries the version that was seen, so a claim that comes after all and
-this write exclude each other. What others have begun is theirs to repair.
+An executor claims an item on its assigned candidate. If the candidate is deleted first, the item would stay assigned
+forever. The write is conditional on the observed version, so it cannot succeed together with a late claim. Items that
+have started are left to their own controllers.
 """
 
 import asyncio
@@ -16,16 +16,16 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
 
 PATIENCE_SECONDS: Final = 60.0
-"""For a view of candidates that lags behind that of items, and for whoever repairs it by hand."""
+"""The grace period, in case the view of candidates lags behind that of items or an operator is fixing it."""
 MOST_AT_ONCE: Final = 16
-"""Writes under way. A Node that goes may take hundreds of items with it, and assignments come first."""
+"""The limit on concurrent writes. A deleted Node can strand hundreds of items, and binds take priority."""
 REASON: Final = "CandidateGone"
 
 
 def lost(reader: Reader) -> Iterator[Item]:
-    """Yield the items that are assigned to a candidate which is gone, and that nobody has begun.
+    """Yield the items that are assigned to a missing candidate and have not started.
 
-    Costs with the number of candidates, not of items.
+    The cost grows with the number of candidates, not of items.
     """
     state = reader.state
     for candidate in state.occupancy.ledger.candidates():
@@ -42,18 +42,18 @@ def lost(reader: Reader) -> Iterator[Item]:
 
 
 class Rescuer:
-    """Looks when it is told to, every few seconds. Belongs to one event loop; writes only where this process leads."""
+    """Finds lost assignments when `look` is called, every few seconds. Only the leader writes. Not thread-safe."""
 
     def __init__(self, reader: Reader, api: ApiClient, telemetry: Telemetry) -> None:
         self._reader = reader
         self._api = api
         self._telemetry = telemetry
         self._since: dict[str, float] = {}
-        """Item UID -> when it was first seen to be lost, in monotonic seconds."""
+        """When each item was first seen to be lost, in monotonic seconds, by UID."""
         self._writes: dict[str, asyncio.Task[None]] = {}
 
     def look(self) -> None:
-        """Take back what has been lost for long enough."""
+        """Unassign the items that have been lost for at least PATIENCE_SECONDS."""
         now = self._reader.clock.monotonic()
         found = list(lost(self._reader))
         self._since = {item.uid: self._since.get(item.uid, now) for item in found}
@@ -64,28 +64,32 @@ class Rescuer:
             if len(self._writes) >= MOST_AT_ONCE:
                 return
             since = self._since[item.uid]
-            # Time alone proves nothing: while the API server is away, a candidate may be new and not yet in the view.
+            # The view must be current too: during an API server outage, a new candidate may not be in it yet.
             if now >= since + PATIENCE_SECONDS and complete_at >= since and item.uid not in self._writes:
-                self._writes[item.uid] = asyncio.create_task(self._take_back(item), name=f"rescue {item.uid}")
+                self._writes[item.uid] = asyncio.create_task(self._unassign(item), name=f"rescue {item.uid}")
 
     async def drain(self) -> None:
-        """Wait until no write is under way."""
+        """Wait until no write is in flight."""
         while self._writes:
             await asyncio.wait(list(self._writes.values()))
 
-    async def _take_back(self, item: Item) -> None:
+    async def _unassign(self, item: Item) -> None:
         kind = self._reader.kind(item)
         try:
-            write = kind.unassigned(REASON, f"{item.assigned_name} was gone before it began")
+            write = kind.unassigned(REASON, f"{item.assigned_name} disappeared before the {item.kind} started")
             if write is None:
                 return
             await self._api.write(item, write)
         except (ConflictError, NotFoundError):
-            # It was claimed, moved or deleted. If it was something else, the next look finds it again.
+            # The item changed or was deleted. If it is still lost, the next check finds it again.
             return
         except KubeError as error:
-            self._telemetry.log.warning("a lost assignment was not taken back", run_uid=item.uid, reason=str(error))
+            self._telemetry.log.warning(
+                "failed to unassign an item from a missing candidate", run_uid=item.uid, reason=str(error)
+            )
         else:
-            self._telemetry.log.warning("a lost assignment was taken back", run_uid=item.uid, namespace=item.namespace)
+            self._telemetry.log.warning(
+                "unassigned an item from a missing candidate", run_uid=item.uid, namespace=item.namespace
+            )
         finally:
             self._writes.pop(item.uid, None)

@@ -1,7 +1,7 @@
-"""The safety net under the wake-ups: looks whether anything that waits would fit, a few keys at a time.
+"""A safety net for queueing hints: periodically checks whether any unschedulable item would fit.
 
-Every key that it has to rescue is a wake-up that was lost, that is, a bug: it is counted and logged. Nothing relies on
-it, so it may be slow.
+Each item that it finds is a missed wake-up, which is a bug, so it is counted and logged. Normal scheduling does not
+depend on the sweep, so it can be slow.
 """
 
 from typing import Final
@@ -16,7 +16,7 @@ KEYS_A_SWEEP: Final = 256
 
 
 class Sweeper:
-    """Goes round all keys that wait for a cure, so many at a time."""
+    """Cycles in batches through the keys that are waiting for an event."""
 
     def __init__(self, reader: Reader, queue: PendingQueue, telemetry: Telemetry, *, keys: int = KEYS_A_SWEEP) -> None:
         self._reader = reader
@@ -26,7 +26,7 @@ class Sweeper:
         self._left: list[str] = []
 
     def sweep(self) -> int:
-        """Look at the next keys and activate those that would fit; return how many."""
+        """Check the next batch of keys, activate those that would fit, and return their number."""
         if not self._left:
             self._left = self._queue.unschedulable()
         looked, self._left = self._left[: self._keys], self._left[self._keys :]

@@ -1,7 +1,8 @@
-"""Writes conditions on groups: one write at a time for each, none that changes nothing, few that change a text alone.
+"""Writes the conditions of groups, with one write in flight per group.
 
-A write that failed is tried again with what holds by then. The budget of writes is that of all messages. This module
-must not know what a condition means.
+It skips writes that change nothing, and rate-limits those that change only a message. A failed write is retried with
+the conditions that apply by then. The writes share the budget of status messages. This module must not interpret
+conditions.
 """
 
 import asyncio
@@ -24,31 +25,31 @@ from berth_server.placement.status.reporter import same_reasons
 from berth_server.queue.backoff import backoff
 
 TEXT_PAUSE_SECONDS: Final = 60.0
-"""Between two texts of a condition that stays as it is."""
+"""The minimum interval before a write that changes only messages."""
 RETRY_LIMIT: Final = 60.0
 INVALID_SINCE: Final = 38
-"""The minor version of Kubernetes from which on a group that is not valid has a reason of its own."""
+"""The first minor version of Kubernetes that has a dedicated reason for an invalid group."""
 
 Again = Callable[[str, float], None]
-"""Asks for another look at a group, in so many seconds."""
+"""Schedules another reconcile of the group with this UID, after the given number of seconds."""
 
 
 @dataclass(slots=True)
 class _Sent:
-    """What became of a group's last write. `at`: when it went out; `version`: what it made, if that is not seen yet.
-
-    `failures`: in a row; then the next one waits until `not_before`.
-    """
+    """The state of a group's last status write."""
 
     at: float = -inf
+    """When the write was sent, in monotonic seconds."""
     under_way: bool = False
     version: int = 0
+    """The version that the write produced."""
     failures: int = 0
+    """The number of consecutive failures. After one, the next write waits until `not_before`."""
     not_before: float = -inf
 
 
 class GroupConditions:
-    """Belongs to one event loop."""
+    """Sends the status writes of groups. Not thread-safe."""
 
     def __init__(self, reader: Reader, api: ApiClient, telemetry: Telemetry, again: Again) -> None:
         self._reader = reader
@@ -56,14 +57,14 @@ class GroupConditions:
         self._telemetry = telemetry
         self._again = again
         self._sent: dict[str, _Sent] = {}
-        """By UID of the group."""
+        """The last write of each group, by UID."""
         self._tasks: set[asyncio.Task[None]] = set()
 
     def offer(self, group: Group, conditions: Sequence[OwnCondition], now: float) -> None:
-        """Let a group have these conditions. What can't be written now is asked for again."""
+        """Write these conditions if they differ from the group's. If it is too early, schedule another reconcile."""
         sent = self._sent.get(group.uid) or _Sent()
         if sent.under_way or sent.version > group.version:
-            return  # what the last write made is looked at when it is seen
+            return  # the watch event of the last write triggers another reconcile
         news, texts = _changes(group, conditions)
         if not news and not texts:
             return
@@ -74,23 +75,23 @@ class GroupConditions:
         sent.at, sent.under_way = now, True
         self._sent[group.uid] = sent
         self._api.budget.record_message(now)
-        # It falls due in whatever step looks at the time, and is no part of the trace of that.
+        # Use an empty context, so that the write does not join the trace of the call that ran the timers.
         writing = self._write(group, sent, news, texts)
         task = asyncio.create_task(writing, name=f"status of {group.title}", context=Context())
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
     def forget(self, uid: str) -> None:
-        """The group is gone."""
+        """Forget a deleted group."""
         self._sent.pop(uid, None)
 
     async def drain(self) -> None:
-        """Wait until nothing is on its way."""
+        """Wait until no write is in flight."""
         while self._tasks:
             await asyncio.wait(list(self._tasks))
 
     def rewound(self) -> None:
-        """The store was restored: forget the versions of earlier writes."""
+        """Forget the versions of earlier writes, because the store was restored from a backup."""
         for sent in self._sent.values():
             sent.version = 0
 
@@ -101,15 +102,17 @@ class GroupConditions:
             patch = StatusPatch({}, [await self._known(each) for each in (*news, *texts)])
             version = await self._api.writer.note(Outgoing(ref_of(group), group.version, group.conditions), patch)
         except KubeError as error:
-            if not isinstance(error, NotFoundError):  # of one that is gone the watch will tell
-                self._telemetry.log.warning("status of a group not written yet", group=group.title, reason=str(error))
+            if not isinstance(error, NotFoundError):  # the watch will report a deletion
+                self._telemetry.log.warning(
+                    "failed to write a group's status; retrying", group=group.title, reason=str(error)
+                )
             sent.failures += 1
             wait = backoff(sent.failures, lambda: 0.0, RETRY_LIMIT)
             sent.not_before = self._reader.clock.monotonic() + wait
             self._again(group.uid, wait)
         else:
             sent.version, sent.failures = version or 0, 0
-            self._again(group.uid, 0.0)  # its echo may have come, and been passed over, before this answer
+            self._again(group.uid, 0.0)  # the watch event may have arrived, and been skipped, before this response
             for each in news:
                 if each.reason in EVENTS:
                     reason, note = EVENTS[each.reason]
@@ -118,19 +121,19 @@ class GroupConditions:
             sent.under_way = False
 
     async def _known(self, condition: OwnCondition) -> OwnCondition:
-        """Return the condition in words that the API server's version has."""
+        """Return the condition with a reason that this version of Kubernetes defines."""
         if condition.reason in INVALID.values() and await self._api.store.minor() < INVALID_SINCE:
             return OwnCondition(condition.type, condition.status, SCHEDULER_ERROR, condition.message, condition.final)
         return condition
 
 
 def ref_of(group: Group) -> ObjectRef:
-    """Name a group for a write."""
+    """Return the ObjectRef of a group."""
     return ObjectRef(group.kind, group.namespace, group.name, group.uid)
 
 
 def _changes(group: Group, conditions: Sequence[OwnCondition]) -> tuple[list[OwnCondition], list[OwnCondition]]:
-    """Return the conditions that are to change, and those of which the text alone is."""
+    """Return the conditions whose status or reason changes, and those where only the message changes."""
     stored = read_conditions(group.conditions)
     news, texts = [], []
     for each in conditions:
@@ -145,10 +148,10 @@ def _changes(group: Group, conditions: Sequence[OwnCondition]) -> tuple[list[Own
 
 
 def _same_reason(before: str, now: str) -> bool:
-    """Whether a reason is the one that is there, in the words of whichever version."""
+    """Whether two reasons are equal, allowing for the fallback reason of older Kubernetes versions."""
     return before == now or (before == SCHEDULER_ERROR and now in INVALID.values())
 
 
 def _same_text(before: OwnCondition, now: OwnCondition) -> bool:
-    """Whether a text says nothing new. Every attempt on a group that waits counts anew: that is no news."""
+    """Whether the messages are equivalent. Counts in a pending group's message are ignored: each attempt differs."""
     return same_reasons(before.message, now.message) if now.final else before.message == now.message

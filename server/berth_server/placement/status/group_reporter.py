@@ -1,8 +1,8 @@
-"""Keeps the status of groups true: why one waits, that it was scheduled, that it has fewer members than it needs.
+"""Computes the conditions of groups: why a group is pending, that it is scheduled, or that it is below its minimum.
 
-What failed an attempt is told by whoever made it; all else follows from the objects as they are seen, so it is right
-after a restart, too. Groups whose members another scheduler places are left to that one. This module must not decide
-anything about a group, nor send: that is `group_conditions`.
+Failures come from the scheduling cycle. Everything else is derived from the observed objects, so it is correct after a
+restart too. Groups of other schedulers are left alone. This module makes no scheduling decisions, and
+`group_conditions` sends the writes.
 """
 
 from collections.abc import Iterable, Iterator
@@ -34,16 +34,16 @@ from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.status.group_conditions import GroupConditions, ref_of
 
 GATHER_SECONDS: Final = 0.5
-"""Members come and are bound one by one: one look for all that happen in this time."""
+"""Members arrive and are bound one at a time, so changes within this period are handled together."""
 ELSEWHERE_SECONDS: Final = 5.0
-"""How soon a replica that does not lead looks whether it does."""
+"""How often a standby replica checks whether it has become the leader."""
 LOOKS: Final = 20
-"""Trees that are looked at in one step at most."""
+"""The maximum number of trees to reconcile in one step."""
 _LOOK_PAUSE: Final = 0.01
 
 
 class GroupReporter:
-    """Belongs to one event loop. Looks at whole trees, by the UID of the root; where there is none, at one group."""
+    """Reconciles the conditions of each tree by its root, or of a single group if it has no root. Not thread-safe."""
 
     def __init__(
         self, reader: Reader, api: ApiClient, telemetry: Telemetry, schedule_wakeup: ScheduleWakeup, ingest: Ingest
@@ -54,7 +54,7 @@ class GroupReporter:
         self._schedule_wakeup = schedule_wakeup
         self._conditions = GroupConditions(reader, api, telemetry, self._look)
         self._failures: dict[str, GroupFailure] = {}
-        """Of the last attempt, by UID of the group."""
+        """The failure of each group's last attempt, by UID."""
         self._looks: LazyHeap[str, float] = LazyHeap()
         self._not_before = -inf
         followed = self._reader.kinds.followed.get(POD_GROUP)
@@ -63,10 +63,10 @@ class GroupReporter:
         ingest.subscribe(self._changed)
         ingest.subscribe_rewound(self._conditions.rewound)
 
-    # --- what is told ---------------------------------------------------------------------------------------------
+    # --- inputs ---------------------------------------------------------------------------------------------------
 
     def decided(self, ready: ReadyTree, outcome: Outcome) -> None:
-        """An attempt on a tree has ended like this. Never waits, and never fails."""
+        """Record the outcome of an attempt on a tree. Never blocks or raises."""
         found = failures(outcome)
         for uid, group in ready.objects.items():
             failure = found.get(uid)
@@ -105,7 +105,7 @@ class GroupReporter:
             self._look(group.uid)
 
     def _look(self, uid: str, seconds: float = GATHER_SECONDS) -> None:
-        """Look at a group and all below it that soon; a look that is due before stays."""
+        """Schedule a reconcile of a group and its descendants in `seconds`, unless one is due earlier."""
         at = self._reader.clock.monotonic() + seconds
         if uid not in self._looks or at < self._looks[uid]:
             self._looks.push(uid, at)
@@ -124,7 +124,7 @@ class GroupReporter:
         return max(head[0], self._not_before, self._api.budget.free_at(now))
 
     def pass_time(self, now: float) -> None:
-        """See Timed: look at what is due, within the budget of writes."""
+        """See Timed. Reconciles the trees that are due, within the write budget."""
         left = LOOKS
         while self._due(now) <= now:
             if not self._reader.replica.leader:
@@ -140,10 +140,10 @@ class GroupReporter:
                         self._conditions.offer(each, conditions, now)
 
     async def drain(self) -> None:
-        """Wait until no status is on its way."""
+        """Wait until no status write is in flight."""
         await self._conditions.drain()
 
-    # --- what holds now -------------------------------------------------------------------------------------------
+    # --- desired conditions ---------------------------------------------------------------------------------------
 
     def _wanted(self, group: Group) -> Iterable[tuple[Group, list[OwnCondition]]]:
         state = self._reader.state
@@ -164,7 +164,7 @@ class GroupReporter:
         return any(self._reader.kind(item).is_ours(item) for item in self._members(group))
 
     def _mixed_schedulers(self, root: Group) -> str:
-        """Say so if waiting members name different schedulers: then none of those places the tree."""
+        """Return a message if pending members name different schedulers, because none would place the tree."""
         owners = {self._reader.kind(item).is_ours(item) for item in self._members(root) if item.stage is Stage.PENDING}
         return f"{root.title}: its members must all name the same scheduler" if len(owners) > 1 else ""
 

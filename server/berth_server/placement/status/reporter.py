@@ -1,12 +1,11 @@
-"""Decides what the status of a waiting item says, and when that is worth a write. The writer sends it.
+"""Decides when to write the status message of a pending item.
 
-An API server takes a few hundred status writes a second, so a message is written only when the set or order of its
-reasons has changed (counts alone do not), and at most once a minute an item; what comes sooner waits for that minute.
-The last message is owed until it is written: one whose write failed is tried again, a minute later, on the newest
-version, and dropped only when another takes its place or the item waits no more.
+An API server handles only a few hundred status writes per second. So a message is written only if its reasons or their
+order have changed, not just its counts, and at most once a minute per item. A failed write is retried a minute later on
+the newest version, unless the message was replaced or the item is no longer pending.
 
-Items that wait as a class share one text, which the queue has; it is asked for it item by item, no faster than the
-budget of writes lets it be written, so a hundred thousand that wait cost no more than that.
+Items of one equivalence class share a message, which the queue stores. The reporter fetches it for one item at a time,
+as the write budget allows, so the cost does not grow with the number of pending items.
 """
 
 import asyncio
@@ -31,13 +30,13 @@ if TYPE_CHECKING:
 
 NOTE_PAUSE_SECONDS: Final = 60.0
 LOOKS: Final = 500
-"""Items that are asked for in one step: a few milliseconds."""
+"""The maximum number of items to fetch messages for in one step, which takes a few milliseconds."""
 _LOOK_PAUSE: Final = 0.05
 _COUNTS: Final = re.compile(r"[0-9]+")
 
 
 class Reporter:
-    """Writes messages of items that wait. Belongs to one event loop."""
+    """Writes the status messages of pending items. Not thread-safe."""
 
     def __init__(
         self,
@@ -57,30 +56,30 @@ class Reporter:
         self._wanted: dict[str, str] = {}
         self._noted_at: dict[str, float] = {}
         self._due: LazyHeap[str, float] = LazyHeap()
-        """Of what is wanted, when it may be written."""
+        """The earliest time at which each message in `_wanted` may be written."""
         self._look_at = 0.0
-        """Not before that the queue is asked for those who share a verdict."""
+        """The earliest time at which to fetch more shared messages."""
         self._tasks: set[asyncio.Task[None]] = set()
         self.members: Callable[[str], Iterable[Item]] = lambda _: ()
-        """Who waits under the key of a group, by its UID."""
+        """Returns the pending members under a group's key, given its UID."""
         self._untold: OrderedDict[str, tuple[str, str]] = OrderedDict()
-        """UID of a member -> the message of its group, which it was not given yet, and the id of that decision."""
+        """Group messages that have yet to be reported, with their decision ids, by member UID."""
 
     @property
     def _has_untold(self) -> bool:
         return bool(self._untold) or self._queue.has_untold
 
     def group_waits(self, uid: str, message: str, decision_id: str = "") -> None:
-        """The tree of that root waits. Its members are told a few at a time, since there may be thousands."""
+        """Queue a message for the pending members of a tree. There may be thousands, so they are handled in batches."""
         self._untold.update((item.uid, (message, decision_id)) for item in self.members(uid))
 
     def look(self) -> None:
-        """The queue may have somebody who was not told."""
+        """Schedule a wake-up if any item has yet to receive its shared message."""
         if self._has_untold:
             self._schedule_wakeup(self.next_due())
 
     def waits(self, item: Item, message: str, note: str = "", *, decision_id: str = "") -> None:
-        """The item waits, and this is why; `note`: what the Event says, if that is more."""
+        """Report why an item is pending, in an Event and in its status. `note` overrides the Event's text."""
         self._telemetry.recorder.record(
             outgoing(item).ref, "FailedScheduling", note or message, decision_id=decision_id
         )
@@ -90,16 +89,16 @@ class Reporter:
         known = item.uid in self._wanted
         self._wanted[item.uid] = message
         if not known:
-            self._put_off(item.uid)
+            self._schedule_write(item.uid)
 
     def forget(self, uid: str) -> None:
-        """The item waits no more."""
+        """Forget an item that is no longer pending."""
         self._drop(uid)
         self._noted_at.pop(uid, None)
         self._untold.pop(uid, None)
 
     def next_due(self) -> float:
-        """Monotonic time at which something is to be written; infinity: never."""
+        """Return the monotonic time at which the next message is due, or infinity if there is none."""
         head = self._due.head()
         due = inf if head is None else head[0]
         if self._has_untold:
@@ -107,20 +106,20 @@ class Reporter:
         return due if due == inf else max(due, self._api.budget.free_at(self._reader.clock.monotonic()))
 
     def pass_time(self, now: float) -> None:
-        """Write what is due, within the budget."""
+        """Write the messages that are due, within the budget."""
         budget, looks = self._api.budget, 0
         while budget.free_at(now) <= now:
             head = self._due.head()
             if head is not None and head[0] <= now:
                 self._write(head[1], now)
             elif self._has_untold and self._look_at <= now:
-                self._ask()
+                self._report_next_shared()
                 looks += 1
                 self._look_at = now + _LOOK_PAUSE if looks == LOOKS else now
             else:
                 return
 
-    def _ask(self) -> None:
+    def _report_next_shared(self) -> None:
         state = self._reader.state
         if self._untold:
             uid, (message, decision_id) = self._untold.popitem(last=False)
@@ -135,22 +134,22 @@ class Reporter:
     def _write(self, uid: str, now: float) -> None:
         self._due.discard(uid)
         message, item = self._wanted.pop(uid), self._reader.state.items.get(uid)
-        if item is None or not self._is_worth_it(item, message):
+        if item is None or not self._needs_write(item, message):
             return
         self._noted_at[uid] = now
         self._api.budget.record_message(now)
-        # The message falls due in whatever step looks at the time, and is no part of the trace of that.
+        # Use an empty context, so that the write does not join the trace of the call that ran the timers.
         task = asyncio.create_task(self._note(item, message), name=f"note {uid}", context=Context())
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
     async def drain(self) -> None:
-        """Wait until no message is on its way."""
+        """Wait until no message write is in flight."""
         while self._tasks:
             await asyncio.wait(list(self._tasks))
 
-    def _is_worth_it(self, item: Item, message: str) -> bool:
-        # What is reserved may be assigned any moment; the end of the reservation brings a verdict of its own.
+    def _needs_write(self, item: Item, message: str) -> bool:
+        # Skip a reserved item, which may be bound at any moment. If it is not, its next attempt reports again.
         reserved = self._reservations.of_item(item.uid) is not None
         return item.stage is Stage.PENDING and not reserved and not same_reasons(item.message, message)
 
@@ -160,17 +159,19 @@ class Reporter:
         except NotFoundError:
             return
         except KubeError as error:
-            self._telemetry.log.warning("message not written yet", run_uid=item.uid, reason=str(error))
-            self._owe(item.uid, message)
+            self._telemetry.log.warning(
+                "failed to write a status message; retrying", run_uid=item.uid, reason=str(error)
+            )
+            self._retry_later(item.uid, message)
 
-    def _owe(self, uid: str, message: str) -> None:
-        """Its write failed: try again, unless another message has taken its place or nobody waits for it."""
+    def _retry_later(self, uid: str, message: str) -> None:
+        """Retry a failed write later, unless the message was replaced or the item is no longer pending."""
         if uid in self._wanted or uid not in self._noted_at:
             return
         self._wanted[uid] = message
-        self._put_off(uid)
+        self._schedule_write(uid)
 
-    def _put_off(self, uid: str) -> None:
+    def _schedule_write(self, uid: str) -> None:
         now = self._reader.clock.monotonic()
         at = max(now, self._noted_at.get(uid, now - NOTE_PAUSE_SECONDS) + NOTE_PAUSE_SECONDS)
         self._due.push(uid, at)
@@ -182,5 +183,5 @@ class Reporter:
 
 
 def same_reasons(written: str, message: str) -> bool:
-    """Whether two texts differ in counts alone."""
+    """Whether two messages are equal apart from their numbers."""
     return _COUNTS.sub("#", written) == _COUNTS.sub("#", message)

@@ -86,7 +86,7 @@ class TestRoomComesBack:
         with monkeypatch.context() as patch:
             patch.setattr("berth_server.kube.writer.with_own", broken)
             assert await reason_of(harness.bind(reservation.id)) is Reason.INTERNAL
-        assert [line for line, _ in harness.log.lines] == ["bind failed by a bug"]
+        assert [line for line, _ in harness.log.lines] == ["internal error during a bind"]
         await self.b_takes_the_slot(harness)
 
     async def test_after_a_bug_in_the_second_look(self, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -447,7 +447,7 @@ async def test_lost_connection_answers_bind_in_progress() -> None:
     harness = await world()
     reservation = await harness.reserve("a")
     harness.store.failures = [OutcomeUnknownError("connection reset")]
-    with pytest.raises(PlacementError, match="call Bind again to follow it") as caught:
+    with pytest.raises(PlacementError, match="call Bind again to get the result") as caught:
         await harness.bind(reservation.id)
     assert caught.value.metadata == {"state": "UNCONFIRMED"}
 

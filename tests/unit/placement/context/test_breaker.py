@@ -81,7 +81,7 @@ async def test_refusals_of_different_items_stop_the_taking(
     harness = await refused_by_turns(*failures, runs=runs)
     info = await harness.inspector.server_info()
     assert bool(info.brake) is want_braked
-    said = [line for line in harness.log.lines if line[0] == "the driver stops taking keys"]
+    said = [line for line in harness.log.lines if line[0] == "scheduling is paused"]
     assert len(said) == want_braked
     harness.put(run("late"))
     harness.pump()
@@ -190,7 +190,7 @@ async def test_a_probe_that_finds_no_room_does_not_count() -> None:
 async def test_no_connection_is_no_matter_of_rights() -> None:
     """The remedy names the network."""
     harness = await refused_by_turns(*[RefusedError("connection refused", code=0, reason="Unreachable")] * 20)
-    assert "check the way to the API server" in harness.service.breaker.reason()
+    assert "check the connection to the API server" in harness.service.breaker.reason()
 
 
 async def test_a_probe_that_is_bound_releases_the_brake() -> None:
@@ -225,7 +225,7 @@ async def test_writes_that_cannot_be_settled_stop_the_taking(monkeypatch: pytest
         reserved = await harness.reserve(name)
         with pytest.raises(Exception, match="unknown"):
             await harness.bind(reserved.id)
-    assert "2 writes of unknown outcome" in harness.service.breaker.reason()
+    assert "2 writes have an unknown outcome" in harness.service.breaker.reason()
     assert harness.service.work.take(8) == []
     await harness.delete("Run", "r0")
     harness.pump()
@@ -238,4 +238,4 @@ async def test_the_brake_names_no_tenant() -> None:
     harness = await refused_by_turns(*[refusal] * 20)
     brake = (await harness.inspector.server_info()).brake
     assert ("403 Forbidden" in brake, "secret" in brake) == (True, False)
-    assert ("the driver stops taking keys", {"reason": brake, "error": str(refusal)}) in harness.log.lines
+    assert ("scheduling is paused", {"reason": brake, "error": str(refusal)}) in harness.log.lines

@@ -18,9 +18,9 @@ from tests.harness import Harness
 
 MODIFIED, DELETED = EventType.MODIFIED, EventType.DELETED
 P1 = pod("p1")
-STAYS = "object can't be decoded; its last good version stays"
-UNSEEN = "object can't be decoded; it is not in view"
-NAMELESS = "object can't be decoded; which one it is neither, so a list that has it frees nothing"
+STAYS = "object can't be decoded; keeping its last good version"
+UNSEEN = "object can't be decoded; ignoring it"
+NAMELESS = "object can't be decoded; its name is unreadable, so a list that contains it removes no objects"
 Observation = WatchEvent | Listing
 
 

@@ -119,7 +119,7 @@ async def test_why_a_gang_waits() -> None:
     assert goes(answer) == {}
     assert member_of(answer, "a").message == "it would fit, but not its whole group"
     assert member_of(answer, "c").message == "0/1 nodes: 1 Insufficient cpu"
-    assert member_of(answer, "d").message == "not tried: too few are left whatever becomes of it"
+    assert member_of(answer, "d").message == "not tried: the group can no longer reach its minimum"
 
 
 async def test_members_that_are_somewhere() -> None:
@@ -204,7 +204,7 @@ async def test_what_cannot_be_asked(what: GroupRef | ExistingItem, reason: Reaso
 async def test_groups_that_are_not_followed() -> None:
     """A server that does not read them says so, and where that is switched on."""
     harness = await stage(member_pod("a"), followed=False)
-    with pytest.raises(PlacementError, match="does not follow PodGroups: see `groups`"):
+    with pytest.raises(PlacementError, match="does not watch PodGroups: see `groups`"):
         await asked(harness, ExistingItem("Pod", "ns", "a"))
 
 

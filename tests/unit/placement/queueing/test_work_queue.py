@@ -300,7 +300,7 @@ class TestTerminalWrites:
             patch.setattr(harness.writer, "write", None)
             await harness.driver.step(wait=0)
         assert state(harness) is PendingState.BACKOFF
-        assert "attempt failed by a bug" in [line for line, _ in harness.log.lines]
+        assert "internal error during an attempt" in [line for line, _ in harness.log.lines]
 
     async def test_cancelled_call(self) -> None:
         """A Done that is cancelled while it writes leaves its key to be tried again."""

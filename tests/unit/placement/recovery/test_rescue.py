@@ -31,7 +31,7 @@ async def test_it_is_placed_anew() -> None:
     assert "assignedPodUID" not in status
     (scheduled,) = [each for each in status["conditions"] if each["type"] == "Scheduled"]
     assert (scheduled["status"], scheduled["reason"]) == ("False", "CandidateGone")
-    assert scheduled["message"] == "gone was gone before it began"
+    assert scheduled["message"] == "gone disappeared before the Run started"
     await harness.drive()
     assert harness.placements() == {"ns/a": "ns/p1"}
 
@@ -98,7 +98,7 @@ async def test_a_write_that_fails_is_tried_again() -> None:
     harness.store.failures = [RefusedError("no", code=403, reason="Forbidden")]
     await looked(harness)
     assert harness.status("a")["phase"] == "Scheduled"
-    assert harness.log.lines[-1][0] == "a lost assignment was not taken back"
+    assert harness.log.lines[-1][0] == "failed to unassign an item from a missing candidate"
     await looked(harness, 5.0)
     assert harness.status("a")["phase"] == "Pending"
 

@@ -165,7 +165,7 @@ async def test_a_write_that_failed(failure: Exception, want: int) -> None:
     harness.store.failures = [failure]
     await quiet(harness, 0.5)
     assert conditions(harness) == {}
-    assert len([line for line, _ in harness.log.lines if "status of a group" in line]) == want
+    assert len([line for line, _ in harness.log.lines if "a group's status" in line]) == want
     await quiet(harness, 2.0)
     assert conditions(harness) == {LEAF: ("False", "Unschedulable", TOO_FEW)}
 

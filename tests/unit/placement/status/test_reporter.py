@@ -166,7 +166,7 @@ async def test_a_message_whose_write_failed_is_owed(failure: Exception) -> None:
     harness.store.failures = [failure]
     await quiet(harness)
     assert harness.status("a").get("message", "") == ""
-    assert [line for line, _ in harness.log.lines] == ["message not written yet"]
+    assert [line for line, _ in harness.log.lines] == ["failed to write a status message; retrying"]
     await harness.change("Run", "a", {"metadata": {"annotations": {"touched": "yes"}}})
     harness.pump()
     await harness.advance(59.0)
