@@ -4,12 +4,12 @@ ARG BASE=docker.io/library/python:3.13-slim-bookworm
 FROM ${BASE} AS build
 ENV PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_NO_CACHE_DIR=1 PIP_ROOT_USER_ACTION=ignore
 WORKDIR /src
-COPY requirements-server.lock requirements-build.lock ./
+COPY requirements/server.lock requirements/build.lock ./requirements/
 # The tools of the build are in an environment of their own, which is left behind.
 RUN python3 -m venv /build \
- && /build/bin/python -m pip install --quiet --require-hashes --no-deps -r requirements-build.lock \
+ && /build/bin/python -m pip install --quiet --require-hashes --no-deps -r requirements/build.lock \
  && python3 -m venv --without-pip /opt/berth \
- && /build/bin/python -m pip --python /opt/berth/bin/python install --quiet --require-hashes --no-deps -r requirements-server.lock
+ && /build/bin/python -m pip --python /opt/berth/bin/python install --quiet --require-hashes --no-deps -r requirements/server.lock
 COPY pyproject.toml README.md LICENSE ./
 COPY client client
 COPY server server

@@ -26,6 +26,13 @@ GRPCURL_VERSION := v1.9.3
 
 .PHONY: help
 help: ## List the targets
+	@printf '%s\n' "start here" \
+	  "  make run            Serve the example cluster until Ctrl-C, and show what happens" \
+	  "  make test           Run the tests that need nothing but Python" \
+	  "  make lint           Check format, types, layers, generated code and compatibility" \
+	  "  make format         Format the code" \
+	  "  make test-all       Also run the tests that need Kubernetes" \
+	  "  make bench          Run the benchmarks"
 	@awk -F ':.*## ' \
 	  '/^# --- / { gsub(/^# --- | -+$$/, ""); printf "\n%s\n", $$0 } \
 	   /^[a-z0-9.-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
@@ -39,10 +46,10 @@ $(BIN)/python:
 	  || { echo "berth needs Python 3.11 or newer; $(PYTHON) is $$($(PYTHON) -V 2>&1). Set PYTHON=..." >&2; exit 1; }
 	@$(PYTHON) -m venv $(VENV)
 
-$(VENV)/.installed: requirements.lock pyproject.toml | $(BIN)/python
+$(VENV)/.installed: requirements/dev.lock pyproject.toml | $(BIN)/python
 	@echo "installing into $(VENV)"
 	@test -x $(UV) || $(BIN)/python -m pip install --quiet --disable-pip-version-check uv
-	@$(UV) pip sync --quiet --python $(BIN)/python --require-hashes requirements.lock
+	@$(UV) pip sync --quiet --python $(BIN)/python --require-hashes requirements/dev.lock
 	@$(UV) pip install --quiet --python $(BIN)/python --no-deps --no-build-isolation --editable .
 	@touch $@
 
@@ -52,11 +59,11 @@ venv: $(VENV)/.installed ## Make the virtual environment from the lock
 
 # Each lock, and what it is made from. Those of the image hold what the first one holds, and less.
 COMPILE := $(UV) pip compile --quiet --universal --generate-hashes --no-annotate --no-header
-LOCKS := requirements.lock requirements-proto.lock requirements-server.lock requirements-build.lock
-FROM_requirements.lock := --all-extras pyproject.toml
-FROM_requirements-proto.lock := requirements-proto.in
-FROM_requirements-server.lock := --extra server --extra cli --extra otel --constraint requirements.lock pyproject.toml
-FROM_requirements-build.lock := --constraint requirements.lock requirements-build.in
+LOCKS := requirements/dev.lock requirements/proto.lock requirements/server.lock requirements/build.lock
+FROM_requirements/dev.lock := --all-extras pyproject.toml
+FROM_requirements/proto.lock := requirements/proto.in
+FROM_requirements/server.lock := --extra server --extra cli --extra otel --constraint requirements/dev.lock pyproject.toml
+FROM_requirements/build.lock := --constraint requirements/dev.lock requirements/build.in
 
 .PHONY: lock
 lock: | $(BIN)/python ## Resolve all locks anew (no registry addresses inside)
@@ -70,9 +77,9 @@ lock-check: venv ## Fail when a lock no longer satisfies what it was made from
 
 # --- generated code ----------------------------------------------------------------------------------------------
 
-.venv-proto/.installed: requirements-proto.lock | $(VENV)/.installed
+.venv-proto/.installed: requirements/proto.lock | $(VENV)/.installed
 	@$(PYTHON) -m venv .venv-proto
-	@$(UV) pip sync --quiet --python .venv-proto/bin/python --require-hashes requirements-proto.lock
+	@$(UV) pip sync --quiet --python .venv-proto/bin/python --require-hashes requirements/proto.lock
 	@touch $@
 
 # $(call generate,DIRECTORY): what proto/ gives, into DIRECTORY/berth/v1.
@@ -127,19 +134,19 @@ image: ## Build IMAGE on BASE with buildah; BUILD_FLAGS go to it
 
 .PHONY: chart-docs
 chart-docs: venv ## Regenerate the table of values in charts/berth/README.md
-	@$(BIN)/python -m tests.chart.reference
+	@$(BIN)/python -m testkit.generators.chart_values
 
 .PHONY: node-tools
 node-tools: apiserver helm grpcurl ## Build kubelet, kube-controller-manager and kube-proxy for the test node
-	@$(BIN)/python -m tests.node.binaries
+	@$(BIN)/python -m testkit.node.binaries
 
 .PHONY: node
 node: node-tools ## Install, break, upgrade and remove the chart on a real one-node cluster; needs root and make packages
-	@$(BIN)/python -m tests.node.launch -m pytest -xvs --no-header tests/node/scenario.py
+	@$(BIN)/python -m testkit.node.launch -m pytest -xvs --no-header tests/node/scenario.py
 
 .PHONY: node-shell
 node-shell: node-tools ## Open a shell on that cluster, with the image imported; leaving it removes the cluster
-	@$(BIN)/python -m tests.node.launch -m tests.node.daemons
+	@$(BIN)/python -m testkit.node.launch -m testkit.node.daemons
 
 .PHONY: sizing
 sizing: apiserver ## Measure memory and CPU of a replica at 1,000, 10,000 and 100,000 Runs and Pods
@@ -191,23 +198,23 @@ test-1.37: apiserver apiserver-1.37 ## The tests that need Kubernetes 1.37: its 
 
 .PHONY: test-programs
 test-programs: venv ## Print which programs of test-all are missing, then build or install them
-	@$(BIN)/python -m tests.prepare
+	@$(BIN)/python -m testkit.prepare
 
 .PHONY: apiserver
 apiserver: venv ## Build etcd, kube-apiserver and kube-scheduler 1.38 with Go (10 minutes, once), or find them in KUBEBUILDER_ASSETS
-	@$(BIN)/python -m tests.cluster.binaries
+	@$(BIN)/python -m testkit.cluster.binaries
 
 .PHONY: apiserver-1.37
 apiserver-1.37: venv ## The same for 1.37, or find them in KUBEBUILDER_ASSETS_1_37
-	@$(BIN)/python -m tests.cluster.binaries 1.37
+	@$(BIN)/python -m testkit.cluster.binaries 1.37
 
 .PHONY: apiserver-1.34
 apiserver-1.34: venv ## Install Kubernetes 1.34 from conda-forge with micromamba, or find it in KUBEBUILDER_ASSETS_1_34
-	@$(BIN)/python -m tests.cluster.binaries 1.34
+	@$(BIN)/python -m testkit.cluster.binaries 1.34
 
 .PHONY: helm
 helm: venv ## Install helm and kubectl from conda-forge with micromamba, or find them on the PATH
-	@$(BIN)/python -m tests.chart.binaries
+	@$(BIN)/python -m testkit.chart.binaries
 
 # The package of Prometheus has the program, and a server that nobody wants started here.
 $(BIN)/promtool: | $(VENV)/.installed
@@ -225,23 +232,23 @@ test-fast: venv ## The tests of make test that start no server process
 
 .PHONY: soak
 soak: venv ## Run 20,000 new histories of the state machine (a million steps), or HISTORIES, and print the report
-	$(BIN)/python -m tests.machine $(HISTORIES)
+	$(BIN)/python -m testkit.machine $(HISTORIES)
 
 .PHONY: soak-random
 soak-random: venv ## The unit and property tests at full size, with a new seed
 	@$(NEW_SEED) $(BIN)/pytest -q -n auto -m "not (cluster or programs)" tests/unit tests/property
 
 .PHONY: mutants
-mutants: venv ## Run the state machine against every defect in tests/mutants, or those in ONLY; it must find each
-	@$(BIN)/python -m tests.mutants $(ONLY)
+mutants: venv ## Run the state machine against every defect in testkit/mutants, or those in ONLY; it must find each
+	@$(BIN)/python -m testkit.mutants $(ONLY)
 
 .PHONY: soak-leader
 soak-leader: apiserver ## Let leaders fail ROUNDS times in each way, under load on a real API server, and print the report
-	@$(BIN)/python -m tests.cluster.soak_leader $(ROUNDS)
+	@$(BIN)/python -m testkit.soaks.leader $(ROUNDS)
 
 .PHONY: soak-day
 soak-day: apiserver ## A day of churn in virtual time on a real API server; fails if memory, tasks, descriptors or series grow
-	@$(BIN)/python -m tests.endurance
+	@$(BIN)/python -m testkit.soaks.day
 
 .PHONY: agree-groups
 agree-groups: apiserver ## Compare WORLDS random worlds of groups with kube-scheduler 1.38
@@ -249,7 +256,7 @@ agree-groups: apiserver ## Compare WORLDS random worlds of groups with kube-sche
 
 .PHONY: fuzz
 fuzz: venv ## Send INPUTS that nobody would send on purpose to both ports of a server, and print what came back
-	@$(BIN)/python -m tests.e2e.fuzz $(INPUTS)
+	@$(BIN)/python -m testkit.soaks.fuzz $(INPUTS)
 
 .PHONY: soak-drivers
 soak-drivers: venv ## Kill a hundred drivers at random moments while others drive; each Run must be placed once
@@ -257,11 +264,11 @@ soak-drivers: venv ## Kill a hundred drivers at random moments while others driv
 
 .PHONY: test-pythons
 test-pythons: venv ## The fast tests on every other Python of this machine, from 3.11 on
-	@$(BIN)/python -m tests.pythons
+	@$(BIN)/python -m testkit.pythons
 
 .PHONY: test-newest
 test-newest: venv ## The fast tests on the newest of them
-	@$(BIN)/python -m tests.pythons --newest
+	@$(BIN)/python -m testkit.pythons --newest
 
 .PHONY: bench
 bench: venv ## Measure, and print the table with goals
@@ -277,7 +284,7 @@ sdk-floor: venv ## Import the SDK on the oldest versions of its dependencies
 
 .PHONY: test-wheel
 test-wheel: venv ## Build the wheel, install it with pip into an empty environment, and use it as a new user does
-	@$(BIN)/python -m tests.e2e.wheel
+	@$(BIN)/python -m testkit.e2e.wheel
 
 .PHONY: ci
 ci: ## Everything that CI runs

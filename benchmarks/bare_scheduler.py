@@ -12,9 +12,9 @@ import msgspec
 import uvloop
 
 from berth_server.kube.client.connection import JSON_TYPE
-from tests.cluster.api import JSON, Api, connected, path_of
-from tests.cluster.berth import PATIENCE
-from tests.cluster.rate import assign
+from testkit.cluster.api import JSON, Api, connected, path_of
+from testkit.cluster.berth import PATIENCE
+from testkit.cluster.rate import assign
 
 
 @asynccontextmanager

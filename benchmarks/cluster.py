@@ -10,12 +10,12 @@ from typing import Final
 
 from benchmarks.live import on_api_server
 from benchmarks.measure import Figure
-from tests.cluster.api import admin
-from tests.cluster.berth import serving
-from tests.cluster.kruntimes import beating
-from tests.cluster.observer import observing
-from tests.cluster.processes import Cluster
-from tests.cluster.rate import RUNS, TENANTS, bare_rate, create_pods, create_runs, placing_rate
+from testkit.cluster.api import admin
+from testkit.cluster.berth import serving
+from testkit.cluster.kruntimes import beating
+from testkit.cluster.observer import observing
+from testkit.cluster.processes import Cluster
+from testkit.cluster.rate import RUNS, TENANTS, bare_rate, create_pods, create_runs, placing_rate
 
 ROUNDS: Final = 5
 SLICE: Final = RUNS // 2

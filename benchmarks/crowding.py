@@ -25,12 +25,12 @@ from berth.v1 import resources_pb2 as resources
 from berth.v1.placement_service_pb2_grpc import PlacementServiceStub
 from berth_server.config.addresses import TcpAddress
 from berth_server.rpc.server import build_server
-from tests.cluster.api import Api, admin
-from tests.cluster.berth import Berth, serving
-from tests.cluster.binaries import MISSING, find
-from tests.cluster.kruntimes import beating, run_manifest
-from tests.cluster.processes import Cluster, running
-from tests.cluster.rate import RUNS, TENANTS, create_pods, create_runs, placing_rate
+from testkit.cluster.api import Api, admin
+from testkit.cluster.berth import Berth, serving
+from testkit.cluster.binaries import MISSING, find
+from testkit.cluster.kruntimes import beating, run_manifest
+from testkit.cluster.processes import Cluster, running
+from testkit.cluster.rate import RUNS, TENANTS, create_pods, create_runs, placing_rate
 
 CALLERS: Final = 32
 ROUNDS: Final = 3

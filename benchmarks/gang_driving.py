@@ -16,16 +16,16 @@ import uvloop
 
 from benchmarks.measure import Figure
 from benchmarks.pod_driving import BERTH, CONFIG, CRDS, NOBODY, SLICE
-from tests.cluster import rate
-from tests.cluster.api import JSON, Api, admin
-from tests.cluster.berth import serving
-from tests.cluster.binaries import MISSING, find
-from tests.cluster.gates import workload_flags
-from tests.cluster.kruntimes import beating, in_parallel
-from tests.cluster.kube_scheduler import scheduling
-from tests.cluster.pod_rate import NODES, PODS, bare_rate, bound_rate, create_pods
-from tests.cluster.processes import Cluster, running
-from tests.cluster.test_gangs import GROUPS, RACK, RACKS, SIZE, create_gang, create_group, create_rack
+from testkit.cluster import rate
+from testkit.cluster.api import JSON, Api, admin
+from testkit.cluster.berth import serving
+from testkit.cluster.binaries import MISSING, find
+from testkit.cluster.gangs import GROUPS, RACK, RACKS, SIZE, create_gang, create_group, create_rack
+from testkit.cluster.gates import workload_flags
+from testkit.cluster.kruntimes import beating, in_parallel
+from testkit.cluster.kube_scheduler import scheduling
+from testkit.cluster.pod_rate import NODES, PODS, bare_rate, bound_rate, create_pods
+from testkit.cluster.processes import Cluster, running
 
 RELEASE: Final = "1.38"
 ROOM: Final = {"cpu": "32", "memory": "128Gi", "pods": "110"}

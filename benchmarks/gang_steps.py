@@ -21,8 +21,8 @@ from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from berth_server.observability.collector import Collector, reading_much
 from berth_server.placement.service import PlacementService
-from tests.group_objects import FOLLOWED, RACK, composite, member_pod, pod_group
-from tests.pods import SCHEDULING, node_json
+from testkit.group_objects import FOLLOWED, RACK, composite, member_pod, pod_group
+from testkit.pods import SCHEDULING, node_json
 
 KINDS: Final = Kinds([PodKind(SCHEDULING)], FOLLOWED)
 NODES, RACKS = 5_000, 50

@@ -16,9 +16,9 @@ from typing import Final
 from benchmarks.bare_scheduler import run_events
 from benchmarks.live import berth_server, on_api_server
 from benchmarks.measure import Figure
-from tests.cluster.api import Api, admin
-from tests.cluster.kruntimes import add_pod, beating, run_manifest
-from tests.cluster.processes import Cluster
+from testkit.cluster.api import Api, admin
+from testkit.cluster.kruntimes import add_pod, beating, run_manifest
+from testkit.cluster.processes import Cluster
 
 ROUNDS: Final = 5
 WARM_UP, SAMPLES = 10, 60

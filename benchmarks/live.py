@@ -5,16 +5,14 @@ import tempfile
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 import uvloop
 
 from benchmarks.measure import Figure
-from tests.cluster.binaries import MISSING, find
-from tests.cluster.processes import Cluster, running
-from tests.e2e.process import ANY_PORT, process
-
-CRDS: Final = Path("tests/cluster/crds")
+from testkit.cluster.binaries import MISSING, find
+from testkit.cluster.processes import CRDS, Cluster, running
+from testkit.e2e.process import ANY_PORT, process
 
 
 def on_api_server(measure: Callable[[Cluster], Coroutine[Any, Any, list[Figure]]]) -> list[Figure]:

@@ -16,15 +16,14 @@ import uvloop
 from benchmarks.measure import Figure
 from berth_server.config.file import Config
 from berth_server.config.kinds import PodsConfig
-from tests.cluster.api import Api, admin
-from tests.cluster.berth import serving
-from tests.cluster.binaries import find, missing
-from tests.cluster.kube_scheduler import scheduling
-from tests.cluster.pod_rate import PODS, bare_rate, bound_rate, check_bound, create_nodes, create_pods
-from tests.cluster.processes import Cluster, running
-from tests.cluster.rate import placing_rate
+from testkit.cluster.api import Api, admin
+from testkit.cluster.berth import serving
+from testkit.cluster.binaries import find, missing
+from testkit.cluster.kube_scheduler import scheduling
+from testkit.cluster.pod_rate import PODS, bare_rate, bound_rate, check_bound, create_nodes, create_pods
+from testkit.cluster.processes import CRDS, Cluster, running
+from testkit.cluster.rate import placing_rate
 
-CRDS: Final = Path("tests/cluster/crds")
 ROUNDS: Final = 3
 SLICE: Final = PODS // 4
 BERTH: Final = "berth"

@@ -13,12 +13,12 @@ from typing import Final
 
 from benchmarks.live import berth_server, on_api_server
 from benchmarks.measure import Figure
-from tests.cluster.api import admin
-from tests.cluster.kruntimes import beating
-from tests.cluster.observer import observing, until_phase
-from tests.cluster.processes import Cluster
-from tests.cluster.rate import RUNS, TENANTS, create_pods, create_runs
-from tests.e2e.process import process
+from testkit.cluster.api import admin
+from testkit.cluster.kruntimes import beating
+from testkit.cluster.observer import observing, until_phase
+from testkit.cluster.processes import Cluster
+from testkit.cluster.rate import RUNS, TENANTS, create_pods, create_runs
+from testkit.e2e.process import process
 
 ROUNDS: Final = 3
 

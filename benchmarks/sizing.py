@@ -13,14 +13,13 @@ from typing import Final
 
 from benchmarks import node_worlds, worlds
 from benchmarks.worlds import Json
-from tests.cluster.api import admin
-from tests.cluster.binaries import MISSING, find
-from tests.cluster.conftest import CRDS
-from tests.cluster.kruntimes import beating, in_parallel, run_manifest
-from tests.cluster.observer import observing, until_phase
-from tests.cluster.processes import Cluster, running
-from tests.e2e.process import ANY_PORT, process
-from tests.e2e.usage import usage_of
+from testkit.cluster.api import admin
+from testkit.cluster.binaries import MISSING, find
+from testkit.cluster.kruntimes import beating, in_parallel, run_manifest
+from testkit.cluster.observer import observing, until_phase
+from testkit.cluster.processes import CRDS, Cluster, running
+from testkit.e2e.process import ANY_PORT, process
+from testkit.e2e.usage import usage_of
 
 SIZES: Final = (1_000, 10_000, 100_000)
 RUNS_PER_RUNTIME_POD, PODS_PER_NODE = 100, 30

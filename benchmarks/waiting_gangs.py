@@ -14,9 +14,9 @@ from benchmarks.measure import Figure
 from benchmarks.worlds import Json
 from berth_server.observability.collector import reading_much
 from berth_server.placement.recovery.sweep import PERIOD_SECONDS
-from tests.group_objects import RACK, member_pod, pod_group, stage
-from tests.harness import Harness
-from tests.pods import node_json, pod_json
+from testkit.group_objects import RACK, member_pod, pod_group, stage
+from testkit.harness import Harness
+from testkit.pods import node_json, pod_json
 
 NODES, RACKS = 1_000, 50
 GANGS, SIZE = 1_000, 8

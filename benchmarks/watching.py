@@ -27,7 +27,7 @@ from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.objects.decode import Decoder
 from berth_server.objects.timestamps import format_time
 from berth_server.placement.service import PlacementService
-from tests.cluster.berth import serving
+from testkit.cluster.berth import serving
 
 PODS, NODES = 10_000, 5_000
 PERIOD_SECONDS: Final = 5.0

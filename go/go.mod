@@ -7,7 +7,6 @@ tool (
 	google.golang.org/protobuf/cmd/protoc-gen-go
 )
 
-// These versions match tests/cluster/apiserver/1.37, so that both builds share compiled packages.
 require (
 	golang.org/x/net v0.57.0 // indirect
 	golang.org/x/sys v0.47.0 // indirect

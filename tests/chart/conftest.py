@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.chart.binaries import MISSING, Binaries, find
-from tests.chart.rendering import Chart
-from tests.needs import skip
+from testkit.chart.binaries import MISSING, Binaries, find
+from testkit.chart.rendering import Chart
+from testkit.needs import skip
 
 
 @pytest.fixture(scope="session")

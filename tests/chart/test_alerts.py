@@ -7,8 +7,8 @@ from typing import Final
 import pytest
 import yaml
 
-from tests.chart.rendering import Chart, Json
-from tests.needs import tool
+from testkit.chart.rendering import Chart, Json
+from testkit.needs import tool
 
 RELEASE: Final = 'job="berth-metrics",namespace="placing"'
 HEALTHY: Final = {

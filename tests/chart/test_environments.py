@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.chart.rendering import CHART
+from testkit.chart.rendering import CHART
 
 KRUNTIMES = ("kruntimes.io/v1alpha1", "kruntimes.io/v1alpha1/Run")
 OPENSHIFT = ("security.openshift.io/v1",)

@@ -19,8 +19,8 @@ from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
 from berth_server.objects.access import API_GROUP
 from berth_server.rpc.method_rights import READS, RIGHTS
-from tests.chart.reference import README, readme
-from tests.chart.rendering import CHART, Chart, Json, Rendered
+from testkit.chart.rendering import CHART, Chart, Json, Rendered
+from testkit.generators.chart_values import README, readme
 
 SCHEDULES: Final[Json] = {"kinds": {"pod": {"mode": "schedule"}}}
 GROUPS: Final[Json] = {"groups": {"podGroup": "v1beta1", "compositePodGroup": "v1beta1"}}

@@ -9,7 +9,7 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
-from tests.chart.rendering import CHART, Chart, Json, RefusedError
+from testkit.chart.rendering import CHART, Chart, Json, RefusedError
 
 ALL: Final[Json] = {
     "metrics": {

@@ -19,13 +19,12 @@ from pathlib import Path
 import pytest
 import uvloop
 
-from tests.cluster.binaries import RELEASE, Binaries, require
-from tests.cluster.gates import workload_flags
-from tests.cluster.processes import Cluster, running
-from tests.cluster.secured import Secured, secured_by
+from testkit.cluster.binaries import RELEASE, Binaries, require
+from testkit.cluster.gates import workload_flags
+from testkit.cluster.processes import CRDS, Cluster, running
+from testkit.cluster.secured import Secured, secured_by
 
 HERE = Path(__file__).parent
-CRDS = HERE / "crds"
 
 
 def pytest_asyncio_loop_factories() -> Mapping[str, Callable[[], AbstractEventLoop]]:

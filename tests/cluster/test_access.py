@@ -17,10 +17,10 @@ from berth.v1.placement_service_pb2_grpc import PlacementServiceStub
 from berth_server.auth import rights as named
 from berth_server.auth.access import RIGHT_SECONDS, TOKEN_SECONDS
 from berth_server.objects.access import Right
-from tests.cluster.api import Api, admin
-from tests.cluster.identities import add_account, grant, signed, token_of
-from tests.cluster.processes import Cluster
-from tests.e2e.process import Process, process
+from testkit.cluster.api import Api, admin
+from testkit.cluster.identities import add_account, grant, signed, token_of
+from testkit.cluster.processes import Cluster
+from testkit.e2e.process import Process, process
 from tests.unit.auth.test_authorizing import method_of
 
 pytestmark = pytest.mark.cluster

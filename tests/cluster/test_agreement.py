@@ -2,13 +2,13 @@
 
 import pytest
 
-from tests.cluster.agreement import Agreement
-from tests.cluster.api import admin
-from tests.cluster.binaries import Binaries
-from tests.cluster.kube_scheduler import extended
-from tests.cluster.processes import running
+from testkit.cluster.agreement import Agreement
+from testkit.cluster.api import admin
+from testkit.cluster.binaries import Binaries
+from testkit.cluster.kube_scheduler import extended
+from testkit.cluster.processes import running
+from testkit.needs import skip
 from tests.conftest import base_seed
-from tests.needs import skip
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(900)]
 

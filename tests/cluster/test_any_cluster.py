@@ -8,15 +8,14 @@ import yaml
 from berth_server.config.file import Config
 from berth_server.config.groups import GroupsConfig
 from berth_server.objects.followed import Absence
-from tests.cluster.api import admin
-from tests.cluster.berth import serving, until
-from tests.cluster.conftest import CRDS
-from tests.cluster.faults import LANDED, LOST
-from tests.cluster.kruntimes import add_pod, beating, in_parallel, run_manifest
-from tests.cluster.processes import install
-from tests.cluster.proxy import proxying
+from testkit.cluster.api import admin
+from testkit.cluster.berth import serving, until
+from testkit.cluster.faults import LANDED, LOST
+from testkit.cluster.kruntimes import add_pod, beating, in_parallel, run_manifest
+from testkit.cluster.processes import CRDS, install
+from testkit.cluster.proxy import proxying
+from testkit.e2e.process import process
 from tests.cluster.test_pods import SCHEDULER, SCHEDULING, create_node, create_pod
-from tests.e2e.process import process
 
 pytestmark = pytest.mark.cluster
 RBAC = "/apis/rbac.authorization.k8s.io/v1"

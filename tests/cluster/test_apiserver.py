@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from berth.workload import RELEASES
-from tests.cluster.binaries import ASSETS, marks_of, version
-from tests.cluster.processes import Cluster
+from testkit.cluster.binaries import ASSETS, marks_of, version
+from testkit.cluster.processes import Cluster
 
 pytestmark = pytest.mark.cluster
 

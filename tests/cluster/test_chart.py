@@ -25,14 +25,14 @@ from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import Source
 from berth_server.kube.election.election import LeaseRecord
 from berth_server.kube.election.lease import LEASES, LeaseClient
-from tests.chart.binaries import Binaries
+from testkit.chart.binaries import Binaries
+from testkit.chart.rendering import CHART, Chart, Rendered
+from testkit.cluster.api import Api, admin
+from testkit.cluster.berth import until
+from testkit.cluster.kubeconfigs import kubeconfig, unverified
+from testkit.cluster.processes import Cluster, free_port
+from testkit.e2e.process import ANY_PORT, COMMAND, environment, process
 from tests.chart.conftest import chart, tools
-from tests.chart.rendering import CHART, Chart, Rendered
-from tests.cluster.api import Api, admin
-from tests.cluster.berth import until
-from tests.cluster.kubeconfigs import kubeconfig, unverified
-from tests.cluster.processes import Cluster, free_port
-from tests.e2e.process import ANY_PORT, COMMAND, environment, process
 
 __all__ = ["chart", "tools"]  # fixtures
 pytestmark = pytest.mark.cluster

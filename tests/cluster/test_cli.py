@@ -11,13 +11,12 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.cluster.api import admin
-from tests.cluster.conftest import CRDS
-from tests.cluster.gates import workload_flags
-from tests.cluster.kruntimes import add_pod, alive, run_manifest
-from tests.cluster.processes import running
-from tests.cluster.proxy import passing, proxying
-from tests.e2e.process import ROOT
+from testkit.cluster.api import admin
+from testkit.cluster.gates import workload_flags
+from testkit.cluster.kruntimes import add_pod, alive, run_manifest
+from testkit.cluster.processes import CRDS, running
+from testkit.cluster.proxy import passing, proxying
+from testkit.e2e.process import ROOT
 from tests.e2e.test_terminal import on_terminal
 from tests.unit.cli.asking import berth
 

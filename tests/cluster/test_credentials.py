@@ -19,11 +19,11 @@ from berth_server.kube.client import connection as connections
 from berth_server.kube.client import credentials
 from berth_server.kube.client.connection import JSON_TYPE, Connection
 from berth_server.kube.client.credentials import CredentialsError, Source
-from tests.cluster.api import JSON, Api
-from tests.cluster.berth import until
-from tests.cluster.kubeconfigs import Plugin, kubeconfig, unverified, user_of, whoami
-from tests.cluster.processes import Cluster
-from tests.cluster.secured import NAME, Secured
+from testkit.cluster.api import JSON, Api
+from testkit.cluster.berth import until
+from testkit.cluster.kubeconfigs import Plugin, kubeconfig, unverified, user_of, whoami
+from testkit.cluster.processes import Cluster
+from testkit.cluster.secured import NAME, Secured
 
 pytestmark = pytest.mark.cluster
 

@@ -18,10 +18,10 @@ from berth_server.config.kinds import PodsConfig
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
 from berth_server.objects.clock import SECOND
-from tests.cluster.api import Api, admin
-from tests.cluster.kruntimes import add_pod, beating, run_manifest
-from tests.cluster.processes import Cluster
-from tests.e2e.process import COMMAND, environment, process
+from testkit.cluster.api import Api, admin
+from testkit.cluster.kruntimes import add_pod, beating, run_manifest
+from testkit.cluster.processes import Cluster
+from testkit.e2e.process import COMMAND, environment, process
 
 pytestmark = pytest.mark.cluster
 RBAC = "/apis/rbac.authorization.k8s.io/v1"

@@ -7,13 +7,13 @@ from typing import Any
 import pytest
 
 from berth_server.placement.context import breaker
-from tests.cluster.api import Api
-from tests.cluster.berth import Berth, serving, until
-from tests.cluster.faults import WRITE_FAULTS, Shuffled, answering, listing_as_of
-from tests.cluster.processes import Cluster
-from tests.cluster.proxy import passing, proxying
-from tests.cluster.tenant import BOTH_KINDS, Tenant, tenant_on
-from tests.cluster.watch_faults import EXPIRED, Lagging, watching
+from testkit.cluster.api import Api
+from testkit.cluster.berth import Berth, serving, until
+from testkit.cluster.faults import WRITE_FAULTS, Shuffled, answering, listing_as_of
+from testkit.cluster.processes import Cluster
+from testkit.cluster.proxy import passing, proxying
+from testkit.cluster.tenant import BOTH_KINDS, Tenant, tenant_on
+from testkit.cluster.watch_faults import EXPIRED, Lagging, watching
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 RBAC = "/apis/rbac.authorization.k8s.io/v1"

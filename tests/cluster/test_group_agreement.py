@@ -12,16 +12,16 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.api import JSON, Api, admin
-from tests.cluster.binaries import Binaries
-from tests.cluster.gates import workload_flags
-from tests.cluster.group_agreement import DIFFERENT, UNDECIDED, Comparison, Result, result_of, served
-from tests.cluster.group_worlds import WORLD, World
-from tests.cluster.kruntimes import in_parallel
-from tests.cluster.kube_scheduler import scheduling
-from tests.cluster.processes import running
+from testkit.cluster.api import JSON, Api, admin
+from testkit.cluster.binaries import Binaries
+from testkit.cluster.gates import workload_flags
+from testkit.cluster.group_agreement import DIFFERENT, UNDECIDED, Comparison, Result, result_of, served
+from testkit.cluster.group_worlds import WORLD, World
+from testkit.cluster.kruntimes import in_parallel
+from testkit.cluster.kube_scheduler import scheduling
+from testkit.cluster.processes import running
+from testkit.needs import skip
 from tests.conftest import base_seed
-from tests.needs import skip
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(900)]
 

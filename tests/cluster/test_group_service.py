@@ -10,12 +10,12 @@ import pytest
 import berth
 from berth.v1 import inspection_service_pb2 as pb
 from berth_server.api.ports import ObjectRef
-from tests.cluster.api import admin
-from tests.cluster.kruntimes import beating
-from tests.cluster.observer import observing, until_phase
-from tests.cluster.processes import Cluster
-from tests.cluster.test_gangs import create_gang, create_pod, create_rack
-from tests.e2e.process import process
+from testkit.cluster.api import admin
+from testkit.cluster.gangs import create_gang, create_pod, create_rack
+from testkit.cluster.kruntimes import beating
+from testkit.cluster.observer import observing, until_phase
+from testkit.cluster.processes import Cluster
+from testkit.e2e.process import process
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 

@@ -11,9 +11,9 @@ from berth_server.config.file import Config
 from berth_server.config.groups import GroupsConfig
 from berth_server.config.kinds import PodsConfig
 from berth_server.objects.conditions import read_conditions
-from tests.cluster.api import Api, admin
-from tests.cluster.berth import Berth, serving, until
-from tests.cluster.processes import Cluster
+from testkit.cluster.api import Api, admin
+from testkit.cluster.berth import Berth, serving, until
+from testkit.cluster.processes import Cluster
 from tests.cluster.test_pods import create_node
 
 pytestmark = pytest.mark.cluster

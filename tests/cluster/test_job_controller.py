@@ -5,9 +5,9 @@ from collections.abc import Iterator
 import pytest
 
 from examples.job_controller.http_client import HttpClient
-from tests.cluster.binaries import Binaries
-from tests.cluster.gates import workload_flags
-from tests.cluster.processes import Cluster, running
+from testkit.cluster.binaries import Binaries
+from testkit.cluster.gates import workload_flags
+from testkit.cluster.processes import Cluster, running
 from tests.contract.controller_contract import ControllerContract, Place
 
 pytestmark = pytest.mark.cluster

@@ -13,9 +13,9 @@ import yaml
 from berth_server.api.ports import KubeError
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import CredentialsError, Source
+from testkit.cluster.api import Api
+from testkit.cluster.kubeconfigs import SELF_REVIEWS
 from tests.chart.conftest import tools
-from tests.cluster.api import Api
-from tests.cluster.kubeconfigs import SELF_REVIEWS
 
 __all__ = ["tools"]  # fixture
 pytestmark = pytest.mark.cluster

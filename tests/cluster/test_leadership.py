@@ -12,17 +12,17 @@ import pytest
 
 import berth
 from berth_server.api.requests import BindRequest, ExistingItem, PlanRequest
-from tests.cluster.api import JSON, Api, admin, path_of
-from tests.cluster.berth import serving, until
-from tests.cluster.binaries import Binaries
-from tests.cluster.faults import resetting
-from tests.cluster.kruntimes import add_pod, beating, run_manifest
-from tests.cluster.observer import observing
-from tests.cluster.processes import Cluster
-from tests.cluster.proxy import Exchange, passing, proxying
-from tests.cluster.replicas import Pair, Replica, is_write, start
-from tests.cluster.rounds import FAULTS, scene_on
-from tests.cluster.tenant import tenant_on
+from testkit.cluster.api import JSON, Api, admin, path_of
+from testkit.cluster.berth import serving, until
+from testkit.cluster.binaries import Binaries
+from testkit.cluster.faults import resetting
+from testkit.cluster.kruntimes import add_pod, beating, run_manifest
+from testkit.cluster.observer import observing
+from testkit.cluster.processes import Cluster
+from testkit.cluster.proxy import Exchange, passing, proxying
+from testkit.cluster.replicas import Pair, Replica, is_write, start
+from testkit.cluster.rounds import FAULTS, scene_on
+from testkit.cluster.tenant import tenant_on
 
 pytestmark = pytest.mark.cluster
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/{}/leases"

@@ -10,10 +10,10 @@ import pytest
 
 from berth.lint.target import Target
 from berth.workload import RELEASES, SERVER
-from tests.cluster.api import Api, admin
-from tests.cluster.binaries import marks_of, require
-from tests.cluster.gates import workload_flags
-from tests.cluster.processes import Cluster, running
+from testkit.cluster.api import Api, admin
+from testkit.cluster.binaries import marks_of, require
+from testkit.cluster.gates import workload_flags
+from testkit.cluster.processes import Cluster, running
 from tests.unit.lint.linting import findings
 from tests.unit.lint.test_typos import POD_GROUP, WORKLOAD, typos
 from tests.unit.workload.builders import leaf, node, pod_group, tree, workload

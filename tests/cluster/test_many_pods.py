@@ -2,11 +2,11 @@
 
 import pytest
 
-from tests.cluster.api import admin
-from tests.cluster.berth import serving
-from tests.cluster.pod_rate import PODS, check_bound, create_nodes, create_pods
-from tests.cluster.processes import Cluster
-from tests.cluster.rate import placing_rate
+from testkit.cluster.api import admin
+from testkit.cluster.berth import serving
+from testkit.cluster.pod_rate import PODS, check_bound, create_nodes, create_pods
+from testkit.cluster.processes import Cluster
+from testkit.cluster.rate import placing_rate
 from tests.cluster.test_pods import SCHEDULER, SCHEDULING
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(600)]

@@ -2,12 +2,12 @@
 
 import pytest
 
-from tests.cluster.api import admin
-from tests.cluster.berth import serving
-from tests.cluster.kruntimes import beating
-from tests.cluster.observer import observing, until_phase
-from tests.cluster.processes import Cluster
-from tests.cluster.rate import RUNS, TENANTS, bare_rate, create_pods, create_runs, placing_rate
+from testkit.cluster.api import admin
+from testkit.cluster.berth import serving
+from testkit.cluster.kruntimes import beating
+from testkit.cluster.observer import observing, until_phase
+from testkit.cluster.processes import Cluster
+from testkit.cluster.rate import RUNS, TENANTS, bare_rate, create_pods, create_runs, placing_rate
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(600)]
 

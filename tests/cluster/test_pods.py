@@ -14,13 +14,13 @@ from berth_server.kinds.pod.kind import PodKind
 from berth_server.kube.cluster import KubernetesStore
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.clock import SystemClock
-from tests.cluster.api import JSON, Api, admin
-from tests.cluster.berth import serving, until
-from tests.cluster.processes import Cluster
+from testkit.cluster.api import JSON, Api, admin
+from testkit.cluster.berth import serving, until
+from testkit.cluster.processes import Cluster
+from testkit.fakes.log import NullLog
+from testkit.harness import new_metrics
 from tests.cluster.test_lifecycle import until_told
 from tests.contract.bind_contract import BindContract, BindSubject
-from tests.fakes.log import NullLog
-from tests.harness import new_metrics
 
 pytestmark = pytest.mark.cluster
 

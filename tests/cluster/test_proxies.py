@@ -10,10 +10,10 @@ import pytest
 from berth_server.api.ports import RefusedError
 from berth_server.kube.client.connection import JSON_TYPE, Connection
 from berth_server.kube.client.credentials import Source
-from tests.cluster.connect_proxy import ConnectProxy, running_proxy
-from tests.cluster.kubeconfigs import kubeconfig, whoami
-from tests.cluster.proxy import passing, proxying
-from tests.cluster.secured import NAME, Secured
+from testkit.cluster.connect_proxy import ConnectProxy, running_proxy
+from testkit.cluster.kubeconfigs import kubeconfig, whoami
+from testkit.cluster.proxy import passing, proxying
+from testkit.cluster.secured import NAME, Secured
 
 pytestmark = pytest.mark.cluster
 

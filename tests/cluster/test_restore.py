@@ -4,12 +4,12 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.cluster.api import JSON, path_of
-from tests.cluster.berth import serving, until
-from tests.cluster.kruntimes import in_parallel, succeed
-from tests.cluster.processes import Cluster
+from testkit.cluster.api import JSON, path_of
+from testkit.cluster.berth import serving, until
+from testkit.cluster.kruntimes import in_parallel, succeed
+from testkit.cluster.processes import Cluster
+from testkit.fakes.clock import rest
 from tests.cluster.test_watches import world
-from tests.fakes.clock import rest
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

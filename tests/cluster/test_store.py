@@ -5,8 +5,8 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from tests.cluster.api import WritableKubernetesStore, admin
-from tests.cluster.processes import Cluster
+from testkit.cluster.api import WritableKubernetesStore, admin
+from testkit.cluster.processes import Cluster
 from tests.contract.store_contract import StoreContract, Subject
 
 pytestmark = pytest.mark.cluster

@@ -17,13 +17,13 @@ from berth.v1 import resources_pb2
 from berth.v1.placement_service_pb2_grpc import PlacementServiceStub
 from berth_server.app import wiring
 from berth_server.observability.tracing import OtelTracer
-from tests.cluster.api import admin
-from tests.cluster.berth import serving, until
-from tests.cluster.faults import landing, resetting
-from tests.cluster.kruntimes import add_pod, beating, run_manifest
-from tests.cluster.processes import Cluster
-from tests.cluster.proxy import Request, passing, proxying
-from tests.e2e.process import Process
+from testkit.cluster.api import admin
+from testkit.cluster.berth import serving, until
+from testkit.cluster.faults import landing, resetting
+from testkit.cluster.kruntimes import add_pod, beating, run_manifest
+from testkit.cluster.processes import Cluster
+from testkit.cluster.proxy import Request, passing, proxying
+from testkit.e2e.process import Process
 
 if TYPE_CHECKING:
     from opentelemetry.proto.trace.v1.trace_pb2 import Span

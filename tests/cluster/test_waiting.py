@@ -11,11 +11,11 @@ from berth_server.api.requests import BindRequest, ExistingItem, PlanRequest
 from berth_server.kube.client.connection import MERGE_PATCH
 from berth_server.objects.candidate import CandidateRef
 from berth_server.placement.status import reporter
-from tests.cluster.api import JSON, path_of
-from tests.cluster.berth import PATIENCE, Berth, serving, until
-from tests.cluster.faults import answering, failing, landing, resetting
-from tests.cluster.processes import Cluster
-from tests.cluster.proxy import Exchange, Fault, passing
+from testkit.cluster.api import JSON, path_of
+from testkit.cluster.berth import PATIENCE, Berth, serving, until
+from testkit.cluster.faults import answering, failing, landing, resetting
+from testkit.cluster.processes import Cluster
+from testkit.cluster.proxy import Exchange, Fault, passing
 from tests.cluster.test_writes import World, world
 
 pytestmark = pytest.mark.cluster

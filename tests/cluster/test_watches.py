@@ -9,13 +9,13 @@ import msgspec
 import pytest
 
 from berth_server.kube.cluster import KubernetesStore
-from tests.cluster.api import JSON, Api, admin, path_of
-from tests.cluster.berth import Berth, serving, until
-from tests.cluster.faults import answering, breaking_objects, passing_broken_objects
-from tests.cluster.kruntimes import add_pod, beating, in_parallel, run_manifest, succeed
-from tests.cluster.observer import replayed
-from tests.cluster.processes import Cluster
-from tests.cluster.proxy import Exchange, Proxy, proxying
+from testkit.cluster.api import JSON, Api, admin, path_of
+from testkit.cluster.berth import Berth, serving, until
+from testkit.cluster.faults import answering, breaking_objects, passing_broken_objects
+from testkit.cluster.kruntimes import add_pod, beating, in_parallel, run_manifest, succeed
+from testkit.cluster.observer import replayed
+from testkit.cluster.processes import Cluster
+from testkit.cluster.proxy import Exchange, Proxy, proxying
 
 pytestmark = pytest.mark.cluster
 

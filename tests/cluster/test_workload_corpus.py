@@ -11,12 +11,12 @@ import pytest
 
 from berth.workload import RELEASES
 from berth_server.api.ports import KubeError
-from tests.cluster.api import admin
-from tests.cluster.binaries import RELEASE, marks_of, require
-from tests.cluster.corpus import Question, moved
-from tests.cluster.gates import workload_flags
-from tests.cluster.processes import Cluster
-from tests.vectors.workload_api import CorpusCase, all_cases
+from testkit.cluster.api import admin
+from testkit.cluster.binaries import RELEASE, marks_of, require
+from testkit.cluster.corpus import Question, moved
+from testkit.cluster.gates import workload_flags
+from testkit.cluster.processes import Cluster
+from testkit.workload_corpus import CorpusCase, all_cases
 
 pytestmark = pytest.mark.cluster
 

@@ -10,13 +10,13 @@ import pytest
 from berth_server.kube import cluster as kube_cluster
 from berth_server.placement.queueing.pending_rows import shown_row
 from berth_server.state.reservations import State
-from tests.cluster.api import JSON, Api
-from tests.cluster.berth import Berth, serving, until
-from tests.cluster.faults import LANDED, LOST, Held, answering, resetting
-from tests.cluster.processes import Cluster
-from tests.cluster.proxy import Exchange, Proxy, Request, passing, proxying
-from tests.cluster.tenant import BOTH_KINDS, Tenant, tenant_on
-from tests.cluster.watch_faults import Withheld, watching
+from testkit.cluster.api import JSON, Api
+from testkit.cluster.berth import Berth, serving, until
+from testkit.cluster.faults import LANDED, LOST, Held, answering, resetting
+from testkit.cluster.processes import Cluster
+from testkit.cluster.proxy import Exchange, Proxy, Request, passing, proxying
+from testkit.cluster.tenant import BOTH_KINDS, Tenant, tenant_on
+from testkit.cluster.watch_faults import Withheld, watching
 
 pytestmark = pytest.mark.cluster
 

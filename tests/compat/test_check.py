@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from tests.unit.docs.markdown import ROOT
+from testkit.markdown import ROOT
 from tools.compat.snapshot import REQUIRED, breaking_changes
 
 FOLDERS = ("client", "server", "charts", "proto", "tools", "examples")

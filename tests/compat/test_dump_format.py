@@ -20,8 +20,8 @@ from berth_server.inspection.replay import format1
 from berth_server.inspection.replay.dump import Dump, read, write
 from berth_server.inspection.replay.encoding import Encoder, decode
 from berth_server.inspection.replay.registry import Record, Registry
+from testkit.markdown import ROOT
 from tests.unit.cli.asking import berth
-from tests.unit.docs.markdown import ROOT
 from tools.compat import snapshot
 from tools.compat.dump import surface as schema
 

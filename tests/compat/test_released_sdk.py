@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.builders import pod, run
-from tests.e2e.process import DEADLINE, environment, serving
-from tests.group_objects import member_run, pod_group
-from tests.pods import node_json, pod_json
+from testkit.builders import pod, run
+from testkit.e2e.process import DEADLINE, environment, serving
+from testkit.group_objects import member_run, pod_group
+from testkit.pods import node_json, pod_json
 from tests.unit.cli.asking import Cluster
 
 HERE = Path(__file__).parent

@@ -17,7 +17,7 @@ from berth_server.api.ports import ConflictError, EventType, GoneError, NotFound
 from berth_server.kinds.run.objects import Run
 from berth_server.objects.decode import version_of
 from berth_server.objects.resources import Pod, Resource
-from tests.listing import listed
+from testkit.listing import listed
 
 JSON = dict[str, Any]
 PATIENCE = 10.0

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.process import short_directory
+from testkit.e2e.process import short_directory
 
 HERE = Path(__file__).parent
 

@@ -8,7 +8,7 @@ from concurrent.futures import ProcessPoolExecutor
 import pytest
 
 import berth
-from tests.e2e.process import resident_bytes, serving
+from testkit.e2e.process import resident_bytes, serving
 
 WARM_UP, MEASURED, AT_ONCE = 2_000, 8_000, 20
 LIMIT_BYTES = 1000

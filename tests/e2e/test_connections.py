@@ -6,8 +6,8 @@ from contextlib import ExitStack
 import pytest
 
 import berth
-from tests.e2e.process import ANY_PORT, DEADLINE, QUICKSTART, process
-from tests.unit.rpc.crowds import greeting, many_files
+from testkit.crowds import greeting, many_files
+from testkit.e2e.process import ANY_PORT, DEADLINE, QUICKSTART, process
 
 pytestmark = pytest.mark.e2e
 IDLE = 1500

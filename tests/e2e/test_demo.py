@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.process import DEADLINE, ROOT, environment
+from testkit.e2e.process import DEADLINE, ROOT, environment
 
 
 @pytest.fixture

@@ -20,9 +20,9 @@ import pytest
 import berth
 from berth.v1.inspection_service_pb2 import RunSummary
 from berth_server.driver.loop import BATCH, MAX_BINDS
+from testkit.e2e.load import write_cluster
+from testkit.e2e.process import ANY_PORT, DEADLINE, Process, process
 from tests.conftest import base_seed
-from tests.e2e.load import write_cluster
-from tests.e2e.process import ANY_PORT, DEADLINE, Process, process
 
 KILLS = int(os.environ.get("BERTH_KILLS", "10"))
 MOST_CALLS = 24
@@ -34,7 +34,7 @@ RUNS_A_POD = 60
 
 def start_driver(stack: ExitStack, address: str, *, dies_after: tuple[str, int] | None = None) -> Process:
     """Start a driver. `dies_after`: a verb, and how many of its calls are answered before the SIGKILL."""
-    wrapper = [sys.executable, "-m", "tests.e2e.doomed_driver", *map(str, dies_after)] if dies_after else []
+    wrapper = [sys.executable, "-m", "testkit.e2e.doomed_driver", *map(str, dies_after)] if dies_after else []
     return stack.enter_context(process("--target", address, "--log-format", "json", verb="drive", wrapper=wrapper))
 
 

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from tests.e2e.fuzz import fuzz, methods, with_two_ports
+from testkit.soaks.fuzz import fuzz, methods, with_two_ports
 
 pytestmark = pytest.mark.e2e
 INPUTS = 3000

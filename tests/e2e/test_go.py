@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests import needs
-from tests.e2e.process import ROOT, serving
+from testkit import needs
+from testkit.e2e.process import ROOT, serving
 
 
 @pytest.mark.programs

@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from tests import needs
-from tests.e2e.process import ANY_PORT, DEADLINE, ROOT, process, serving
-from tests.pods import node_json, pod_json
+from testkit import needs
+from testkit.e2e.process import ANY_PORT, DEADLINE, ROOT, process, serving
+from testkit.pods import node_json, pod_json
 
 
 @pytest.fixture(scope="module")

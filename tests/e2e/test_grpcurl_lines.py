@@ -10,10 +10,9 @@ from typing import Final
 import pytest
 
 from berth import embedded
-from tests import needs
-from tests.e2e.process import QUICKSTART, ROOT, serving
+from testkit import markdown, needs
+from testkit.e2e.process import QUICKSTART, ROOT, serving
 from tests.e2e.test_grpcurl import run_in_shell
-from tests.unit.docs import markdown
 
 _PROMPTED: Final = re.compile(r"^\$ ((?:'[^']*'|\\\n|[^'\n])*)", re.MULTILINE)
 _SERVER: Final = re.compile(r"\S*berth-server serve --cluster (.*)\n")

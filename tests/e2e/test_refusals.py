@@ -8,8 +8,8 @@ from pathlib import Path
 import grpc
 import pytest
 
-from tests import needs
-from tests.e2e.process import ANY_PORT, QUICKSTART, Process, process, serving
+from testkit import needs
+from testkit.e2e.process import ANY_PORT, QUICKSTART, Process, process, serving
 from tests.e2e.test_serving import check_health
 
 FREE_PORTS = Path("/proc/sys/net/ipv4/ip_unprivileged_port_start")

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from berth import SyncClient
-from tests.e2e.load import write_cluster
-from tests.e2e.process import serving
+from testkit.e2e.load import write_cluster
+from testkit.e2e.process import serving
 from tests.unit.cli.asking import berth
 
 

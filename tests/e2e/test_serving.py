@@ -11,7 +11,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
 
 from berth import Client
-from tests.e2e.process import COMMAND, DEADLINE, environment, serving
+from testkit.e2e.process import COMMAND, DEADLINE, environment, serving
 
 SERVICES = [f"berth.v1.{name}Service" for name in ("Group", "Inspection", "Placement", "Queue")]
 

@@ -16,8 +16,8 @@ from berth.v1.placement_service_pb2_grpc import PlacementServiceStub
 from berth_server.app.serve import GRACE_SECONDS
 from berth_server.app.stopping import SECOND_SIGNAL_EXIT
 from berth_server.rpc.server import PLACEMENT
-from tests.e2e.load import CALLERS, Load, write_cluster
-from tests.e2e.process import ANY_PORT, DEADLINE, Process, process, serving
+from testkit.e2e.load import CALLERS, Load, write_cluster
+from testkit.e2e.process import ANY_PORT, DEADLINE, Process, process, serving
 
 SIGNALS = [pytest.param(signal.SIGTERM, id="SIGTERM"), pytest.param(signal.SIGINT, id="Ctrl-C")]
 NOT_SERVING = health_pb2.HealthCheckResponse.NOT_SERVING

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.process import DEADLINE, QUICKSTART, environment, process, serving
+from testkit.e2e.process import DEADLINE, QUICKSTART, environment, process, serving
 from tests.unit.cli.asking import berth
 
 CYAN = b"\x1b[36m"

@@ -7,8 +7,8 @@ import subprocess
 
 import pytest
 
-from tests.e2e.process import ROOT
-from tests.image.building import Image, build, missing
+from testkit.e2e.process import ROOT
+from testkit.image.building import Image, build, missing
 
 pytestmark = [pytest.mark.slow, pytest.mark.programs, pytest.mark.timeout(900)]
 MIB = 2**20
@@ -58,7 +58,7 @@ def test_its_bill_of_materials_is_the_lock(image: Image) -> None:
     bill = json.loads(image.run("/opt/berth/sbom.cdx.json", entrypoint="cat"))
     found = {each["name"].lower().replace("_", "-"): each["version"] for each in bill["components"]}
     # Of a library there may be a version for each range of Pythons.
-    lock = (ROOT / "requirements-server.lock").read_text()
+    lock = (ROOT / "requirements/server.lock").read_text()
     locked = set(re.findall(r"^([a-z0-9-]+)==([^ ;]+)", lock, re.MULTILINE))
     assert {"grpcio", "numpy", "kubernetes-asyncio"} <= found.keys()
     assert "hatchling" not in found

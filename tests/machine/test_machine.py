@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.machine.process import CI_HISTORIES, run_machine, span
+from testkit.machine.process import CI_HISTORIES, run_machine, span
 
 SAMPLE, SHARD = 50, 250
 WANT_EVENTS = (

@@ -1,1 +1,0 @@
-"""One-line defects that the state machine must find. See docs/tasks/testing.md."""

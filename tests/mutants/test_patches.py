@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.machine.process import ROOT
-from tests.mutants.__main__ import attack
-from tests.mutants.patches import PATCHES, Mutant, PatchError, read
+from testkit.machine.process import ROOT
+from testkit.mutants.__main__ import attack
+from testkit.mutants.patches import PATCHES, Mutant, PatchError, read
 
 MUTANT = Mutant("m", "server/m.py", "f", "    return 1", "    return 2")
 
@@ -41,13 +41,13 @@ def test_nearby_edits_do_not_matter() -> None:
 )
 def test_an_outdated_patch_fails(source: str) -> None:
     """The error names the file to update."""
-    with pytest.raises(PatchError, match=r"update tests/mutants/m\.patch"):
+    with pytest.raises(PatchError, match=r"update testkit/mutants/m\.patch"):
         MUTANT.applied_to(source)
 
 
 @pytest.mark.slow
 def test_the_machine_kills_a_mutant() -> None:
     """One mutant goes the whole way, so CI notices a machine that can no longer fail."""
-    history, result = attack(Path(__file__).with_name("release-on-500.patch"))
+    history, result = attack(PATCHES[0].with_name("release-on-500.patch"))
     assert history, result
     assert result.startswith("CAP: ")

@@ -15,18 +15,17 @@ from typing import Final
 import pytest
 import pytest_asyncio
 
-from tests.chart.rendering import Rendered
-from tests.cluster.api import JSON
-from tests.cluster.conftest import CRDS
-from tests.cluster.kruntimes import run_manifest
-from tests.cluster.processes import Cluster
-from tests.e2e.usage import usage_of
-from tests.node.audit import Handover
-from tests.node.commands import PATIENCE, eventually, sh, until_prints
-from tests.node.daemons import running_node
-from tests.node.launch import REPOSITORY, VERSION
-from tests.node.release import USER, Release, container_id, idle_pod, is_ready, prepared
-from tests.node.webhook import interrupting
+from testkit.chart.rendering import Rendered
+from testkit.cluster.api import JSON
+from testkit.cluster.kruntimes import run_manifest
+from testkit.cluster.processes import CRDS, Cluster
+from testkit.e2e.usage import usage_of
+from testkit.node.audit import Handover
+from testkit.node.commands import PATIENCE, eventually, sh, until_prints
+from testkit.node.daemons import running_node
+from testkit.node.launch import REPOSITORY, VERSION
+from testkit.node.release import USER, Release, container_id, idle_pod, is_ready, prepared
+from testkit.node.webhook import interrupting
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(3 * PATIENCE)]
 WAIT: Final = f"--wait --timeout {PATIENCE}s"

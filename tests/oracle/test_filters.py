@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from tests.oracle.ask import TOPOLOGY_KEY
-from tests.oracle.build import (
+from testkit.oracle.ask import TOPOLOGY_KEY
+from testkit.oracle.build import (
     active,
     ago,
     asks,
@@ -19,7 +19,7 @@ from tests.oracle.build import (
     term,
     workspace,
 )
-from tests.oracle.fields import Json
+from testkit.oracle.fields import Json
 
 OTHER_UID = "another"
 

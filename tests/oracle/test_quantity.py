@@ -4,8 +4,8 @@ from fractions import Fraction
 
 import pytest
 
-from tests.oracle.clock import parse_duration, parse_instant
-from tests.oracle.quantity import parse_quantity
+from testkit.oracle.clock import parse_duration, parse_instant
+from testkit.oracle.quantity import parse_quantity
 
 
 @pytest.mark.parametrize(

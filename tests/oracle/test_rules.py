@@ -4,10 +4,10 @@ from typing import Any
 
 import pytest
 
-from tests.oracle.ask import PREFERRED, REQUIRED, TOPOLOGY_KEY
-from tests.oracle.build import AS_OF, active, ago, asks, avoids, decide, joins, pod, run, term
-from tests.oracle.fields import Json
-from tests.oracle.rules import judge, waiting_message
+from testkit.oracle.ask import PREFERRED, REQUIRED, TOPOLOGY_KEY
+from testkit.oracle.build import AS_OF, active, ago, asks, avoids, decide, joins, pod, run, term
+from testkit.oracle.fields import Json
+from testkit.oracle.rules import judge, waiting_message
 
 P1 = pod("p1")
 FAILED_ONCE = {"type": "Running", "status": "False"}

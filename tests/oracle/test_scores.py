@@ -4,9 +4,9 @@ from fractions import Fraction
 
 import pytest
 
-from tests.oracle.build import active, asks, avoids, decide, joins, pod, run, term
-from tests.oracle.rules import Verdict
-from tests.oracle.scores import normalize_load, normalize_preference
+from testkit.oracle.build import active, asks, avoids, decide, joins, pod, run, term
+from testkit.oracle.rules import Verdict
+from testkit.oracle.scores import normalize_load, normalize_preference
 
 
 def column(verdict: Verdict, plugin: str) -> dict[str, tuple[int, int, int]]:

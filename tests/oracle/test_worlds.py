@@ -8,9 +8,9 @@ from random import Random
 
 import pytest
 
-from tests.oracle.fields import Json, meta
-from tests.oracle.rules import Verdict, judge
-from tests.oracle.worlds import REQUIRED_FEATURES, World, features, random_world
+from testkit.oracle.fields import Json, meta
+from testkit.oracle.rules import Verdict, judge
+from testkit.oracle.worlds import REQUIRED_FEATURES, World, features, random_world
 
 WORLDS = 400
 LEAST_SHARE = 0.05

@@ -11,7 +11,7 @@ from berth_server.framework.engine import Engine
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.item import Item
 from berth_server.state import pool as pools
-from tests.builders import (
+from testkit.builders import (
     DEFAULT_PROFILE,
     MONOTONIC,
     NOW,
@@ -24,9 +24,9 @@ from tests.builders import (
     state_of,
     term,
 )
+from testkit.oracle.worlds import random_world
+from testkit.property.engine_worlds import reader_of
 from tests.conftest import base_seed
-from tests.oracle.worlds import random_world
-from tests.property.engine_worlds import reader_of
 
 STEPS = 2500
 CLASSES: list[dict[str, Any]] = [

@@ -18,9 +18,9 @@ from berth_server.api.ports import KubeError
 from berth_server.kube.election.election import Election, LeaderState, LeaseRecord
 from berth_server.kube.election.elector import Elector
 from berth_server.objects.clock import Timer
-from tests.fakes.clock import FakeClock
-from tests.fakes.lease import FakeLease, LeaseWay
-from tests.fakes.log import NullLog
+from testkit.fakes.clock import FakeClock
+from testkit.fakes.lease import FakeLease, LeaseWay
+from testkit.fakes.log import NullLog
 
 WRITE_SECONDS = 9.0
 TICK = 0.25

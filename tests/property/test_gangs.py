@@ -8,11 +8,11 @@ from berth_server.api.group_results import GroupOutcome
 from berth_server.api.requests import GroupRef, PlanGroupRequest
 from berth_server.queue.key import PendingState
 from berth_server.state.reservations import State
+from testkit.harness import Harness
+from testkit.invariants import Bounds, check_one, check_same
+from testkit.members import KINDS, Members
+from testkit.property.gang_weather import GangWeather
 from tests.conftest import base_seed
-from tests.harness import Harness
-from tests.invariants import Bounds, check_one, check_same
-from tests.members import KINDS, Members
-from tests.property.gang_weather import GangWeather
 from tests.property.test_pods import _move, check_cap
 
 STEPS = 60

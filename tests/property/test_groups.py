@@ -11,9 +11,9 @@ import pytest
 from berth_server.groups.algorithm import batch_placer, domain_evaluator, evaluation
 from berth_server.groups.model.outcome import Outcome
 from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves
-from tests.invariants import canonical
-from tests.oracle import groups as oracle
-from tests.property.group_worlds import World, engines_evaluated, evaluated, no_shapes, pod_gangs, where
+from testkit.invariants import canonical
+from testkit.oracle import groups as oracle
+from testkit.property.group_worlds import World, engines_evaluated, evaluated, no_shapes, pod_gangs, where
 
 
 def test_everybody_goes_where_the_oracle_says(seed: int) -> None:

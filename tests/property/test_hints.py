@@ -16,8 +16,8 @@ from berth_server.queue.events import ADDED, ClusterEvent, QueueingHint, Scope
 from berth_server.queue.key import PendingState, QueueKey
 from berth_server.queue.outcomes import Unschedulable
 from berth_server.queue.pending import PendingQueue
-from tests.builders import pod, run, workspace
-from tests.harness import Harness
+from testkit.builders import pod, run, workspace
+from testkit.harness import Harness
 from tests.property.test_wake import ENGINES, HINTS, WAITS, Event, capacity, comes, gone, label, ready, spec, status
 
 DECLARED = {

@@ -5,9 +5,9 @@ from random import Random
 
 import pytest
 
+from testkit.property.interleavings import CHANGES, ONE_RUN, TWO_RUNS, Search
+from testkit.sampling import sampled
 from tests.conftest import base_seed
-from tests.property.interleavings import CHANGES, ONE_RUN, TWO_RUNS, Search
-from tests.sampling import sampled
 
 DRIVER = ("driver",)
 BOTH = ("driver", "client")

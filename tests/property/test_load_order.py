@@ -12,7 +12,7 @@ from berth_server.kinds.run.plugins.load_order import LoadOrder
 from berth_server.kinds.run.plugins.runtime_pod_availability import RuntimePodAvailability
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.state.view import View
-from tests.builders import candidate, item, state_of
+from testkit.builders import candidate, item, state_of
 
 Row = dict[str, tuple[int, int]]
 """(capacity, used) by resource."""

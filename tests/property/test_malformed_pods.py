@@ -16,8 +16,8 @@ from berth_server.objects.candidate import Candidate
 from berth_server.objects.decode import Decoder
 from berth_server.objects.item import Item, Stage
 from berth_server.state.cluster import ClusterState
-from tests.builders import Json
-from tests.pods import POD_PROFILE, SCHEDULING, node_json, pod_json
+from testkit.builders import Json
+from testkit.pods import POD_PROFILE, SCHEDULING, node_json, pod_json
 
 KIND: Final = PodKind(SCHEDULING)
 ENGINE: Final = Engine(POD_PROFILE)

@@ -8,15 +8,15 @@ import pytest
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.requests import ExistingItem
 from berth_server.inspection.explain.matrix import matrix
-from tests.builders import KINDS
+from testkit.builders import KINDS
+from testkit.oracle.pods import filters, random_pods, rules, worlds
+from testkit.oracle.rules import judge_by_all
+from testkit.oracle.scores import PodScore
+from testkit.oracle.worlds import random_world
+from testkit.pods import stage
+from testkit.property.engine_worlds import reader_of
+from testkit.property.pod_service import objects_of
 from tests.conftest import base_seed
-from tests.oracle.pods import filters, random_pods, rules, worlds
-from tests.oracle.rules import judge_by_all
-from tests.oracle.scores import PodScore
-from tests.oracle.worlds import random_world
-from tests.pods import stage
-from tests.property.engine_worlds import reader_of
-from tests.property.pod_service import objects_of
 from tests.property.test_oracle import oracle_verdict
 
 WORLDS = 250

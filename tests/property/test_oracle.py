@@ -10,13 +10,13 @@ from berth_server.kinds.run.kind import RunKind
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.diagnosis import diagnose, summarize
-from tests.builders import KINDS
+from testkit.builders import KINDS
+from testkit.oracle.rules import Verdict, judge
+from testkit.oracle.scores import PodScore
+from testkit.oracle.worlds import REQUIRED_FEATURES, World, features, random_world
+from testkit.property.engine_worlds import micros, reader_of
+from testkit.sampling import sampled
 from tests.conftest import base_seed
-from tests.oracle.rules import Verdict, judge
-from tests.oracle.scores import PodScore
-from tests.oracle.worlds import REQUIRED_FEATURES, World, features, random_world
-from tests.property.engine_worlds import micros, reader_of
-from tests.sampling import sampled
 
 CHUNKS = int(os.environ.get("BERTH_ORACLE_CHUNKS", "20"))
 WORLDS_A_CHUNK = 260

@@ -5,12 +5,12 @@ from random import Random
 import pytest
 
 from berth_server.kinds.pod.plugins import PLUGINS
+from testkit.oracle.pods.random_pods import pod
+from testkit.oracle.pods.rules import WEIGHTS, judge
+from testkit.oracle.pods.worlds import nominate, world
+from testkit.property.pod_service import PodService, objects_of
+from testkit.sampling import sampled
 from tests.conftest import base_seed
-from tests.oracle.pods.random_pods import pod
-from tests.oracle.pods.rules import WEIGHTS, judge
-from tests.oracle.pods.worlds import nominate, world
-from tests.property.pod_service import PodService, objects_of
-from tests.sampling import sampled
 
 CHUNKS, WORLDS_A_CHUNK = 8, 50
 NEVER_ON_AN_API_SERVER = {"OtherNode", "InvalidNode", "ClaimNotFound"}

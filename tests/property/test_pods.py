@@ -9,11 +9,11 @@ import pytest
 
 from berth_server.api.ports import KubeError
 from berth_server.kinds.pod.spec import needs_of
+from testkit.harness import Harness
+from testkit.invariants import check_judged, check_one, check_same, misses
+from testkit.pods import node_json, node_of, pod_json, stage
+from testkit.property.pod_weather import PodWeather, random_node, random_pod, related
 from tests.conftest import base_seed
-from tests.harness import Harness
-from tests.invariants import check_judged, check_one, check_same, misses
-from tests.pods import node_json, node_of, pod_json, stage
-from tests.property.pod_weather import PodWeather, random_node, random_pod, related
 
 STEPS = 60
 HINTS = 30

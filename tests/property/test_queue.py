@@ -13,7 +13,7 @@ from berth_server.queue.events import ClusterEvent, QueueingHint, Scope
 from berth_server.queue.key import PendingState, QueueKey
 from berth_server.queue.outcomes import Conflict, Error, Forget, Held, Requeue, ReservedForOther, RetryAt, Unschedulable
 from berth_server.queue.pending import PendingQueue
-from tests.property.queue_model import JITTER, Model, Record
+from testkit.property.queue_model import JITTER, Model, Record
 
 HINTS = {
     "Full": frozenset(

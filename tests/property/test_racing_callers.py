@@ -25,11 +25,11 @@ from berth_server.framework.profile import build
 from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.objects.item import Item
 from berth_server.rpc.server import build_server
-from tests.builders import pod, run
-from tests.harness import Harness, new_metrics
-from tests.invariants import Bounds, check_one, check_same, misses
-from tests.oracle.worlds import random_world
-from tests.property.engine_worlds import micros
+from testkit.builders import pod, run
+from testkit.harness import Harness, new_metrics
+from testkit.invariants import Bounds, check_one, check_same, misses
+from testkit.oracle.worlds import random_world
+from testkit.property.engine_worlds import micros
 from tests.unit.rpc.rig import details_of, socket_in
 
 CHUNK = 25

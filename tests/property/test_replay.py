@@ -13,20 +13,20 @@ import pytest
 from berth_server.app.dump_records import RECORDS
 from berth_server.inspection.replay.dump import read
 from berth_server.placement.context import steps
+from testkit.harness import Harness
+from testkit.members import KINDS
+from testkit.oracle.pods import random_pods
+from testkit.oracle.pods import worlds as pod_worlds
+from testkit.oracle.worlds import random_world
+from testkit.pods import stage
+from testkit.property.engine_worlds import micros
+from testkit.property.gang_weather import GangWeather
+from testkit.property.pod_service import objects_of
+from testkit.property.pod_weather import PodWeather
+from testkit.property.weather import Weather
+from testkit.replays import check_replay, dump_of
 from tests.conftest import base_seed
-from tests.harness import Harness
-from tests.members import KINDS
-from tests.oracle.pods import random_pods
-from tests.oracle.pods import worlds as pod_worlds
-from tests.oracle.worlds import random_world
-from tests.pods import stage
-from tests.property.engine_worlds import micros
-from tests.property.gang_weather import GangWeather
-from tests.property.pod_service import objects_of
-from tests.property.pod_weather import PodWeather
 from tests.property.test_pods import _move, _start
-from tests.property.weather import Weather
-from tests.replays import check_replay, dump_of
 
 WORLDS, STEPS = 12, 50
 Setting = tuple[Harness, Callable[[], Awaitable[object]]]

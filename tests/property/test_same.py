@@ -14,10 +14,10 @@ from berth_server.objects.item import Item
 from berth_server.objects.selectors import EVERYTHING, Selector
 from berth_server.state.cluster import ClusterState
 from berth_server.state.pool import NOT_ADVERTISED, Pool
-from tests.builders import DEFAULT_PROFILE, avoids, item, joins, selector, term
+from testkit.builders import DEFAULT_PROFILE, avoids, item, joins, selector, term
+from testkit.property.same_world import LABELS, NAMESPACES, POD_NAMES, ChangingCluster
+from testkit.sampling import sampled
 from tests.conftest import base_seed
-from tests.property.same_world import LABELS, NAMESPACES, POD_NAMES, ChangingCluster
-from tests.sampling import sampled
 
 STEPS = 250
 WORLDS = 3

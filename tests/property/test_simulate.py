@@ -13,12 +13,12 @@ from berth.v1.simulation_pb2 import ClusterChange
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.kind import PodKind
 from berth_server.kinds.run.kind import RunKind
-from tests.builders import Json, pod, run
-from tests.group_objects import FOLLOWED
-from tests.harness import Harness, new_metrics
-from tests.pods import ENGINES, POD_PROFILE, SCHEDULING
-from tests.property.simulation_worlds import Scenario, Submission, change, of_groups, of_pods, of_runs
-from tests.simulating import observable, placements, simulate
+from testkit.builders import Json, pod, run
+from testkit.group_objects import FOLLOWED
+from testkit.harness import Harness, new_metrics
+from testkit.pods import ENGINES, POD_PROFILE, SCHEDULING
+from testkit.property.simulation_worlds import Scenario, Submission, change, of_groups, of_pods, of_runs
+from testkit.simulating import observable, placements, simulate
 
 KINDS = Kinds([RunKind(), PodKind(SCHEDULING)], FOLLOWED)
 METRICS = new_metrics(KINDS, POD_PROFILE)

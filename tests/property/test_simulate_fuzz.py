@@ -6,10 +6,10 @@ from typing import Any
 import berth
 from berth import whatif
 from berth_server.api.errors import PlacementError
-from tests.builders import pod
-from tests.e2e.fuzz import Fuzzer
-from tests.group_objects import stage
-from tests.simulating import observable, simulate
+from testkit.builders import pod
+from testkit.group_objects import stage
+from testkit.simulating import observable, simulate
+from testkit.soaks.fuzz import Fuzzer
 from tests.unit.inspection.simulate.test_simulator import CLUSTER, GANG, G
 
 NAMED: tuple[Any, ...] = (

@@ -13,12 +13,12 @@ from berth_server.framework.engine import Engine
 from berth_server.framework.profile import build
 from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.queue.key import PendingState
-from tests.builders import ago, avoids, joins, pod, run, term, workspace
-from tests.harness import Harness, new_metrics
-from tests.invariants import Bounds, check_one, check_same, misses
-from tests.oracle.worlds import random_world
-from tests.property.engine_worlds import micros
-from tests.property.weather import Weather
+from testkit.builders import ago, avoids, joins, pod, run, term, workspace
+from testkit.harness import Harness, new_metrics
+from testkit.invariants import Bounds, check_one, check_same, misses
+from testkit.oracle.worlds import random_world
+from testkit.property.engine_worlds import micros
+from testkit.property.weather import Weather
 
 Json = dict[str, Any]
 Event = Callable[[Harness], Awaitable[object]]

@@ -21,7 +21,7 @@ from berth.workload import (
     review,
     write,
 )
-from tests.property.workload_objects import any_json, composite_pod_groups, damaged, pod_groups, workloads
+from testkit.property.workload_objects import any_json, composite_pod_groups, damaged, pod_groups, workloads
 
 SEVERAL = settings(max_examples=60)
 VERSIONED = [

@@ -13,11 +13,11 @@ from berth_server.app.leadership import Candidacy, drive
 from berth_server.kube.client.api_errors import UnavailableError
 from berth_server.kube.election.election import Election, LeaderState, LeaseRecord
 from berth_server.kube.election.elector import Elector
-from tests.builders import pod, run
-from tests.fakes.clock import rest
-from tests.fakes.lease import FakeLease
-from tests.fakes.log import NullLog
-from tests.harness import Harness
+from testkit.builders import pod, run
+from testkit.fakes.clock import rest
+from testkit.fakes.lease import FakeLease
+from testkit.fakes.log import NullLog
+from testkit.harness import Harness
 
 
 @pytest.fixture(autouse=True)

@@ -29,9 +29,9 @@ from berth_server.rpc.deadlines import Deadlines
 from berth_server.rpc.guard import CallGuard
 from berth_server.rpc.placement_servicer import PlacementServicer
 from berth_server.rpc.server import build_server
-from tests.builders import pod, run
-from tests.fakes.placement_service import FakeService
-from tests.harness import PROFILE, Harness, new_metrics
+from testkit.builders import pod, run
+from testkit.fakes.placement_service import FakeService
+from testkit.harness import PROFILE, Harness, new_metrics
 
 TRACE: Final = "0af7651916cd43dd8448eb211c80319c"
 OTHER: Final = "a3ce929d0e0e47364bf92f3577b34da6"

@@ -11,9 +11,9 @@ from berth_server.app.wiring import StartError, build_parts
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
 from berth_server.observability.tracing import OtelTracer
-from tests.builders import pod, run
-from tests.fakes.log import NullLog
-from tests.harness import PROFILE, Harness
+from testkit.builders import pod, run
+from testkit.fakes.log import NullLog
+from testkit.harness import PROFILE, Harness
 
 Tree = dict[str, Any]
 

@@ -10,9 +10,9 @@ from berth_server.auth.access import RIGHT_SECONDS, STALE_SECONDS, TOKEN_SECONDS
 from berth_server.auth.callers import Caller
 from berth_server.objects.access import Right, User
 from berth_server.rpc.callers import identity_of, token_of
-from tests.fakes.clock import FakeClock
-from tests.fakes.log import NullLog
-from tests.fakes.reviewer import FakeReviewer, access_control
+from testkit.fakes.clock import FakeClock
+from testkit.fakes.log import NullLog
+from testkit.fakes.reviewer import FakeReviewer, access_control
 
 READ = Right("get", "placements", "a")
 BIND = Right("create", "bindings", "a")

@@ -24,8 +24,8 @@ from berth_server.api.requests import (
 from berth_server.api.results import Failure, Reserved, Unschedulable
 from berth_server.auth.audit import AuditedService
 from berth_server.objects.candidate import CandidateRef
-from tests.fakes.log import NullLog
-from tests.fakes.placement_service import FakeService, make_reservation
+from testkit.fakes.log import NullLog
+from testkit.fakes.placement_service import FakeService, make_reservation
 
 ITEM = ExistingItem("Run", "team-a", "train", "u1")
 ME = "user:me/t"

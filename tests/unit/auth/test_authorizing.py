@@ -19,10 +19,10 @@ from berth.v1.queue_service_pb2 import DriveRequest
 from berth_server.api.requests import ReleaseGroupRequest
 from berth_server.objects.access import Right, User
 from berth_server.rpc.method_rights import RIGHTS
-from tests.fakes.clock import FakeClock
-from tests.fakes.log import NullLog
-from tests.fakes.placement_service import make_reservation
-from tests.fakes.reviewer import FakeReviewer, access_control
+from testkit.fakes.clock import FakeClock
+from testkit.fakes.log import NullLog
+from testkit.fakes.placement_service import make_reservation
+from testkit.fakes.reviewer import FakeReviewer, access_control
 from tests.unit.rpc.rig import ANY_PORT, Rig, details_of, serving, socket_in
 
 ITEM = {"run": {"namespace": "a", "name": "train", "uid": "u"}}

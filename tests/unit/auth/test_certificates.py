@@ -8,9 +8,9 @@ import pytest
 import berth
 from berth_server.config.addresses import TcpAddress
 from berth_server.objects.access import Right, User
-from tests.fakes.clock import FakeClock
-from tests.fakes.log import NullLog
-from tests.fakes.reviewer import FakeReviewer, access_control
+from testkit.fakes.clock import FakeClock
+from testkit.fakes.log import NullLog
+from testkit.fakes.reviewer import FakeReviewer, access_control
 from tests.unit.rpc.rig import build
 from tests.unit.rpc.test_tls import EVERYWHERE, Files
 

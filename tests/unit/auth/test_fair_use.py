@@ -10,7 +10,7 @@ from berth.v1.queue_service_pb2 import DriveCall, DriveRequest
 from berth_server.objects.access import User
 from berth_server.rpc import guard
 from berth_server.rpc.deadlines import Deadlines
-from tests.fakes.clock import FakeClock
+from testkit.fakes.clock import FakeClock
 from tests.unit.auth.test_authorizing import ITEM, READ, TOKEN, Guarded, guarded
 
 OTHER = (("authorization", "Bearer other"),)

@@ -4,7 +4,7 @@ import pytest
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.auth.rate_limiter import RateLimiter
-from tests.fakes.clock import FakeClock
+from testkit.fakes.clock import FakeClock
 
 
 def taken(pace: RateLimiter, identity: str, tries: int = 100) -> int:

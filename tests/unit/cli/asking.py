@@ -7,7 +7,7 @@ from typing import Any
 from click.testing import CliRunner, Result
 
 from berth.cli import main
-from tests.unit.docs.markdown import ROOT
+from testkit.markdown import ROOT
 
 QUICKSTART = ROOT / "examples" / "quickstart.yaml"
 NO_FILE = {

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.builders import pod, run
+from testkit.builders import pod, run
 from tests.unit.cli.asking import Cluster, berth
 
 UNREACHABLE = "127.0.0.1:1"

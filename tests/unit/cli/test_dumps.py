@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from berth.embedded import serving
-from tests.builders import pod, run
-from tests.harness import Harness
-from tests.replays import dump_of
+from testkit.builders import pod, run
+from testkit.harness import Harness
+from testkit.replays import dump_of
 from tests.unit.cli.asking import QUICKSTART, berth
 from tests.unit.cli.test_writes import Terminal
 from tests.unit.docs.test_berth_lines import masked

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.builders import pod, run
+from testkit.builders import pod, run
 from tests.unit.cli.asking import Cluster
 
 ROOM = {"runs": 4, "gpu": 4}

@@ -7,9 +7,9 @@ import pytest
 
 from berth.embedded import serving
 from berth_server.api.ports import RefusedError
-from tests.builders import Json, node, pod
-from tests.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
-from tests.pods import node_json
+from testkit.builders import Json, node, pod
+from testkit.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
+from testkit.pods import node_json
 from tests.unit.cli.asking import Cluster, berth
 from tests.unit.cli.test_writes import Terminal
 from tests.unit.rpc.test_groups import connected

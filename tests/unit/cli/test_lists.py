@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.builders import ago, pod, run
-from tests.pods import node_json, pod_json
+from testkit.builders import ago, pod, run
+from testkit.pods import node_json, pod_json
 from tests.unit.cli.asking import Cluster, berth
 
 P1 = pod("p1", capacity={"runs": 4, "memory": "16Gi"}, node="n1")

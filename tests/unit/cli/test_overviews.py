@@ -13,7 +13,7 @@ from berth.cli.dashboard import Frame, lines_of
 from berth.cli.doctor import health
 from berth.v1 import inspection_service_pb2 as pb
 from berth_server.api.errors import PlacementError, Reason
-from tests.builders import pod, run
+from testkit.builders import pod, run
 from tests.unit.cli.asking import Cluster, berth
 from tests.unit.cli.test_writes import Terminal
 from tests.unit.rpc.rig import serving

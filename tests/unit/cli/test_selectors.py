@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from berth.embedded import serving
-from tests.builders import pod, run
-from tests.pods import node_json, pod_json
+from testkit.builders import pod, run
+from testkit.pods import node_json, pod_json
 from tests.unit.cli.asking import Cluster
 from tests.unit.cli.test_writes import Terminal
 

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.builders import pod, run
-from tests.group_objects import composite, member_pod, member_run, pod_group
-from tests.pods import node_json, pod_json
+from testkit.builders import pod, run
+from testkit.group_objects import composite, member_pod, member_run, pod_group
+from testkit.pods import node_json, pod_json
 from tests.unit.cli.asking import Cluster
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from berth.embedded import serving
-from tests.fakes.relay import FUTURE_VALUE, newer
+from testkit.fakes.relay import FUTURE_VALUE, newer
 from tests.unit.cli.asking import QUICKSTART
 from tests.unit.cli.test_writes import Terminal
 

@@ -13,9 +13,9 @@ from berth.embedded import serving
 from berth.v1.inspection_service_pb2 import PENDING_STATE_UNSCHEDULABLE, ExplainResponse
 from berth_server.api.explanation import ExplainRequest
 from berth_server.rpc.codec.encode_advice import explain_response
-from tests.builders import ago, pod, run
-from tests.harness import Harness
-from tests.pods import node_json, pod_json
+from testkit.builders import ago, pod, run
+from testkit.harness import Harness
+from testkit.pods import node_json, pod_json
 from tests.unit.cli.asking import QUICKSTART, Cluster
 
 FAR = {

@@ -10,7 +10,7 @@ import pytest
 from click.testing import Result
 
 from berth.embedded import serving
-from tests.builders import pod, run
+from testkit.builders import pod, run
 from tests.unit.cli.asking import Cluster, berth
 
 RUN = json.dumps({"kind": "Run", "spec": {"runtime": "py", "resources": {"requests": {"gpu": 3}}}})

@@ -19,9 +19,9 @@ from typing import Final
 import pytest
 
 from berth.embedded import serving
+from testkit import markdown
+from testkit.markdown import ROOT
 from tests.unit.cli.asking import berth
-from tests.unit.docs import markdown
-from tests.unit.docs.markdown import ROOT
 
 LIMIT_SECONDS: Final = 120
 _OF_SHELLS: Final = frozenset("|&;<>$~")

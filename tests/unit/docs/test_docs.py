@@ -32,8 +32,8 @@ from berth_server.queue.outcomes import RESERVED_FOR_OTHER
 from berth_server.rpc.errors import TABLE
 from berth_server.rpc.method_rights import RIGHTS
 from berth_server.state.reservations import State
-from tests.unit.docs import markdown
-from tests.unit.docs.markdown import ROOT
+from testkit import markdown
+from testkit.markdown import ROOT
 from tools import reference
 
 DOCS = ROOT / "docs"

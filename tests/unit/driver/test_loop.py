@@ -12,9 +12,9 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import BindRequest, PlanRequest
 from berth_server.api.results import PlanResult, PoppedItem
 from berth_server.driver.loop import BATCH, MAX_BINDS, Driver
-from tests.builders import joins, pod, run, term
-from tests.fakes.log import NullLog
-from tests.harness import Harness
+from testkit.builders import joins, pod, run, term
+from testkit.fakes.log import NullLog
+from testkit.harness import Harness
 
 
 @dataclass

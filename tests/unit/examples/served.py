@@ -8,7 +8,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
 from examples.job_controller.client import RESOURCES, ApiError, from_json, to_json
-from tests.fakes.api_server import FakeApiServer
+from testkit.fakes.api_server import FakeApiServer
 
 KINDS = {f"{resource.prefix}/namespaces/ml/{resource.plural}": kind for kind, resource in RESOURCES.items()}
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from berth.workload import PodGroup, PriorityClass, read_part
 from berth.workload.models import Pod
 from examples.job_controller.__main__ import main
-from tests.fakes.api_server import FakeApiServer
+from testkit.fakes.api_server import FakeApiServer
 from tests.unit.examples.documented import WORKLOAD
 from tests.unit.examples.served import api_server
 

@@ -33,7 +33,7 @@ from examples.job_controller.discovery import (
 )
 from examples.job_controller.job import Job
 from examples.job_controller.scheduling import builder_of
-from tests.fakes.api_server import FakeApiServer
+from testkit.fakes.api_server import FakeApiServer
 from tests.unit.examples.jobs import TEMPLATE, gang, job, rack, role, tree
 
 FLAT = {"parallelism": 2, "scheduling": {"schedulingPolicy": gang(), "schedulingConstraints": rack()}}

@@ -4,8 +4,8 @@ import re
 
 from berth_server.kube.memory.manifests import load_cluster
 from examples.demo import CLUSTER, GOLDEN, WIDTH, differences
-from tests.builders import SCHEME
-from tests.oracle.rules import judge
+from testkit.builders import SCHEME
+from testkit.oracle.rules import judge
 from tests.unit.examples.test_quickstart import Outcome
 
 

@@ -6,8 +6,8 @@ from msgspec.structs import replace
 from berth.workload import ObjectMeta, PodGroup, WorkloadReference
 from examples.job_controller.client import ApiError
 from examples.job_controller.groups import create_groups
+from testkit.fakes.api_server import FakeApiServer
 from tests.contract.controller_contract import ControllerContract, Place, stored_workload
-from tests.fakes.api_server import FakeApiServer
 
 
 class TestInMemory(ControllerContract):

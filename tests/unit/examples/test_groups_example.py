@@ -9,8 +9,8 @@ from berth_server.kinds.pod.kind import PodKind
 from berth_server.kinds.run.kind import RunKind
 from berth_server.kube.memory.manifests import load_cluster
 from berth_server.kube.scheme import Scheme
-from tests.group_objects import FOLLOWED, stage
-from tests.pods import SCHEDULING
+from testkit.group_objects import FOLLOWED, stage
+from testkit.pods import SCHEDULING
 
 EXAMPLE = Path(__file__).parents[3] / "examples/groups.yaml"
 

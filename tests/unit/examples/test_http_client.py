@@ -10,7 +10,7 @@ from berth.workload.models import Pod, PodSpec
 from examples.job_controller.client import ApiError, Conflict, NotFound
 from examples.job_controller.controller import Controller
 from examples.job_controller.http_client import HttpClient
-from tests.fakes.api_server import FakeApiServer
+from testkit.fakes.api_server import FakeApiServer
 from tests.unit.examples.jobs import job, role, tree
 from tests.unit.examples.served import Handler, api_server
 

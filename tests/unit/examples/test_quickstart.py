@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from berth_server.kube.memory.manifests import LoadedCluster, load_cluster
-from tests.builders import SCHEME
-from tests.oracle.rules import judge
+from testkit.builders import SCHEME
+from testkit.oracle.rules import judge
 
 QUICKSTART = Path(__file__).parents[3] / "examples" / "quickstart.yaml"
 

@@ -12,8 +12,8 @@ from berth_server.framework.engine import Engine
 from berth_server.kinds.run.plugins.least_loaded import LeastLoaded
 from berth_server.objects.item import Item
 from berth_server.state.view import Rows, View
-from tests.builders import DEFAULT_PROFILE, candidate, item, joins, see, state_of, term
-from tests.fakes.plugins import FakeFilter, profile_of
+from testkit.builders import DEFAULT_PROFILE, candidate, item, joins, see, state_of, term
+from testkit.fakes.plugins import FakeFilter, profile_of
 
 
 class Picky(FakeFilter):

@@ -12,8 +12,8 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.engine import Engine
 from berth_server.framework.profile import build
 from berth_server.kinds.run.plugins import PLUGINS
-from tests.builders import candidate, cycle_of, item, joins, reasons_in, state_of, term
-from tests.fakes.plugins import FakeFilter, FakeScore, profile_of
+from testkit.builders import candidate, cycle_of, item, joins, reasons_in, state_of, term
+from testkit.fakes.plugins import FakeFilter, FakeScore, profile_of
 
 NAMES = ("p0", "p1", "p2", "p3")
 

@@ -5,9 +5,9 @@ from dataclasses import replace
 from berth_server.api.requests import ReleaseRequest
 from berth_server.driver.loop import OWNER
 from berth_server.inspection.gauges import refresh
-from tests.builders import pod, run
-from tests.harness import Harness
-from tests.listing import listed
+from testkit.builders import pod, run
+from testkit.harness import Harness
+from testkit.listing import listed
 
 
 async def test_gauges_tell_what_the_state_is() -> None:

@@ -4,9 +4,9 @@ import pytest
 
 from berth_server.api.errors import PlacementError
 from berth_server.api.group_results import GroupState, GroupSummary
-from tests.builders import Json
-from tests.group_objects import composite, member_run, pod_group, stage
-from tests.harness import Harness
+from testkit.builders import Json
+from testkit.group_objects import composite, member_run, pod_group, stage
+from testkit.harness import Harness
 from tests.unit.placement.groups.test_holds import bind, reserve
 from tests.unit.placement.groups.test_queue import room
 

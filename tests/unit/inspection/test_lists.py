@@ -8,8 +8,8 @@ import pytest
 
 from berth_server.api.errors import PlacementError
 from berth_server.api.results import Page
-from tests.builders import pod, run
-from tests.harness import Harness
+from testkit.builders import pod, run
+from testkit.harness import Harness
 
 MANY = 3000
 Listing = Callable[[Harness, str], Coroutine[Any, Any, Page[Any]]]

@@ -5,7 +5,7 @@ import pytest
 from berth_server.kinds.pod.kind import PodKind
 from berth_server.kinds.run.kind import RunKind
 from berth_server.objects.changes import ChangeKind
-from tests.harness import new_metrics
+from testkit.harness import new_metrics
 
 
 @pytest.mark.parametrize("kind", [RunKind, PodKind])

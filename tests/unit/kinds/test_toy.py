@@ -22,9 +22,9 @@ from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import build
 from berth_server.kinds.run.kind import RunKind
 from berth_server.objects.candidate import CandidateRef
-from tests.builders import metadata, pod, run
-from tests.fakes.toy_kind import ACTOR, ToyKind
-from tests.harness import PROFILE, Harness, new_metrics
+from testkit.builders import metadata, pod, run
+from testkit.fakes.toy_kind import ACTOR, ToyKind
+from testkit.harness import PROFILE, Harness, new_metrics
 
 Json = dict[str, Any]
 ENGINES = {"Run": Engine(PROFILE), ACTOR: Engine(build("default", (), ToyKind.PLUGINS))}

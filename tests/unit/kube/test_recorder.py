@@ -13,7 +13,7 @@ from berth_server.kube.client.api_errors import UnavailableError
 from berth_server.kube.client.connection import Connection, Response
 from berth_server.kube.recorder import MAX_QUEUED, MAX_SERIES, SERIES_SECONDS, EventRecorder
 from berth_server.observability.metrics import Metrics
-from tests.builders import SCHEME
+from testkit.builders import SCHEME
 
 WHOLE_SECOND = datetime(2026, 1, 1, tzinfo=UTC)
 

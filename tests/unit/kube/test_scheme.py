@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from tests.builders import SCHEME
+from testkit.builders import SCHEME
 
 
 @pytest.mark.parametrize(

@@ -12,8 +12,8 @@ from berth_server.kinds.run import writes
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.writer import StatusWriter
 from berth_server.objects.writes import StatusPatch
-from tests.builders import SCHEME, candidate, run
-from tests.fakes.gated_store import GatedStore
+from testkit.builders import SCHEME, candidate, run
+from testkit.fakes.gated_store import GatedStore
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 STAMP = "2026-01-01T00:00:00Z"

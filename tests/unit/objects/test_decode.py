@@ -11,7 +11,7 @@ from berth_server.kinds.run.objects import PersistentWorkspace, Run
 from berth_server.objects.decode import DecodeError, version_of
 from berth_server.objects.nesting import MAX_DEPTH
 from berth_server.objects.resources import Identity, Node, Pod
-from tests.builders import KINDS
+from testkit.builders import KINDS
 
 RUN = b"""{"apiVersion": "kruntimes.io/v1alpha1", "kind": "Run", "future": [1],
   "metadata": {"name": "etl-1", "namespace": "data", "uid": "u1", "resourceVersion": "42", "labels": {"app": "etl"}},

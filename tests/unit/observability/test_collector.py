@@ -9,8 +9,8 @@ from collections.abc import Iterator
 import pytest
 
 from berth_server.observability.collector import PAUSE_SECONDS, THAW_SECONDS, Collector
-from tests.fakes.clock import FakeClock
-from tests.fakes.log import NullLog
+from testkit.fakes.clock import FakeClock
+from testkit.fakes.log import NullLog
 
 BUDGET = 5000
 """Objects that the fake CPU walks in PAUSE_SECONDS."""

@@ -16,10 +16,10 @@ from berth_server.inspection.simulate import placer
 from berth_server.placement.context import steps
 from berth_server.placement.groups import describer, inline_group
 from berth_server.rpc.codec.decode_groups import plan_group_question
-from tests.builders import pod, run
-from tests.group_objects import composite, member_pod, pod_group, stage
-from tests.pods import node_json
-from tests.simulating import simulate
+from testkit.builders import pod, run
+from testkit.group_objects import composite, member_pod, pod_group, stage
+from testkit.pods import node_json
+from testkit.simulating import simulate
 
 NODES = [node_json(f"n{number}", cpu="99") for number in range(4)]
 WIDE = berth.inline_group(

@@ -15,8 +15,8 @@ from berth_server.api.requests import (
     ReserveRequest,
     ScoreRequest,
 )
-from tests.builders import pod, run
-from tests.harness import Harness
+from testkit.builders import pod, run
+from testkit.harness import Harness
 
 Ask = Callable[[Harness], Awaitable[object]]
 

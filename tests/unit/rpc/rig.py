@@ -19,7 +19,7 @@ from berth.v1.queue_service_pb2_grpc import QueueServiceStub
 from berth_server.config.addresses import ListenAddress, TcpAddress, UnixAddress
 from berth_server.observability.metrics import Metrics
 from berth_server.rpc.server import RpcServer, build_server
-from tests.fakes.placement_service import FakeService
+from testkit.fakes.placement_service import FakeService
 
 ANY_PORT = TcpAddress("127.0.0.1", 0)
 

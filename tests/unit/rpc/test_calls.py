@@ -15,7 +15,7 @@ from berth.v1 import placement_service_pb2 as pb
 from berth.v1 import resources_pb2
 from berth_server.api.requests import ExistingItem
 from berth_server.rpc.deadlines import Deadlines
-from tests.fakes.clock import FakeClock
+from testkit.fakes.clock import FakeClock
 from tests.unit.rpc.rig import Rig, details_of, serving, socket_in
 
 ITEM = resources_pb2.Item(run=resources_pb2.ObjectKey(name="train", uid="u"))

@@ -19,10 +19,10 @@ from berth_server.auth import rights
 from berth_server.objects.access import User
 from berth_server.rpc.deadlines import Deadlines
 from berth_server.rpc.server import RpcServer, build_server
-from tests.builders import pod, run
-from tests.fakes.relay import refusing
-from tests.fakes.reviewer import FakeReviewer, access_control
-from tests.harness import Harness
+from testkit.builders import pod, run
+from testkit.fakes.relay import refusing
+from testkit.fakes.reviewer import FakeReviewer, access_control
+from testkit.harness import Harness
 from tests.unit.cli.test_writes import Terminal
 from tests.unit.rpc.rig import ANY_PORT, details_of, socket_in
 

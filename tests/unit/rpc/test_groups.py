@@ -15,9 +15,9 @@ from berth_server.driver.loop import Driver
 from berth_server.placement.binding.group_binder import AT_ONCE
 from berth_server.rpc.remote import RemotePlacing
 from berth_server.rpc.server import build_server
-from tests.group_objects import RACK, composite, pod_group, stage
-from tests.harness import Harness, new_metrics
-from tests.members import KINDS, Members
+from testkit.group_objects import RACK, composite, pod_group, stage
+from testkit.harness import Harness, new_metrics
+from testkit.members import KINDS, Members
 from tests.unit.placement.groups.test_queue import gang, room
 from tests.unit.rpc.rig import ANY_PORT
 from tests.unit.rpc.test_remote import CHANNELS, LEASE, drive

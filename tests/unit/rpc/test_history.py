@@ -12,8 +12,8 @@ from berth_server.objects.access import Right
 from berth_server.placement.context import decision_ring
 from berth_server.rpc import inspection_servicer
 from berth_server.rpc.codec import history
-from tests.builders import run
-from tests.fakes.log import NullLog
+from testkit.builders import run
+from testkit.fakes.log import NullLog
 from tests.unit.auth.test_authorizing import guarded
 from tests.unit.rpc.test_error_table import wire
 

@@ -13,8 +13,8 @@ from berth_server.api.requests import ExistingItem
 from berth_server.api.results import PoppedItem
 from berth_server.objects.timestamps import instant
 from berth_server.rpc.deadlines import Deadlines
-from tests.builders import NOW
-from tests.fakes.clock import FakeClock
+from testkit.builders import NOW
+from testkit.fakes.clock import FakeClock
 from tests.unit.rpc.rig import Rig, serving, violations_of
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.rpc.read_throttle import ReadThrottle
-from tests.fakes.clock import FakeClock
+from testkit.fakes.clock import FakeClock
 
 
 async def read(turns: ReadThrottle, name: str, said: list[str]) -> None:

@@ -17,12 +17,12 @@ from berth_server.driver.loop import Driver
 from berth_server.observability.metrics import Metrics
 from berth_server.rpc.remote import RemotePlacing
 from berth_server.rpc.server import RpcServer, build_server
-from tests.builders import pod, run
-from tests.fakes.log import NullLog
-from tests.harness import Harness, Json
-from tests.invariants import check_one
-from tests.oracle.worlds import random_world
-from tests.property.engine_worlds import micros
+from testkit.builders import pod, run
+from testkit.fakes.log import NullLog
+from testkit.harness import Harness, Json
+from testkit.invariants import check_one
+from testkit.oracle.worlds import random_world
+from testkit.property.engine_worlds import micros
 from tests.unit.rpc.rig import ANY_PORT
 
 LEASE = 5.0

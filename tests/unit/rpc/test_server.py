@@ -12,7 +12,7 @@ from grpc_reflection.v1alpha import reflection_pb2
 from berth.v1 import placement_service_pb2 as pb
 from berth.v1 import resources_pb2
 from berth_server.api import results
-from tests.fakes.placement_service import make_pod
+from testkit.fakes.placement_service import make_pod
 from tests.unit.rpc.rig import Rig, serving, socket_in
 
 PLACEMENT = "berth.v1.PlacementService"

@@ -20,10 +20,10 @@ from berth_server.auth.rate_limiter import BURST, CALLS_PER_SECOND
 from berth_server.objects.access import Right, User
 from berth_server.rpc.deadlines import Deadlines
 from berth_server.rpc.stream.session import MAX_CALLS, MAX_REFUSED, PACE_SHARE
-from tests.fakes.clock import FakeClock
-from tests.fakes.log import NullLog
-from tests.fakes.placement_service import make_reservation
-from tests.fakes.reviewer import FakeReviewer, access_control
+from testkit.fakes.clock import FakeClock
+from testkit.fakes.log import NullLog
+from testkit.fakes.placement_service import make_reservation
+from testkit.fakes.reviewer import FakeReviewer, access_control
 from tests.unit.rpc.rig import ANY_PORT, Rig, serving
 
 Stream = grpc.aio.StreamStreamCall[pb.DriveRequest, pb.DriveResponse]

@@ -13,8 +13,8 @@ from berth.v1.resources_pb2 import Item, ObjectKey
 from berth_server.api.results import PlanResult
 from berth_server.placement.context.steps import STEP_SECONDS
 from berth_server.rpc.deadlines import Deadlines
-from tests.fakes.clock import FakeClock, rest
-from tests.fakes.placement_service import make_snapshot
+from testkit.fakes.clock import FakeClock, rest
+from testkit.fakes.placement_service import make_snapshot
 from tests.unit.rpc.rig import Rig, serving
 from tests.unit.rpc.test_stream import done, plan, read
 

@@ -17,8 +17,8 @@ from berth_server.config.settings import TlsFiles
 from berth_server.rpc.listeners import ListenError
 from berth_server.rpc.server import RpcServer
 from berth_server.rpc.tls import Certificates, TlsError
-from tests.fakes.log import NullLog
-from tests.fakes.placement_service import FakeService
+from testkit.fakes.log import NullLog
+from testkit.fakes.placement_service import FakeService
 from tests.unit.rpc.rig import ANY_PORT, build, socket_in
 
 EVERYWHERE = TcpAddress("0.0.0.0", 0)  # noqa: S104 -- what is tested

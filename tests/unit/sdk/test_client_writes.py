@@ -13,7 +13,7 @@ from berth_server.config.addresses import UnixAddress
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
 from berth_server.rpc.server import build_server
-from tests.fakes.log import NullLog
+from testkit.fakes.log import NullLog
 
 QUICKSTART = Path(__file__).parents[3] / "examples" / "quickstart.yaml"
 WAITING = "data/etl-orders"

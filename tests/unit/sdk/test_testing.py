@@ -13,8 +13,8 @@ import berth
 from berth.channel import DEFAULT_TARGET, SERVICE_CONFIG
 from berth.embedded import EmbeddedError
 from berth.testing import Cluster
+from testkit.markdown import ROOT, blocks
 from tests.unit.cli.asking import QUICKSTART
-from tests.unit.docs.markdown import ROOT, blocks
 
 RUN = {"kind": "Run", "metadata": {"name": "a"}, "spec": {"runtime": "py"}}
 *PROGRAMS, TEST = blocks((ROOT / "docs" / "reference" / "sdk.md").read_text(encoding="utf-8"), "python")

@@ -8,9 +8,9 @@ import pytest
 import berth
 from berth.tokens import READ_AGAIN_SECONDS
 from berth_server.objects.access import Right, User
-from tests.fakes.clock import FakeClock
-from tests.fakes.log import NullLog
-from tests.fakes.reviewer import FakeReviewer, access_control
+from testkit.fakes.clock import FakeClock
+from testkit.fakes.log import NullLog
+from testkit.fakes.reviewer import FakeReviewer, access_control
 from tests.unit.rpc.rig import ANY_PORT, build
 from tests.unit.rpc.test_tls import Files
 

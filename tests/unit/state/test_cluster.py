@@ -9,7 +9,7 @@ from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import SECOND
 from berth_server.state.cluster import ClusterState
-from tests.builders import MONOTONIC, NOW, avoids, candidate, item, see, seen_workspace, selector, state_of, term
+from testkit.builders import MONOTONIC, NOW, avoids, candidate, item, see, seen_workspace, selector, state_of, term
 
 WEB = {"app": "web"}
 ADDED, REMOVED = ChangeKind.CANDIDATE_ADDED, ChangeKind.CANDIDATE_REMOVED

@@ -6,7 +6,7 @@ import pytest
 
 from berth_server.objects.clock import SECOND
 from berth_server.state.freshness import Heartbeat, Pulse, first_sight, judge, observe
-from tests.builders import MONOTONIC, NOW
+from testkit.builders import MONOTONIC, NOW
 
 FRESH, STALE, SKEWED = Pulse.FRESH, Pulse.STALE, Pulse.SKEWED
 

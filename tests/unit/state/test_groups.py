@@ -2,7 +2,7 @@
 
 from berth_server.objects.group import Group
 from berth_server.state.groups import Groups
-from tests.builders import item
+from testkit.builders import item
 
 
 def group(name: str, kind: str = "PodGroup", *, uid: str = "", parent: str = "") -> Group:

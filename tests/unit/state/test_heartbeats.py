@@ -8,8 +8,8 @@ import pytest
 from berth_server.objects.clock import SECOND
 from berth_server.state.freshness import Pulse
 from berth_server.state.heartbeats import Heartbeats
-from tests.builders import MONOTONIC, NOW
-from tests.fakes.clock import FakeClock
+from testkit.builders import MONOTONIC, NOW
+from testkit.fakes.clock import FakeClock
 
 
 class Monitor:

@@ -8,7 +8,7 @@ from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item, Stage
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
-from tests.builders import candidate, item, state_of
+from testkit.builders import candidate, item, state_of
 
 COMING = replace(item("coming"), priority=5, nominated="p1")
 

@@ -4,7 +4,7 @@ import pytest
 
 from berth_server.objects.item import Item
 from berth_server.state.occupancy import Occupancy, Presence
-from tests.builders import avoids, item, selector, term
+from testkit.builders import avoids, item, selector, term
 
 WEB = selector(app="web")
 ONE_RUN = {"runs": 1}

@@ -11,7 +11,7 @@ from berth_server.kinds.run.messages import Availability
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.state.pool import _LOG_BOUND, NOT_ADVERTISED, Pool
-from tests.builders import candidate
+from testkit.builders import candidate
 
 UP, DOWN = Availability.AVAILABLE, Availability.NOT_READY
 KEY = PoolKey("Run", "ns", "py")

@@ -8,7 +8,7 @@ import pytest
 
 from berth_server.objects.item import Item
 from berth_server.state.reservations import End, Reservation, Reservations, State
-from tests.builders import MONOTONIC, NOW, candidate, item, see, state_of
+from testkit.builders import MONOTONIC, NOW, candidate, item, see, state_of
 
 SENT, BOUND_AT = 10, 12
 HELD_UNTIL = MONOTONIC + 30

@@ -8,7 +8,7 @@ from berth_server.objects.selectors import EVERYTHING, NOTHING
 from berth_server.state.pool import Pool
 from berth_server.state.row_counts import MAX_CACHED, Having, Query, Selected, row_counts
 from berth_server.state.targets import LOG_LENGTH, Target, Targets
-from tests.builders import candidate, selector
+from testkit.builders import candidate, selector
 
 CANDIDATES = [candidate(name) for name in "pqrs"]
 SELECTORS = (selector(app="web"), selector(app="web", index="1"), EVERYTHING, NOTHING)

@@ -7,7 +7,7 @@ import pytest
 
 from berth_server.objects.selectors import EVERYTHING, NOTHING, Selector
 from berth_server.state.targets import Target, Targets
-from tests.builders import selector
+from testkit.builders import selector
 
 WEB = selector(app="web")
 DB = selector(app="db")

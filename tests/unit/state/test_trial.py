@@ -10,8 +10,8 @@ from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
-from tests.builders import DEFAULT_PROFILE, avoids, candidate, cycle_of, item, joins, selector, state_of, term
-from tests.invariants import canonical
+from testkit.builders import DEFAULT_PROFILE, avoids, candidate, cycle_of, item, joins, selector, state_of, term
+from testkit.invariants import canonical
 
 WEB = {"app": "web"}
 

@@ -10,7 +10,7 @@ from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.related import Related
 from berth_server.objects.selectors import EVERYTHING
 from berth_server.state.view import Found, View
-from tests.builders import RUN_POOL, avoids, candidate, item, seen_workspace, selector, state_of, term
+from testkit.builders import RUN_POOL, avoids, candidate, item, seen_workspace, selector, state_of, term
 
 WEB = {"app": "web"}
 BOUND = seen_workspace()

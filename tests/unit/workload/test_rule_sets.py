@@ -5,14 +5,14 @@ from dataclasses import fields, replace
 import pytest
 
 from berth.workload import DOCUMENTED, RELEASES, SERVER, Rules, rules_of
-from tests.vectors.rule_sets import FILE, MORE, WHY, differences, generate, moved, on_newest
-from tests.vectors.workload_api import NOT_JUDGED, cases, replay
+from testkit.generators.rule_sets import FILE, MORE, WHY, differences, generate, moved, on_newest
+from testkit.workload_corpus import NOT_JUDGED, cases, replay
 
 SWITCHES = [field.name for field in fields(Rules)]
 
 
 def test_the_list_of_differences_is_up_to_date() -> None:
-    """Whoever changes the rules sees what changes: run `python -m tests.vectors.rule_sets`."""
+    """Whoever changes the rules sees what changes: run `python -m testkit.generators.rule_sets`."""
     assert FILE.read_text(encoding="utf-8") == generate()
 
 

@@ -12,7 +12,7 @@ import pytest
 
 from berth.workload import write
 from berth.workload.builder import Builder, BuilderError
-from tests.unit.workload_builder.go_trees import item_of, options_of
+from testkit.generators.go_trees import item_of, options_of
 
 FILE = Path(__file__).parents[2] / "golden" / "workloadbuilder" / "trees.jsonl"
 ANSWERS = [json.loads(line) for line in FILE.read_text(encoding="utf-8").splitlines()]

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from berth.workload import RELEASES, Answer, ObjectMeta, PodGroupTemplate, PriorityClass, Workload, review
 from berth.workload.builder import Builder, BuilderError, SchedulingConfig, WorkloadItem, walk_templates
-from tests.unit.workload_builder.go_trees import Trees, item_of, options_of
+from testkit.generators.go_trees import Trees, item_of, options_of
 
 CLASSES = [PriorityClass(metadata=ObjectMeta(name=name), value=7) for name in ("high", "other")]
 

@@ -21,8 +21,8 @@ from berth_server.config.settings import Settings
 from berth_server.driver.loop import Driver
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.objects.candidate import CandidateRef, PoolKey
-from tests.fakes.log import NullLog
-from tests.pods import node_json, pod_json
+from testkit.fakes.log import NullLog
+from testkit.pods import node_json, pod_json
 
 QUICKSTART = Path(__file__).parents[4] / "examples" / "quickstart.yaml"
 PORT = TcpAddress("127.0.0.1", 50051)

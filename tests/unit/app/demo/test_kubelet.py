@@ -13,8 +13,8 @@ from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import PodKind
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
-from tests.fakes.clock import FakeClock, rest
-from tests.pods import pod_json
+from testkit.fakes.clock import FakeClock, rest
+from testkit.pods import pod_json
 
 
 class Playing:

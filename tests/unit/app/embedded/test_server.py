@@ -8,7 +8,7 @@ import pytest
 
 import berth
 from berth.embedded import EmbeddedError, serving
-from tests.builders import pod, run
+from testkit.builders import pod, run
 from tests.unit.cli.asking import Cluster
 
 

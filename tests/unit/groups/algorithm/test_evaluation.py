@@ -9,8 +9,8 @@ from berth_server.groups.model.tree import Composite, Leaf, Tree
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
-from tests.builders import item, state_of
-from tests.property.group_worlds import evaluated, place, where
+from testkit.builders import item, state_of
+from testkit.property.group_worlds import evaluated, place, where
 
 RACK = "rack"
 

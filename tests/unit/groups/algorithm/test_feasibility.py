@@ -4,7 +4,7 @@ import pytest
 
 from berth_server.groups.algorithm.feasibility import Prospect, is_unresolvable, prospect
 from berth_server.groups.model.tree import Composite, Leaf, Tree
-from tests.builders import item
+from testkit.builders import item
 
 TWO = (item("a"), item("b"))
 

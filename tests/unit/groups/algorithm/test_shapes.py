@@ -17,9 +17,9 @@ from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
-from tests.builders import DEFAULT_PROFILE, KINDS, MONOTONIC, avoids, candidate, item, joins, see, state_of, term
-from tests.pods import ENGINES, node_json, pod_json
-from tests.property.group_worlds import PODS
+from testkit.builders import DEFAULT_PROFILE, KINDS, MONOTONIC, avoids, candidate, item, joins, see, state_of, term
+from testkit.pods import ENGINES, node_json, pod_json
+from testkit.property.group_worlds import PODS
 
 WEB = {"app": "web"}
 JOINS, AVOIDS = joins(term(app="web")), avoids(term(app="x"))

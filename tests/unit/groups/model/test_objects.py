@@ -9,8 +9,8 @@ from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.objects import CompositePodGroup, PodGroup, follows, group_of
 from berth_server.objects.clock import SECOND
 from berth_server.objects.group import Group
-from tests.builders import NOW, Json
-from tests.group_objects import FOLLOWED, RACK, composite, pod_group
+from testkit.builders import NOW, Json
+from testkit.group_objects import FOLLOWED, RACK, composite, pod_group
 
 KINDS = Kinds([], FOLLOWED)
 

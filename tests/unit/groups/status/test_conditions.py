@@ -12,8 +12,8 @@ from berth_server.groups.status.conditions import (
 )
 from berth_server.groups.status.failures import GroupFailure
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
-from tests.builders import Json, pod
-from tests.group_objects import composite, member_run, pod_group, stage
+from testkit.builders import Json, pod
+from testkit.group_objects import composite, member_run, pod_group, stage
 
 LEAF, TREE = INITIALLY_SCHEDULED[POD_GROUP], INITIALLY_SCHEDULED[COMPOSITE_POD_GROUP]
 POD = pod("p1")

@@ -7,9 +7,9 @@ import pytest
 
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.requests import ExistingItem
-from tests.builders import Json, ago, pod, run
-from tests.harness import Harness, new_metrics
-from tests.pods import node_json, pod_json, stage
+from testkit.builders import Json, ago, pod, run
+from testkit.harness import Harness, new_metrics
+from testkit.pods import node_json, pod_json, stage
 from tests.unit.cli.test_why import FAR
 
 ROOM = {"runs": 9, "gpu": 4}

@@ -7,8 +7,8 @@ import pytest
 from berth_server.api.explanation import ExplainRequest, ExplainResult
 from berth_server.api.requests import Consistency, ExistingItem, HypotheticalItem, ReadOptions
 from berth_server.api.results import Fits, Unschedulable
-from tests.builders import ago, pod, run
-from tests.harness import Harness
+from testkit.builders import ago, pod, run
+from testkit.harness import Harness
 
 FREE = pod("p1", capacity={"runs": 2, "gpu": 4})
 GROUP = {"berth.dev/pod-group-name": "g"}

@@ -7,8 +7,8 @@ import pytest
 from berth_server.framework.profile import build
 from berth_server.kinds.pod.kind import PodKind
 from berth_server.kinds.run.kind import RunKind
-from tests.builders import ago, avoids, pod, run, term
-from tests.harness import Harness
+from testkit.builders import ago, avoids, pod, run, term
+from testkit.harness import Harness
 from tests.unit.inspection.explain.test_explainer import explain
 
 OF_LACKS = {

@@ -16,11 +16,11 @@ from berth_server.inspection.replay.encoding import Encoder, decode
 from berth_server.objects.faults import InvalidSpec
 from berth_server.placement.context import steps
 from berth_server.state.journal import Journal
-from tests.builders import ago, pod, run
-from tests.group_objects import member_run, pod_group, stage
-from tests.harness import Harness
-from tests.pods import node_json, pod_json
-from tests.replays import check_replay, dump_of
+from testkit.builders import ago, pod, run
+from testkit.group_objects import member_run, pod_group, stage
+from testkit.harness import Harness
+from testkit.pods import node_json, pod_json
+from testkit.replays import check_replay, dump_of
 
 
 @pytest.mark.parametrize(

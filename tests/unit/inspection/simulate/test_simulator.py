@@ -16,11 +16,11 @@ from berth_server.inspection.simulate.simulator import AT_ONCE
 from berth_server.placement.context.steps import STEP_SECONDS
 from berth_server.rpc.codec.simulation import simulate_question
 from berth_server.state.fork import Fork
-from tests.builders import Json, pod, run
-from tests.group_objects import composite, member_pod, pod_group, stage
-from tests.harness import Harness
-from tests.pods import node_json, pod_json
-from tests.simulating import placements, simulate
+from testkit.builders import Json, pod, run
+from testkit.group_objects import composite, member_pod, pod_group, stage
+from testkit.harness import Harness
+from testkit.pods import node_json, pod_json
+from testkit.simulating import placements, simulate
 
 P1, ROOMY = pod("p1", node="n1"), pod("p1", capacity={"runs": 50})
 CLUSTER = (

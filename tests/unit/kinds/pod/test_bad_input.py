@@ -6,8 +6,8 @@ import pytest
 
 from berth_server.api.requests import FilterRequest, PlanRequest
 from berth_server.framework.eligibility import Ineligible, Invalid
-from tests.builders import Json
-from tests.pods import condition_of, named, node_json, node_of, pod_json, stage
+from testkit.builders import Json
+from testkit.pods import condition_of, named, node_json, node_of, pod_json, stage
 
 TERM = {"labelSelector": {}, "topologyKey": "kubernetes.io/hostname"}
 

@@ -6,9 +6,9 @@ from typing import Any, Final
 import pytest
 
 from berth_server.kinds.pod.plugins import PLUGINS
-from tests.builders import Json
-from tests.harness import Harness
-from tests.pods import claim_json, named, node_json, node_of, pod_json, stage
+from testkit.builders import Json
+from testkit.harness import Harness
+from testkit.pods import claim_json, named, node_json, node_of, pod_json, stage
 
 HOST: Final = "kubernetes.io/hostname"
 DB: Final = {"labelSelector": {"matchLabels": {"app": "db"}}, "topologyKey": HOST}

@@ -10,9 +10,9 @@ from berth_server.api.requests import PlanRequest
 from berth_server.framework.eligibility import Ineligible, IneligibleReason
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.state.reservations import State
-from tests.builders import Json
-from tests.harness import Harness
-from tests.pods import claim_json, condition_of, named, node_json, node_of, pod_json, stage
+from testkit.builders import Json
+from testkit.harness import Harness
+from testkit.pods import claim_json, condition_of, named, node_json, node_of, pod_json, stage
 
 
 async def _plan(harness: Harness, name: str, *, dry_run: bool = False) -> results.PlanResult:

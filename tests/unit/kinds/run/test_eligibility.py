@@ -11,7 +11,7 @@ from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item
 from berth_server.objects.timestamps import instant
-from tests.builders import MONOTONIC, NOW, item
+from testkit.builders import MONOTONIC, NOW, item
 
 WAITS: dict[str, Any] = {"attempt": 2, "retry_from": NOW}
 INVALID: dict[str, Any] = {"requests": {"gpu": "-1"}}

@@ -15,7 +15,7 @@ from berth_server.objects.item import Item, Stage
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.resources import Pod
 from berth_server.objects.timestamps import instant, micros
-from tests.builders import MONOTONIC, NOW, Json, ago, decoded, pod, run, workspace
+from testkit.builders import MONOTONIC, NOW, Json, ago, decoded, pod, run, workspace
 
 ENDED = "Running"
 

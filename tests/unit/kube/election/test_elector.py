@@ -7,9 +7,9 @@ import pytest
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError
 from berth_server.kube.election.election import Election, LeaderState, LeaseRecord
 from berth_server.kube.election.elector import Elector
-from tests.fakes.clock import FakeClock, rest
-from tests.fakes.lease import FakeLease, LeaseWay
-from tests.fakes.log import NullLog
+from testkit.fakes.clock import FakeClock, rest
+from testkit.fakes.lease import FakeLease, LeaseWay
+from testkit.fakes.log import NullLog
 
 
 class Replica:

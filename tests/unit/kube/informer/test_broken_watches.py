@@ -14,10 +14,10 @@ from berth_server.api.ports import GoneError
 from berth_server.kube.client.api_errors import UnavailableError
 from berth_server.kube.client.connection import Connection, Response
 from berth_server.kube.informer.informer import WATCH_SECONDS, Informer
-from tests.builders import SCHEME
-from tests.fakes.clock import FakeClock
-from tests.fakes.log import NullLog
-from tests.harness import new_metrics
+from testkit.builders import SCHEME
+from testkit.fakes.clock import FakeClock
+from testkit.fakes.log import NullLog
+from testkit.harness import new_metrics
 
 SEEN = 7
 FULL = float(WATCH_SECONDS)

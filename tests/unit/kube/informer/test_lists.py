@@ -11,10 +11,10 @@ from berth_server.api.ports import Listing
 from berth_server.kube.client.connection import Connection, Response
 from berth_server.kube.informer.informer import MAX_EMPTY_PAGES, PART, Informer, listings_of
 from berth_server.kube.informer.pages import page_of
-from tests.builders import SCHEME, run
-from tests.fakes.clock import FakeClock
-from tests.fakes.log import NullLog
-from tests.harness import new_metrics
+from testkit.builders import SCHEME, run
+from testkit.fakes.clock import FakeClock
+from testkit.fakes.log import NullLog
+from testkit.harness import new_metrics
 
 TOKEN = "more"  # noqa: S105 -- where the next page begins
 GOOD = {"metadata": {"resourceVersion": "7"}, "items": [run("a")]}

@@ -13,7 +13,7 @@ from berth_server.kube.client.api_errors import UnavailableError
 from berth_server.kube.informer import watchlines
 from berth_server.kube.informer.watchlines import LineSplitter, event_of
 from berth_server.objects.resources import Identity
-from tests.builders import SCHEME, run
+from testkit.builders import SCHEME, run
 
 
 def line(kind: str, raw: Any) -> bytes:

@@ -12,7 +12,7 @@ import pytest
 
 from berth_server.kube.memory.documents import ManifestError
 from berth_server.kube.memory.manifests import LoadedCluster, load_cluster
-from tests.builders import SCHEME
+from testkit.builders import SCHEME
 
 NOW = datetime(2030, 6, 1, tzinfo=UTC)
 NEW_YEAR = datetime(2026, 1, 1, tzinfo=UTC)

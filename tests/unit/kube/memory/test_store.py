@@ -10,9 +10,9 @@ from berth_server.api.ports import ConflictError, GoneError, NotFoundError, Obje
 from berth_server.kinds.run.objects import Run
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.objects.decode import version_of
-from tests.builders import SCHEME
+from testkit.builders import SCHEME
+from testkit.listing import listed
 from tests.contract.store_contract import StoreContract, Subject, following, ref_of, told, version
-from tests.listing import listed
 
 HISTORY = 8
 NEW_YEAR = datetime(2026, 1, 1, tzinfo=UTC)

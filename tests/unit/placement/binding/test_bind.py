@@ -23,9 +23,9 @@ from berth_server.framework.profile import build
 from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.objects.item import Item
 from berth_server.state.reservations import State
-from tests.builders import avoids, decoded, pod, run, term
-from tests.harness import Harness
-from tests.invariants import Bounds, check_nothing_left, check_one, check_same
+from testkit.builders import avoids, decoded, pod, run, term
+from testkit.harness import Harness
+from testkit.invariants import Bounds, check_nothing_left, check_one, check_same
 
 P1 = pod("p1", capacity={"runs": 1})
 FORBIDDEN = RefusedError("runs.kruntimes.io is forbidden", code=403, reason="Forbidden")

@@ -19,10 +19,10 @@ from berth_server.api.ports import (
 from berth_server.api.requests import PlanRequest
 from berth_server.driver.loop import OWNER
 from berth_server.observability.metrics import SYNC_RESULTS
-from tests.builders import pod, run
-from tests.harness import Harness
-from tests.invariants import check_one, check_same
-from tests.pods import condition_of, node_json, node_of, pod_json, stage
+from testkit.builders import pod, run
+from testkit.harness import Harness
+from testkit.invariants import check_one, check_same
+from testkit.pods import condition_of, node_json, node_of, pod_json, stage
 
 FIRST = "ACTIVE, place 1"
 """Ahead of the younger item b, as before the attempt."""

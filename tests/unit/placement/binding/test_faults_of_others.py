@@ -8,9 +8,9 @@ import pytest
 from berth_server.api.errors import PlacementError
 from berth_server.api.requests import PlanRequest
 from berth_server.api.results import Reserved, Unschedulable
-from tests.builders import ago, pod, run
-from tests.harness import Harness
-from tests.invariants import Bounds, check_nothing_left, check_one, check_same
+from testkit.builders import ago, pod, run
+from testkit.harness import Harness
+from testkit.invariants import Bounds, check_nothing_left, check_one, check_same
 
 P1 = pod("p1", capacity={"runs": 1})
 P2 = pod("p2", capacity={"runs": 1})

@@ -9,9 +9,9 @@ import pytest
 from berth_server.api.errors import PlacementError
 from berth_server.api.ports import KubeError, NotFoundError, OutcomeUnknownError, RefusedError, ThrottledError
 from berth_server.state.reservations import State
-from tests.builders import pod, run
-from tests.harness import Harness
-from tests.invariants import check_one, check_same
+from testkit.builders import pod, run
+from testkit.harness import Harness
+from testkit.invariants import check_one, check_same
 
 UNREACHABLE = RefusedError("no connection", code=0, reason="Unreachable")
 

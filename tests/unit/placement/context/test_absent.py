@@ -9,10 +9,10 @@ from berth_server.api import results
 from berth_server.api.ports import Listing
 from berth_server.api.requests import PlanRequest
 from berth_server.objects.followed import Absence
-from tests.builders import metadata, pod, run
-from tests.harness import Harness
-from tests.listing import listed
-from tests.pods import claim_json, condition_of, named, node_json, node_of, pod_json, stage
+from testkit.builders import metadata, pod, run
+from testkit.harness import Harness
+from testkit.listing import listed
+from testkit.pods import claim_json, condition_of, named, node_json, node_of, pod_json, stage
 
 CLAIMED = {"volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]}
 VOLUME = {

@@ -11,9 +11,9 @@ from berth_server.api.ports import ConflictError, KubeError, ObjectRef, OutcomeU
 from berth_server.api.results import PoppedItem, Reserved
 from berth_server.objects.resources import Resource
 from berth_server.placement.context import breaker
-from tests.builders import pod, run
-from tests.harness import Harness
-from tests.pods import node_json, node_of, pod_json, stage
+from testkit.builders import pod, run
+from testkit.harness import Harness
+from testkit.pods import node_json, node_of, pod_json, stage
 
 FORBIDDEN = RefusedError("runs.kruntimes.io is forbidden", code=403, reason="Forbidden")
 INVALID = RefusedError("a webhook says no", code=422, reason="Invalid")

@@ -11,9 +11,9 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.app.decision_log import log_decisions
 from berth_server.inspection.watch import watch
 from berth_server.placement.context import decision_ring
-from tests.builders import pod, run
-from tests.group_objects import member_run, pod_group, stage
-from tests.harness import Harness
+from testkit.builders import pod, run
+from testkit.group_objects import member_run, pod_group, stage
+from testkit.harness import Harness
 
 
 async def decided(count: int) -> Harness:

@@ -14,10 +14,10 @@ from berth_server.objects.item import Item
 from berth_server.placement.context import ingest as ingesting
 from berth_server.placement.context.ingest import RESTORED_LISTS, Ingest, Update
 from berth_server.state.cluster import ClusterState
-from tests.builders import KINDS, MONOTONIC, NOW, Json, decoded, node, pod, run, workspace
-from tests.fakes.clock import FakeClock
-from tests.fakes.log import NullLog
-from tests.fakes.store import DeafStore
+from testkit.builders import KINDS, MONOTONIC, NOW, Json, decoded, node, pod, run, workspace
+from testkit.fakes.clock import FakeClock
+from testkit.fakes.log import NullLog
+from testkit.fakes.store import DeafStore
 
 ADDED, MODIFIED, DELETED = EventType.ADDED, EventType.MODIFIED, EventType.DELETED
 P1, P2 = pod("p1"), pod("p2")

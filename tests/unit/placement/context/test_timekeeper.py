@@ -11,9 +11,9 @@ from berth_server.api.requests import BindRequest, FilterRequest, PlanRequest, R
 from berth_server.api.results import AlreadyReserved, Reserved, Unschedulable
 from berth_server.placement.context.timekeeper import Timekeeper
 from berth_server.queue.outcomes import Error
-from tests.builders import ago, pod, run
-from tests.fakes.clock import FakeClock, rest
-from tests.harness import Harness
+from testkit.builders import ago, pod, run
+from testkit.fakes.clock import FakeClock, rest
+from testkit.harness import Harness
 
 ONE = {"runs": 1}
 Look = Callable[[Harness], Awaitable[bool]]

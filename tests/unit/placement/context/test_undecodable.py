@@ -10,11 +10,11 @@ from berth_server.objects.changes import ChangeKind
 from berth_server.objects.decode import DecodeError, Undecodable
 from berth_server.placement.context.ingest import Ingest, Update
 from berth_server.state.cluster import ClusterState
-from tests.builders import KINDS, NOW, Json, broken, decoded, node, pod, run, undecodable, workspace
-from tests.fakes.clock import FakeClock
-from tests.fakes.log import NullLog
-from tests.fakes.store import DeafStore
-from tests.harness import Harness
+from testkit.builders import KINDS, NOW, Json, broken, decoded, node, pod, run, undecodable, workspace
+from testkit.fakes.clock import FakeClock
+from testkit.fakes.log import NullLog
+from testkit.fakes.store import DeafStore
+from testkit.harness import Harness
 
 MODIFIED, DELETED = EventType.MODIFIED, EventType.DELETED
 P1 = pod("p1")

@@ -8,9 +8,9 @@ import pytest
 from berth_server.api.errors import Reason
 from berth_server.api.requests import HypotheticalItem, ItemRef, PlanRequest
 from berth_server.api.results import Failure, Fits, PlanOutcome, PlanResult, Reserved, Unschedulable
-from tests.builders import avoids, joins, pod, run, spec_json, term
-from tests.harness import Harness
-from tests.invariants import canonical
+from testkit.builders import avoids, joins, pod, run, spec_json, term
+from testkit.harness import Harness
+from testkit.invariants import canonical
 
 ONE = {"runs": 1}
 

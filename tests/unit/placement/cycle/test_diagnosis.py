@@ -9,7 +9,7 @@ from berth_server.kinds.run.kind import RunKind
 from berth_server.objects.candidate import Candidate, CandidateRef
 from berth_server.objects.item import Item
 from berth_server.placement.cycle.diagnosis import diagnose, of_fault, summarize
-from tests.builders import DEFAULT_PROFILE, candidate, cycle_of, item, joins, state_of, term
+from testkit.builders import DEFAULT_PROFILE, candidate, cycle_of, item, joins, state_of, term
 
 STALE = [candidate(f"stale{number}", age=99.0) for number in range(3)]
 DOWN = [candidate(f"down{number}", ready=False) for number in range(3)]

@@ -8,8 +8,8 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.auth.callers import LOCAL_IDENTITY, UNIX_IDENTITY
 from berth_server.driver.loop import OWNER
 from berth_server.placement.cycle.quota import MOST_HELD, TRUSTED
-from tests.builders import pod, run
-from tests.harness import Harness
+from testkit.builders import pod, run
+from testkit.harness import Harness
 
 GREEDY = "user:greedy"
 

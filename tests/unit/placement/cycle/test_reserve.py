@@ -7,9 +7,9 @@ import pytest
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import ReleaseRequest
 from berth_server.api.results import AlreadyReserved, Reserved, Unschedulable
-from tests.builders import avoids, joins, pod, run, term
-from tests.harness import Harness
-from tests.invariants import check_same
+from testkit.builders import avoids, joins, pod, run, term
+from testkit.harness import Harness
+from testkit.invariants import check_same
 
 
 async def world(*more: dict[str, object]) -> Harness:

@@ -6,11 +6,11 @@ import pytest
 
 from berth_server.api.errors import Reason
 from berth_server.api.results import BindOutcome
-from tests.builders import Json, avoids, joins, term
-from tests.group_objects import RACK, composite, member_run, pod_group, stage
-from tests.harness import Harness
-from tests.members import Members, Pods, Runs
-from tests.pods import node_json
+from testkit.builders import Json, avoids, joins, term
+from testkit.group_objects import RACK, composite, member_run, pod_group, stage
+from testkit.harness import Harness
+from testkit.members import Members, Pods, Runs
+from testkit.pods import node_json
 from tests.unit.placement.groups.test_holds import bind, refusal, reserve
 from tests.unit.placement.groups.test_queue import room
 from tests.unit.placement.groups.test_waking import after

@@ -11,8 +11,8 @@ from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.outcome import Outcome
 from berth_server.queue.key import PendingState
 from berth_server.state.reservations import State
-from tests.builders import Json
-from tests.group_objects import member_run, pod_group, stage
+from testkit.builders import Json
+from testkit.group_objects import member_run, pod_group, stage
 from tests.unit.placement.groups.test_queue import G, gang, room, state
 
 GROUP = GroupRef("PodGroup", "ns", "g")

@@ -22,11 +22,11 @@ from berth_server.api.requests import (
 from berth_server.api.results import BindOutcome, Failure
 from berth_server.placement.binding.group_binder import AT_ONCE
 from berth_server.placement.cycle.quota import MOST_HELD
-from tests.builders import run
-from tests.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
-from tests.harness import Harness
-from tests.members import KINDS, Members, Pods
-from tests.pods import node_json, pod_json
+from testkit.builders import run
+from testkit.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
+from testkit.harness import Harness
+from testkit.members import KINDS, Members, Pods
+from testkit.pods import node_json, pod_json
 from tests.unit.placement.groups.test_queue import gang, room
 
 GROUP = GroupRef("PodGroup", "ns", "g")

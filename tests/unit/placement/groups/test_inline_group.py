@@ -9,13 +9,13 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.group_results import GroupOutcome, PlanGroupResult
 from berth_server.rpc.codec.decode_groups import plan_group_question
 from berth_server.rpc.codec.encode_groups import plan_group_response
-from tests.builders import Json
-from tests.e2e.fuzz import Fuzzer
-from tests.group_objects import RACK, composite, member_pod, pod_group, stage
-from tests.harness import Harness
-from tests.invariants import canonical
-from tests.members import KINDS, Members
-from tests.pods import node_json, pod_json
+from testkit.builders import Json
+from testkit.group_objects import RACK, composite, member_pod, pod_group, stage
+from testkit.harness import Harness
+from testkit.invariants import canonical
+from testkit.members import KINDS, Members
+from testkit.pods import node_json, pod_json
+from testkit.soaks.fuzz import Fuzzer
 from tests.unit.placement.groups.test_plan_group import goes
 
 both_kinds = pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.kind)

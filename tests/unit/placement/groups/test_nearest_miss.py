@@ -4,10 +4,10 @@ import pytest
 
 from berth_server.api.group_results import GroupOutcome, NearestMiss
 from berth_server.framework.contracts import Lack
-from tests.builders import Json
-from tests.group_objects import RACK, composite, member_pod, pod_group, stage
-from tests.members import KINDS, Members
-from tests.pods import node_json
+from testkit.builders import Json
+from testkit.group_objects import RACK, composite, member_pod, pod_group, stage
+from testkit.members import KINDS, Members
+from testkit.pods import node_json
 from tests.unit.placement.groups.test_plan_group import asked
 
 

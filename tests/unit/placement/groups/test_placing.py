@@ -1,7 +1,7 @@
 """Groups of Runs through the queue: a tree waits as one, and goes whole or not at all."""
 
-from tests.builders import pod
-from tests.group_objects import member_run, pod_group, stage
+from testkit.builders import pod
+from testkit.group_objects import member_run, pod_group, stage
 
 
 async def test_a_gang_waits_and_then_starts_whole() -> None:

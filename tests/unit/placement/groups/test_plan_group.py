@@ -11,12 +11,12 @@ from berth_server.api.requests import ExistingItem, GroupRef, PlanGroupRequest
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.objects.candidate import CandidateRef
 from berth_server.placement.context.steps import STEP_SECONDS, ShortSteps
-from tests.builders import NOW, Json, node, pod
-from tests.fakes.clock import FakeClock
-from tests.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
-from tests.harness import Harness
-from tests.invariants import canonical
-from tests.pods import claim_json, node_json
+from testkit.builders import NOW, Json, node, pod
+from testkit.fakes.clock import FakeClock
+from testkit.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
+from testkit.harness import Harness
+from testkit.invariants import canonical
+from testkit.pods import claim_json, node_json
 
 GROUP = GroupRef("PodGroup", "ns", "g")
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from tests.builders import Json
-from tests.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
-from tests.members import Pods
-from tests.pods import node_json, pod_json
+from testkit.builders import Json
+from testkit.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
+from testkit.members import Pods
+from testkit.pods import node_json, pod_json
 from tests.unit.placement.groups.test_binding import scheduled
 from tests.unit.placement.groups.test_queue import gang, room
 from tests.unit.placement.groups.test_waking import after

@@ -6,10 +6,10 @@ import pytest
 
 from berth_server.api.requests import BindGroupRequest, GroupRef, ReserveGroupRequest
 from berth_server.queue.key import PendingState
-from tests.builders import Json, pod, run
-from tests.group_objects import composite, member_pod, member_run, pod_group, stage
-from tests.harness import Harness
-from tests.pods import node_json
+from testkit.builders import Json, pod, run
+from testkit.group_objects import composite, member_pod, member_run, pod_group, stage
+from testkit.harness import Harness
+from testkit.pods import node_json
 
 G = "PodGroup/ns/g"
 

@@ -5,9 +5,9 @@ from itertools import permutations
 import pytest
 
 from berth_server.api.ports import RefusedError
-from tests.builders import Json, ago, pod
-from tests.group_objects import composite, member_run, pod_group, stage
-from tests.members import KINDS, Members
+from testkit.builders import Json, ago, pod
+from testkit.group_objects import composite, member_run, pod_group, stage
+from testkit.members import KINDS, Members
 
 TREE = [composite("root", 1), pod_group(parent="root")]
 

@@ -10,11 +10,11 @@ import pytest
 from berth_server.api.errors import PlacementError
 from berth_server.api.requests import BindGroupRequest, ReserveGroupRequest
 from berth_server.placement.context.steps import ShortSteps
-from tests.builders import run
-from tests.group_objects import RACK, member_run, pod_group, stage
-from tests.harness import Harness
-from tests.invariants import check_same
-from tests.members import Runs
+from testkit.builders import run
+from testkit.group_objects import RACK, member_run, pod_group, stage
+from testkit.harness import Harness
+from testkit.invariants import check_same
+from testkit.members import Runs
 from tests.unit.placement.groups.test_binding import GROUP
 from tests.unit.placement.groups.test_queue import gang, room
 

@@ -6,9 +6,9 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from tests.builders import Json
-from tests.group_objects import RACK, composite, pod_group, stage
-from tests.members import KINDS, Members
+from testkit.builders import Json
+from testkit.group_objects import RACK, composite, pod_group, stage
+from testkit.members import KINDS, Members
 from tests.unit.placement.status.test_group_reporter import conditions, quiet
 
 ZONE = "example.com/zone"

@@ -4,10 +4,10 @@ import pytest
 
 from berth_server.objects.changes import ChangeKind
 from berth_server.queue.pending import PendingQueue
-from tests.builders import ago, node, pod, run
-from tests.group_objects import RACK, composite, member_pod, pod_group, stage
-from tests.harness import Harness
-from tests.pods import node_json
+from testkit.builders import ago, node, pod, run
+from testkit.group_objects import RACK, composite, member_pod, pod_group, stage
+from testkit.harness import Harness
+from testkit.pods import node_json
 from tests.unit.placement.groups.test_queue import gang, reasons, room
 from tests.unit.placement.status.test_group_reporter import LEAF, conditions
 

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from berth_server.placement.context.timekeeper import Timekeeper
-from tests.builders import pod, run
-from tests.harness import Harness
+from testkit.builders import pod, run
+from testkit.harness import Harness
 
 Wait = Callable[[Harness], Coroutine[Any, Any, object]]
 

@@ -7,9 +7,9 @@ import pytest
 from berth_server.api.ports import ConflictError, RefusedError
 from berth_server.api.requests import PlanRequest
 from berth_server.framework.engine import Engine
-from tests.builders import ago, pod, run
-from tests.fakes.plugins import FakeScore, profile_of
-from tests.harness import Harness
+from testkit.builders import ago, pod, run
+from testkit.fakes.plugins import FakeScore, profile_of
+from testkit.harness import Harness
 
 P1 = pod("p1", capacity={"runs": 1})
 FORBIDDEN = RefusedError("no", code=403, reason="Forbidden")

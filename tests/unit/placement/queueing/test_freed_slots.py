@@ -9,8 +9,8 @@ from berth_server.api.ports import RefusedError
 from berth_server.api.requests import ReleaseRequest
 from berth_server.queue.class_probe import TURN_SECONDS
 from berth_server.queue.key import PendingState
-from tests.builders import ago, pod, run
-from tests.harness import Harness
+from testkit.builders import ago, pod, run
+from testkit.harness import Harness
 
 WAITING = 10_000
 SLOTS = 3

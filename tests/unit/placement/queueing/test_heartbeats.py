@@ -3,8 +3,8 @@
 from berth_server.kinds.run.messages import Availability
 from berth_server.objects.candidate import PoolKey
 from berth_server.queue.key import PendingState
-from tests.builders import ago, pod, run
-from tests.harness import Harness
+from testkit.builders import ago, pod, run
+from testkit.harness import Harness
 
 PODS = 1_000
 PERIOD = 5

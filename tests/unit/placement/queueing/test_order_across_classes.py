@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from berth_server.queue.backoff import LIMIT
-from tests.pods import node_json, node_of, pod_json, stage
+from testkit.pods import node_json, node_of, pod_json, stage
 
 
 async def placed_after_waiting(sizes: list[int], room: int) -> list[int]:

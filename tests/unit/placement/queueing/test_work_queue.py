@@ -10,9 +10,9 @@ from berth_server.api.requests import BindRequest, PlanRequest, ReleaseRequest, 
 from berth_server.api.results import PoppedItem, Reserved
 from berth_server.queue.key import PendingState
 from berth_server.state.reservations import State
-from tests.builders import ago, pod, run
-from tests.harness import Harness
-from tests.invariants import check_nothing_left
+from testkit.builders import ago, pod, run
+from testkit.harness import Harness
+from testkit.invariants import check_nothing_left
 
 P1 = pod("p1", capacity={"runs": 1})
 

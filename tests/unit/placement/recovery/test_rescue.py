@@ -6,8 +6,8 @@ import pytest
 
 from berth_server.api.ports import RefusedError
 from berth_server.placement.recovery.rescue import MOST_AT_ONCE
-from tests.builders import pod, run
-from tests.harness import Harness
+from testkit.builders import pod, run
+from testkit.harness import Harness
 
 GONE = pod("gone")
 

@@ -2,8 +2,8 @@
 
 from berth_server.placement.recovery.sweep import Sweeper
 from berth_server.queue.key import PendingState
-from tests.builders import pod, run
-from tests.harness import Harness
+from testkit.builders import pod, run
+from testkit.harness import Harness
 
 SWEPT = "berth_queue_activations_total"
 

@@ -13,10 +13,10 @@ from berth_server.groups.model.assembly import ReadyTree, assemble
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.placement.context.budget import MESSAGES_A_SECOND
 from berth_server.state.trial import Trial
-from tests.builders import Json, pod
-from tests.group_objects import composite, member_pod, member_run, pod_group, stage
-from tests.harness import Harness
-from tests.pods import node_json
+from testkit.builders import Json, pod
+from testkit.group_objects import composite, member_pod, member_run, pod_group, stage
+from testkit.harness import Harness
+from testkit.pods import node_json
 
 POD = pod("p1", capacity={"runs": 1})
 LEAF = "PodGroupInitiallyScheduled"

@@ -9,8 +9,8 @@ import pytest
 from berth_server.api.ports import ConflictError, OutcomeUnknownError, RefusedError, ThrottledError
 from berth_server.placement.context.budget import MESSAGES_A_SECOND
 from berth_server.placement.status.reporter import same_reasons
-from tests.builders import pod, run
-from tests.harness import Harness
+from testkit.builders import pod, run
+from testkit.harness import Harness
 
 FULL = pod("p1", capacity={"runs": 0})
 

@@ -11,7 +11,7 @@ from berth_server.api.errors import Reason
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, IneligibleReason, Invalid, Violation
 from berth_server.objects.candidate import PoolKey
 from berth_server.rpc.codec import encode, encode_inspection
-from tests.fakes.placement_service import (
+from testkit.fakes.placement_service import (
     EVALUATED_AT,
     POOL,
     FakeService,

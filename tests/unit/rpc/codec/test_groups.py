@@ -17,7 +17,7 @@ from berth_server.api.group_results import (
 from berth_server.api.requests import Consistency, ExistingItem, GroupRef, PlanGroupRequest, ReadOptions
 from berth_server.rpc.codec.decode_groups import plan_group_question
 from berth_server.rpc.codec.encode_groups import plan_group_response
-from tests.fakes.placement_service import make_diagnosis, make_pod, make_snapshot
+from testkit.fakes.placement_service import make_diagnosis, make_pod, make_snapshot
 
 KEY = {"name": "g", "namespace": "ml", "uid": "u", "min_resource_version": "7"}
 

@@ -10,7 +10,7 @@ from google.protobuf.struct_pb2 import Struct
 
 from berth_server.rpc.codec.manifest import hypothetical
 from berth_server.rpc.codec.violations import Violations
-from tests.e2e.fuzz import MANIFESTS, VALUES
+from testkit.soaks.fuzz import MANIFESTS, VALUES
 
 Json = dict[str, Any]
 MAIN = {"name": "main", "resources": {"requests": {"cpu": "1"}}}

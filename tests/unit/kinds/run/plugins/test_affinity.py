@@ -10,7 +10,7 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.profile import build
 from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.objects.item import Item
-from tests.builders import Json, avoids, candidate, cycle_of, item, joins, reasons_in, state_of, term
+from testkit.builders import Json, avoids, candidate, cycle_of, item, joins, reasons_in, state_of, term
 
 PODS = (
     candidate("p1", capacity={"runs": 9}),

@@ -8,7 +8,7 @@ import pytest
 from berth_server.kinds.run.plugins.least_loaded import LeastLoaded
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
-from tests.builders import candidate, cycle_of, item, state_of
+from testkit.builders import candidate, cycle_of, item, state_of
 
 
 def scores(*things: Candidate | Item, **requests: Any) -> tuple[list[int], list[int]]:

@@ -9,7 +9,7 @@ from berth_server.framework.contracts import Lack, Nearest
 from berth_server.framework.cycle import Cycle
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.quantity import MAX_UNITS
-from tests.builders import candidate, cycle_of, item, reasons_in, state_of
+from testkit.builders import candidate, cycle_of, item, reasons_in, state_of
 
 FULL = {"runs": 2}
 

@@ -10,7 +10,7 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.profile import build
 from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.objects.related import Related
-from tests.builders import candidate, cycle_of, item, reasons_in, seen_workspace, state_of
+from testkit.builders import candidate, cycle_of, item, reasons_in, seen_workspace, state_of
 
 PODS = (candidate("p1"), candidate("p2"), candidate("q1", runtime="js"), candidate("p9", namespace="other"))
 BOTH = ("p1", "p2")

@@ -1,0 +1,1 @@
+"""Support code for tests and benchmarks: builders, fakes, oracles, real clusters, soaks and generators."""

@@ -1,0 +1,235 @@
+"""Random worlds on a real API server, each Pod judged by kube-scheduler, by the service and by the oracle.
+
+All three judge the very same objects: those that the API server shows. Worlds come one after another, for Nodes can't
+be kept apart otherwise; each is deleted before the next. kube-scheduler may judge before its watches have shown it
+everything, so on a difference it is asked once more, about a new Pod of the same shape.
+"""
+
+import asyncio
+import re
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from itertools import count
+from random import Random
+from typing import Final
+
+from testkit.cluster.api import JSON, Api
+from testkit.cluster.kruntimes import in_parallel
+from testkit.cluster.kube_scheduler import LOOK, RECORDED, Extender
+from testkit.oracle.pods.random_pods import pod
+from testkit.oracle.pods.rules import Verdict, judge
+from testkit.oracle.pods.world import World
+from testkit.oracle.pods.worlds import NAMESPACES, world
+from testkit.property.pod_service import PodService
+
+SHAPES: Final = 2
+PATIENCE: Final = 60.0
+ASKED_ANEW: Final = 3
+PLURALS: Final = {
+    "Namespace": "/api/v1/namespaces",
+    "Node": "/api/v1/nodes",
+    "PersistentVolume": "/api/v1/persistentvolumes",
+    "PersistentVolumeClaim": "/api/v1/persistentvolumeclaims",
+    "CSINode": "/apis/storage.k8s.io/v1/csinodes",
+    "Pod": "/api/v1/pods",
+}
+_NO_NODES: Final = "no nodes available to schedule pods"
+_MESSAGE: Final = re.compile(r"0/(\d+) nodes are available: (.*?)\.(?: |$)")
+
+
+@dataclass(frozen=True)
+class Said:
+    """What kube-scheduler says of a Pod that it could not place.
+
+    `considered` 0: its view was not whole yet; it saw no Node, or tried again between the extender and the message.
+    """
+
+    feasible: set[str]
+    considered: int
+    words: Counter[str]
+    message: str
+
+
+class Agreement:
+    """One API server, kube-scheduler and its extender, and how often all agreed."""
+
+    def __init__(self, api: Api, extender: Extender) -> None:
+        self._api = api
+        self._extender = extender
+        self._numbers = count()
+        self.judged: Counter[str] = Counter()
+        """How many Pods were judged and placed, and how often which reason was given."""
+
+    async def begin(self) -> None:
+        """Create the namespaces of all worlds."""
+        for title, labels in NAMESPACES.items():
+            metadata = {"name": title, "labels": labels}
+            await self._api.create({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})
+
+    async def check(self, seed: int) -> list[str]:
+        """Make a world, judge and place Pods in it, delete it; return the differences."""
+        rng = Random(seed)
+        there = world(rng)
+        shapes = [pod(rng, f"shape-{number}", there.claims) for number in range(SHAPES)]
+        found: list[str] = []
+        try:
+            await self._make(there)
+            for shape in shapes:
+                found += [f"world {seed}, {shape['metadata']['name']}: {each}" for each in await self._pod(shape)]
+        finally:
+            await self._clear()
+        return found
+
+    async def _pod(self, shape: JSON) -> list[str]:
+        different, verdict = await self._look(shape)
+        for _ in range(ASKED_ANEW):
+            if not different:
+                break
+            await asyncio.sleep(0.2)
+            different, verdict = await self._look(shape)
+        if different or not verdict.feasible:
+            return different
+        node = await self._place(shape)
+        self.judged["placed"] += 1
+        return [] if node in verdict.best else [f"kube-scheduler chose {node}, best are {sorted(verdict.best)}"]
+
+    async def _look(self, shape: JSON) -> tuple[list[str], Verdict]:
+        look = await self._create_pod(shape, LOOK)
+        said = await self._said(shape["metadata"]["namespace"], look)
+        objects = await self._objects()
+        service = PodService()
+        service.translate(objects)
+        got, chosen = await service.judge(shape["metadata"]["namespace"], look)
+        asked = next(each for each in objects if each["kind"] == "Pod" and each["metadata"]["name"] == look)
+        want = judge(_world_of(objects), asked)
+        await self._api.send("DELETE", _path(asked), {"gracePeriodSeconds": 0})
+        words = _as_kube_scheduler_counts(asked, got)
+        self.judged["judged"] += 1
+        self.judged.update(words)
+        different = []
+        if said.feasible != got.feasible:
+            different.append(f"feasible are {sorted(said.feasible)}, ours {sorted(got.feasible)}: {said.message}")
+        if said.words != words or said.considered != len(got.rejections) + len(got.scores):
+            different.append(f"kube-scheduler says {said.message!r}, we {dict(words)}")
+        if got != want:
+            different.append(f"the service says {got}, the oracle {want}")
+        if chosen != min(got.best, default=""):
+            different.append(f"the service chose {chosen} of {sorted(got.best)}")
+        return different, got
+
+    async def _said(self, namespace: str, name: str) -> Said:
+        async with asyncio.timeout(PATIENCE):
+            while True:
+                there = await self._api.get("Pod", namespace, name)
+                for each in there["status"].get("conditions") or ():
+                    if each["type"] == "PodScheduled" and each["status"] == "False":
+                        return self._read((namespace, name), each["message"])
+                await asyncio.sleep(0.01)
+
+    def _read(self, key: tuple[str, str], message: str) -> Said:
+        feasible = self._extender.feasible.pop(key, set())
+        if message == _NO_NODES:
+            return Said(feasible, 0, Counter(), message)
+        parsed = _MESSAGE.match(message)
+        assert parsed is not None, message
+        words: Counter[str] = Counter()
+        for part in parsed[2].split(", "):
+            number, _, word = part.partition(" ")
+            words[word] = int(number)
+        is_one_attempt = words.pop(RECORDED, 0) == len(feasible)
+        return Said(feasible, int(parsed[1]) if is_one_attempt else 0, words, message)
+
+    async def _place(self, shape: JSON) -> str:
+        name = await self._create_pod(shape, "go")
+        async with asyncio.timeout(PATIENCE):
+            while True:
+                there = await self._api.get("Pod", shape["metadata"]["namespace"], name)
+                if "nodeName" in there["spec"]:
+                    return str(there["spec"]["nodeName"])
+                await asyncio.sleep(0.01)
+
+    async def _create_pod(self, shape: JSON, prefix: str) -> str:
+        name = f"{prefix}-{next(self._numbers)}"
+        await self._api.create(_new({**shape, "metadata": shape["metadata"] | {"name": name}}))
+        return name
+
+    async def _make(self, there: World) -> None:
+        await in_parallel(
+            self._create(each) for each in (*there.nodes, *there.volumes, *there.claims, *there.csi_nodes)
+        )
+        await in_parallel(self._create(each) for each in there.pods)
+
+    async def _create(self, raw: JSON) -> None:
+        await self._api.send("POST", _collection(raw), _new(raw))
+        if raw["kind"] == "Pod" and "status" in raw:
+            await self._api.patch(
+                "Pod", raw["metadata"]["namespace"], raw["metadata"]["name"], {"status": raw["status"]}
+            )
+        if "deletionTimestamp" in raw["metadata"]:
+            await self._api.send("DELETE", _path(raw), {"gracePeriodSeconds": 3600})
+
+    async def _objects(self) -> list[JSON]:
+        lists = await in_parallel(self._api.send("GET", path) for path in PLURALS.values())
+        return [{**each, "kind": kind} for kind, found in zip(PLURALS, lists, strict=True) for each in found["items"]]
+
+    async def _clear(self) -> None:
+        for namespace in NAMESPACES:
+            for plural in ("pods", "persistentvolumeclaims"):
+                path = f"/api/v1/namespaces/{namespace}/{plural}"
+                await self._api.send("DELETE", path, {"gracePeriodSeconds": 0})
+        for kind in ("Node", "PersistentVolume", "CSINode"):
+            await self._api.send("DELETE", PLURALS[kind], {"gracePeriodSeconds": 0})
+
+
+def _collection(raw: JSON) -> str:
+    namespace = raw["metadata"].get("namespace")
+    path = PLURALS[raw["kind"]]
+    return path.replace("/v1/", f"/v1/namespaces/{namespace}/") if namespace else path
+
+
+def _path(raw: JSON) -> str:
+    return f"{_collection(raw)}/{raw['metadata']['name']}"
+
+
+def _new(raw: JSON) -> JSON:
+    """Return what is sent to create an object."""
+    metadata = {key: value for key, value in raw["metadata"].items() if key not in ("uid", "deletionTimestamp")}
+    return {**raw, "metadata": metadata}
+
+
+def _world_of(objects: Sequence[JSON]) -> World:
+    def of(kind: str) -> Iterator[JSON]:
+        return (each for each in objects if each["kind"] == kind)
+
+    return World(
+        sorted(of("Node"), key=lambda each: str(each["metadata"]["name"])),
+        list(of("Pod")),
+        {each["metadata"]["name"]: each["metadata"]["labels"] for each in of("Namespace")},
+        list(of("PersistentVolumeClaim")),
+        list(of("PersistentVolume")),
+        list(of("CSINode")),
+    )
+
+
+def _as_kube_scheduler_counts(pod: JSON, got: Verdict) -> Counter[str]:
+    """Return our counts, with the differences that docs/concepts/pods.md explains."""
+    named = _only_nodes(pod)
+    if named is None:
+        return got.words
+    words = Counter(word for name, rejection in got.rejections.items() if name in named for word in rejection.words)
+    absent = len(got.rejections.keys() - named)
+    return words + Counter({"node(s) didn't satisfy plugin(s) [NodeAffinity]": absent})
+
+
+def _only_nodes(pod: JSON) -> set[str] | None:
+    """Return the Nodes that required affinity names, if every term of it does."""
+    affinity = pod["spec"].get("affinity", {}).get("nodeAffinity", {})
+    terms = affinity.get("requiredDuringSchedulingIgnoredDuringExecution", {}).get("nodeSelectorTerms", [])
+    every: set[str] = set()
+    for term in terms:
+        fields = [set(one["values"]) for one in term.get("matchFields", []) if one["operator"] == "In"]
+        if not fields:
+            return None
+        every |= set.intersection(*fields)
+    return every if terms else None

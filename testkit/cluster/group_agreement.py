@@ -1,0 +1,124 @@
+"""Compares what kube-scheduler made of a world of groups with what the service makes of a copy of it.
+
+Both run until nothing more is placed. kube-scheduler breaks ties at random and the service by name, so where the
+results differ, the service is run again with its ties broken in every other way.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+import pytest
+
+from berth_server.framework.cycle import Ranked
+from berth_server.groups.algorithm import evaluation
+from berth_server.groups.model import assembly
+from berth_server.groups.status.conditions import INITIALLY_SCHEDULED
+from berth_server.kinds.pod.eligibility import Ownership
+from testkit.cluster.api import JSON
+from testkit.group_objects import stage
+from testkit.property.group_worlds import no_shapes
+
+SAME: Final = "the same"
+TIE: Final = "a tie broken otherwise"
+RUNNING: Final = "Scheduled by members that already ran"
+EARLY: Final = "invalid before it is ready"
+UNDECIDED: Final = "too many ties to tell"
+DIFFERENT: Final = "different"
+MAX_RUNS: Final = 64
+_CLAIMS: Final = Ownership(frozenset({"default-scheduler"}))
+
+
+@dataclass(frozen=True)
+class Result:
+    """`bound`: members by (PodGroup, Node). `conditions`: by group, status and reason of InitiallyScheduled."""
+
+    bound: Counter[tuple[str, str]]
+    conditions: dict[str, str]
+
+
+def result_of(objects: Iterable[JSON]) -> Result:
+    """Read a world's objects."""
+    result = Result(Counter(), {})
+    for each in objects:
+        if each["kind"] == "Pod" and "nodeName" in each["spec"]:
+            result.bound[each["spec"]["schedulingGroup"]["podGroupName"], each["spec"]["nodeName"]] += 1
+        for condition in each.get("status", {}).get("conditions", ()):
+            if condition["type"] == INITIALLY_SCHEDULED.get(each["kind"]):
+                result.conditions[each["metadata"]["name"]] = f"{condition['status']}/{condition['reason']}"
+    return result
+
+
+async def served(objects: Sequence[JSON], *, driven: bool = True) -> Result:
+    """Run the whole service on a copy of the objects until it rests."""
+    harness = await stage(*objects, claims=_CLAIMS)
+    if driven:
+        await harness.drive()
+    for _ in range(2):
+        await harness.advance(2)
+        await harness.service.drain()
+        harness.pump()
+    harness._time.cancel()
+    names = ((each["kind"], each["metadata"]["name"], each["metadata"].get("namespace", "")) for each in objects)
+    return result_of(harness.api.get(harness.ref(*name)) for name in names)
+
+
+class Comparison:
+    """Of one world, as it was before any scheduler saw it. `ours`: the service's result."""
+
+    def __init__(self, objects: Sequence[JSON], ours: Result) -> None:
+        self._objects = objects
+        self.ours = ours
+        self._possible: list[Result] = []
+        self._scripts: list[list[int]] = [[]]
+        """Ways to break ties that were not tried yet: which of the best to take, tie by tie; then the first."""
+
+    async def verdict(self, theirs: Result) -> str:
+        """Name the way in which kube-scheduler's result relates to the service's."""
+        if theirs == self.ours:
+            return SAME
+        if not theirs.conditions and theirs.bound == self.ours.bound and await self._is_invalid_and_held():
+            return EARLY
+        # The service calls a group Scheduled as soon as enough members are bound, kube-scheduler only if it binds one.
+        idle = await served(self._objects, driven=False)
+        ran = {name: said for name, said in idle.conditions.items() if said.startswith("True")}
+        theirs = Result(theirs.bound, theirs.conditions | ran)
+        if theirs == self.ours:
+            return RUNNING
+        while theirs not in self._possible:
+            if not self._scripts:
+                return DIFFERENT
+            if len(self._possible) == MAX_RUNS:
+                return UNDECIDED
+            self._possible.append(await self._with_ties(self._scripts.pop(0)))
+        return TIE
+
+    async def _is_invalid_and_held(self) -> bool:
+        """Whether the tree would not be tried even if it were valid. kube-scheduler validates only what it tries."""
+        if not any(said.endswith("GroupError") for said in self.ours.conditions.values()):
+            return False
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(assembly, "_mismatch", lambda *_: "")
+            return await served(self._objects) == await served(self._objects, driven=False)
+
+    async def _with_ties(self, script: list[int]) -> Result:
+        taken: list[int] = []
+
+        def best(scores: Sequence[int]) -> int:
+            tied = [at for at, score in enumerate(scores) if score == max(scores)]
+            if len(tied) == 1:
+                return tied[0]
+            if len(taken) >= len(script):
+                self._scripts += [[*taken, other] for other in range(1, len(tied))]
+            taken.append(script[len(taken)] if len(taken) < len(script) else 0)
+            return tied[taken[-1]]
+
+        def best_row(ranked: Ranked) -> int:
+            return int(ranked.rows[best(ranked.total.tolist())]) if len(ranked.rows) else -1
+
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(evaluation, "shapes_of", no_shapes)
+            patch.setattr(evaluation, "best_of", best)
+            patch.setattr(Ranked, "best", best_row)
+            return await served(self._objects)

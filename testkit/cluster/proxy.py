@@ -1,0 +1,299 @@
+"""A proxy in front of the API server that does to chosen requests what networks do.
+
+One connection carries one request. What a test does not choose passes unchanged, watches too. The faults are in
+`faults` and `watch_faults`.
+"""
+
+import asyncio
+import re
+import socket
+import ssl
+import struct
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, field
+from urllib.parse import urlsplit
+
+import aiohttp
+import msgspec
+
+from testkit.cluster.processes import Cluster, unverified
+
+_CHUNKED = b"Transfer-Encoding: chunked\r\n"
+_CHUNK_SIZE = re.compile(rb"([0-9a-f]+)\r\n")
+
+
+@dataclass(frozen=True)
+class Request:
+    """What the client sent."""
+
+    method: str
+    target: str
+    head: bytes
+    body: bytes
+
+    @property
+    def is_watch(self) -> bool:
+        """Whether the answer is a stream of events."""
+        return "watch=1" in self.target
+
+    def is_watch_of(self, plural: str) -> bool:
+        """Whether it watches that kind."""
+        return self.is_watch and f"/{plural}?" in self.target
+
+    def is_list_of(self, plural: str) -> bool:
+        """Whether it lists that kind, and does not only ask for the newest version."""
+        lists = self.method == "GET" and not self.is_watch and f"/{plural}?" in self.target
+        return lists and re.search(r"\blimit=1\b", self.target) is None
+
+    @property
+    def is_assignment(self) -> bool:
+        """Whether it assigns a Run or binds a Pod."""
+        return "/binding?" in self.target or (self.method == "PATCH" and b'"assignedPodUID":"' in self.body)
+
+    @property
+    def is_message(self) -> bool:
+        """Whether it writes why a Run waits."""
+        return self.method == "PATCH" and b" runtime pods: " in self.body
+
+    @property
+    def is_fence(self) -> bool:
+        """Whether it settles an assignment of unknown outcome."""
+        return self.method == "PATCH" and b"was unknown: scheduling again" in self.body
+
+
+@dataclass(eq=False)
+class Exchange:
+    """One request on its way.
+
+    `silent`: what the server says is read, and not passed on. `rewrite`: what is made of each piece of it, of the same
+    length, as the answer says how long it is. `code`: of the answer that is passed on, 0 until it comes.
+    """
+
+    request: Request
+    client: asyncio.StreamWriter
+    cluster: Cluster
+    silent: bool = False
+    rewrite: Callable[[bytes], bytes] = bytes
+    code: int = 0
+    _reader: asyncio.StreamReader | None = field(default=None, repr=False)
+    _writer: asyncio.StreamWriter | None = field(default=None, repr=False)
+
+    async def send(self, *, withheld: int = 0) -> None:
+        """Send the request to the server, all but the last bytes of its body."""
+        url = urlsplit(self.cluster.url)
+        self._reader, self._writer = await asyncio.open_connection(url.hostname, url.port, ssl=unverified())
+        body = self.request.body
+        self._writer.write(self.request.head + (body[:-withheld] if withheld else body))
+        await self._writer.drain()
+
+    async def send_rest(self, withheld: int = 1) -> None:
+        """Send what was withheld."""
+        assert self._writer is not None
+        self._writer.write(self.request.body[-withheld:])
+        await self._writer.drain()
+
+    async def answer(self) -> bytes:
+        """Read the server's whole answer, or what came of it, and pass nothing on."""
+        assert self._reader is not None
+        found = b""
+        with suppress(OSError):
+            while chunk := await self._reader.read(65536):
+                found += chunk
+        return found
+
+    async def relay(self) -> None:
+        """Pass the server's answer on as it comes."""
+        assert self._reader is not None
+        while chunk := await self._reader.read(65536):
+            self.code = self.code or int(chunk.split(b" ", 2)[1])
+            if not self.silent:
+                self.client.write(self.rewrite(chunk))
+                await self.client.drain()
+        if self.silent:
+            # The server ended the stream, and the client must not see that either.
+            await asyncio.Event().wait()
+
+    async def bursts(self) -> AsyncIterator[list[bytes]]:
+        """Pass the head of a watch's answer on, and yield its lines, as many at once as have come.
+
+        The caller writes them to `client` without framing.
+        """
+        assert self._reader is not None
+        head = await self._reader.readuntil(b"\r\n\r\n")
+        self.client.write(head.replace(_CHUNKED, b""))
+        if _CHUNKED not in head:
+            self.client.write(await self.answer())
+            return
+        framed, text = b"", b""
+        while more := await self._reader.read(2**20):
+            framed += more
+            while (size := _CHUNK_SIZE.match(framed)) and len(framed) >= (end := size.end() + int(size[1], 16)) + 2:
+                text, framed = text + framed[size.end() : end], framed[end + 2 :]
+            *lines, text = text.split(b"\n")
+            if lines:
+                yield lines
+
+    async def reply(self, code: int, body: object, *, retry_after: str = "") -> None:
+        """Answer in the server's place."""
+        data = msgspec.json.encode(body) + b"\n"
+        extra = f"Retry-After: {retry_after}\r\n" if retry_after else ""
+        head = f"HTTP/1.1 {code} X\r\nContent-Type: application/json\r\nContent-Length: {len(data)}\r\n{extra}"
+        self.client.write(f"{head}Connection: close\r\n\r\n".encode() + data)
+        await self.client.drain()
+
+    def reset(self) -> None:
+        """Break the client's connection, and let go of the server."""
+        if not self.client.is_closing():
+            # Without lingering the system sends RST in place of FIN.
+            linger = struct.pack("ii", 1, 0)
+            self.client.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
+        self.client.transport.abort()
+        self.close()
+
+    def close(self) -> None:
+        """Let go of the server."""
+        if self._writer is not None:
+            # No TLS shutdown: nobody would wait for its end, and the loop would close before the connection does.
+            self._writer.transport.abort()
+
+
+Fault = Callable[[Exchange], Awaitable[None]]
+
+
+@dataclass(eq=False)
+class _Chosen:
+    match: Callable[[Request], bool]
+    fault: Fault
+    times: int
+
+
+class Proxy:
+    """Choose with `on`; `open` are the exchanges that go on now, `seen` the requests that were chosen."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.url = ""
+        self.open: set[Exchange] = set()
+        self.seen: list[Request] = []
+        self._cluster = cluster
+        self._chosen: list[_Chosen] = []
+        self._standing: list[tuple[Callable[[Request], bool], Fault]] = []
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    def on(self, match: Callable[[Request], bool], fault: Fault, *, times: int = 1) -> None:
+        """Do `fault` to the next requests that match. Calls with the same `match` make a script, in their order."""
+        self._chosen.append(_Chosen(match, fault, times))
+
+    def always(self, match: Callable[[Request], bool], fault: Fault) -> None:
+        """Do `fault` to every request that matches, unless `on` has chosen it. These are not kept in `seen`."""
+        self._standing.append((match, fault))
+
+    @property
+    def watches(self) -> list[Exchange]:
+        """The watches that are open."""
+        return [each for each in self.open if each.request.is_watch]
+
+    async def serve(self, reader: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
+        """Carry one request."""
+        task = asyncio.current_task()
+        assert task is not None
+        self._tasks.add(task)
+        exchange = None
+        try:
+            exchange = Exchange(await _read(reader), client, self._cluster)
+            self.open.add(exchange)
+            await self._fault_of(exchange.request)(exchange)
+        except (OSError, asyncio.IncompleteReadError, asyncio.CancelledError):
+            pass
+        except RuntimeError:
+            # How uvloop refuses a write to a connection that is closed.
+            if not client.is_closing():
+                raise
+        finally:
+            if exchange is not None:
+                self.open.discard(exchange)
+                exchange.close()
+            client.close()
+            self._tasks.discard(task)
+
+    async def stop(self) -> None:
+        """End what goes on."""
+        tasks = list(self._tasks)
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    def _fault_of(self, request: Request) -> Fault:
+        for chosen in self._chosen:
+            if chosen.match(request):
+                chosen.times -= 1
+                if not chosen.times:
+                    self._chosen.remove(chosen)
+                self.seen.append(request)
+                return chosen.fault
+        return next((fault for match, fault in self._standing if match(request)), passing)
+
+
+async def passing(exchange: Exchange) -> None:
+    """Pass everything on."""
+    try:
+        await exchange.send()
+    except OSError:
+        exchange.reset()
+        return
+    await exchange.relay()
+
+
+@asynccontextmanager
+async def pooling() -> AsyncIterator[Fault]:
+    """Yield what passes requests on over kept connections. A TLS handshake costs more than the write that follows it.
+
+    Only for requests whose answer is one JSON object.
+    """
+
+    async def pooled(exchange: Exchange) -> None:
+        request = exchange.request
+        headers = dict(line.split(": ", 1) for line in request.head.decode().split("\r\n")[1:-2])
+        del headers["Connection"]
+        url = exchange.cluster.url + request.target
+        try:
+            async with session.request(request.method, url, headers=headers, data=request.body) as answer:
+                body = msgspec.Raw(await answer.read())
+        except aiohttp.ClientError:
+            exchange.reset()
+            return
+        exchange.code = answer.status
+        await exchange.reply(answer.status, body, retry_after=answer.headers.get("Retry-After", ""))
+
+    async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0, ssl=unverified())) as session:
+        yield pooled
+
+
+async def _read(reader: asyncio.StreamReader) -> Request:
+    head = await reader.readuntil(b"\r\n\r\n")
+    first, *lines = head.decode().split("\r\n")[:-2]
+    method, target, _ = first.split(" ")
+    kept, length = [first], 0
+    for line in lines:
+        name, _, value = line.partition(":")
+        if name.lower() == "content-length":
+            length = int(value)
+        if name.lower() not in {"connection", "keep-alive"}:
+            kept.append(line)
+    body = await reader.readexactly(length)
+    return Request(method, target, "\r\n".join([*kept, "Connection: close", "", ""]).encode(), body)
+
+
+@asynccontextmanager
+async def proxying(cluster: Cluster, *, tls: ssl.SSLContext | None = None) -> AsyncIterator[Proxy]:
+    """Run a proxy; its `url` speaks plain HTTP unless there is `tls`."""
+    proxy = Proxy(cluster)
+    server = await asyncio.start_server(proxy.serve, "127.0.0.1", 0, ssl=tls)
+    proxy.url = f"{'https' if tls else 'http'}://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+    try:
+        yield proxy
+    finally:
+        server.close()
+        await proxy.stop()
+        with suppress(TimeoutError):
+            await asyncio.wait_for(server.wait_closed(), 1)

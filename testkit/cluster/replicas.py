@@ -1,0 +1,173 @@
+"""Replicas of berth-server as processes, each behind a proxy of its own.
+
+What each of them sends is seen on its proxy, so "the old leader sends nothing any more" is checked on the wire.
+"""
+
+import asyncio
+import signal
+import sys
+import time
+import urllib.request
+from contextlib import AsyncExitStack, suppress
+from dataclasses import dataclass, field
+from email.utils import parsedate_to_datetime
+from math import inf
+from typing import Self
+
+from prometheus_client.parser import text_string_to_metric_families
+
+from berth_server.kube.client.connection import UNACKNOWLEDGED_SECONDS, WRITE_CONNECT_SECONDS
+from berth_server.kube.election.election import Timing
+from testkit.cluster.berth import until
+from testkit.cluster.processes import Cluster, free_port
+from testkit.cluster.proxy import Exchange, Fault, Proxy, Request, passing, pooling, proxying
+from testkit.e2e.process import Process
+
+_TIMING = Timing()
+FENCE_SECONDS = _TIMING.lease - _TIMING.margin - _TIMING.write + WRITE_CONNECT_SECONDS + UNACKNOWLEDGED_SECONDS
+"""After a renewal, how long a write may still arrive: the fence, and the time that the election allows for the way."""
+
+
+def is_write(request: Request) -> bool:
+    """Whether it is one that a leader alone may send."""
+    return request.method != "GET" and not is_of_lease(request)
+
+
+def is_of_lease(request: Request) -> bool:
+    """Whether it is about a Lease."""
+    return "/leases" in request.target
+
+
+@dataclass(eq=False)
+class Replica:
+    """One process. `writes`: when each of its writes came to its proxy, and what it was.
+
+    `lease_fault`: what happens to its requests about the Lease. `renewed`: when its last renewal was passed on.
+    `renewals`: how many were accepted. `late`: how many writes came after its fence time.
+    """
+
+    process: Process
+    proxy: Proxy
+    stack: AsyncExitStack
+    metrics_url: str
+    forward: Fault
+    writes: list[tuple[float, str]] = field(default_factory=list)
+    lease_fault: Fault = passing
+    renewed: float = -inf
+    renewals: int = 0
+    late: int = 0
+
+    async def until_serving(self) -> None:
+        """Wait until it serves; then `process.listen` has its addresses."""
+        await asyncio.to_thread(self.process.until_serving)
+
+    async def until(self, message: str) -> float:
+        """Wait until it has said that, and return when that was seen."""
+        await asyncio.to_thread(self.process.until, message)
+        return time.monotonic()
+
+    async def exit_code(self) -> int:
+        """Wait until it has ended."""
+        return await asyncio.to_thread(self.process.exit_code)
+
+    async def leads_on(self) -> bool:
+        """Wait until a leader has either ended or kept its lease, and return whether it kept it."""
+        # One that gives up may still have a renewal on its way, and release the Lease after it.
+        enough, popen = self.renewals + 3, self.process.popen
+        await until(lambda: popen.poll() is not None or self.renewals >= enough, "the leader renews or ends")
+        return popen.poll() is None
+
+    def take_late(self) -> int:
+        """Return the number of late writes since this was last asked."""
+        late, self.late = self.late, 0
+        return late
+
+    def last_words(self) -> str:
+        """Return the end of what it said."""
+        return "\n".join([*self.process.said[-5:], self.process.stderr()[-2000:]])
+
+    async def close(self) -> None:
+        """End it, whatever it does."""
+        with suppress(ProcessLookupError):
+            self.process.signal(signal.SIGCONT)
+        await asyncio.to_thread(self.process.close)
+        await self.stack.aclose()
+
+    async def carry_write(self, exchange: Exchange) -> None:
+        """Take note of a write, and pass it on."""
+        self.writes.append((time.monotonic(), f"{exchange.request.method} {exchange.request.target}"))
+        self.late += time.monotonic() > self.renewed + FENCE_SECONDS
+        await self.forward(exchange)
+
+    async def carry_lease(self, exchange: Exchange) -> None:
+        """Do to a request about the Lease what the test says."""
+        before = self.renewed
+        if exchange.request.method != "GET" and self.lease_fault is passing:
+            self.renewed = time.monotonic()
+        await self.lease_fault(exchange)
+        self.renewals += exchange.request.method != "GET" and exchange.code == 200
+        if exchange.code == 409:
+            self.renewed = before
+
+    def skew(self) -> float:
+        """Return how many seconds its wall clock is ahead."""
+        with urllib.request.urlopen(self.metrics_url, timeout=30) as answer:
+            answer.read()
+        return parsedate_to_datetime(str(answer.headers["Date"])).timestamp() - time.time()
+
+    def metric(self, name: str) -> float:
+        """Scrape a series without labels."""
+        with urllib.request.urlopen(self.metrics_url, timeout=30) as answer:
+            families = text_string_to_metric_families(answer.read().decode())
+        return next(sample.value for family in families for sample in family.samples if sample.name == name)
+
+
+async def start(cluster: Cluster, *flags: str, user: str = "admin") -> Replica:
+    """Start a replica; it is not waited for. See `skewed` for its wall clock."""
+    stack = AsyncExitStack()
+    forward = await stack.enter_async_context(pooling())
+    proxy = await stack.enter_async_context(proxying(cluster))
+    # An address that no other test uses: nobody takes the port while the process starts.
+    metrics = f"127.0.0.2:{free_port()}"
+    process = Process(
+        *("--cluster", "kubernetes", "--kubeconfig", str(cluster.kubeconfig(user, server=proxy.url))),
+        *("--log-format", "json", "--listen", "127.0.0.1:0", "--metrics-listen", metrics, "--events", "off", *flags),
+        wrapper=(sys.executable, "-m", "testkit.cluster.skewed"),
+    )
+    replica = Replica(process, proxy, stack, f"http://{metrics}/metrics", forward)
+    proxy.always(is_write, replica.carry_write)
+    proxy.always(is_of_lease, replica.carry_lease)
+    return replica
+
+
+class Pair:
+    """Two replicas, of which one leads."""
+
+    def __init__(self, cluster: Cluster, *flags: str) -> None:
+        self._cluster = cluster
+        self._flags = flags
+        self.leader: Replica
+        self.follower: Replica
+
+    async def __aenter__(self) -> Self:
+        self.leader = await start(self._cluster, *self._flags)
+        await self.leader.until_serving()
+        await self.leader.until("leading")
+        self.follower = await start(self._cluster, *self._flags)
+        await self.follower.until_serving()
+        await self.follower.until("another replica leads")
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await asyncio.gather(self.leader.close(), self.follower.close())
+
+    async def follower_leads(self) -> float:
+        """Wait until the other one leads; return when that was."""
+        return await self.follower.until("leading")
+
+    async def replace(self) -> None:
+        """Let the one that led be followed by a new one."""
+        await self.leader.close()
+        self.leader, self.follower = self.follower, await start(self._cluster, *self._flags)
+        await self.follower.until_serving()
+        await self.follower.until("another replica leads")

@@ -1,0 +1,55 @@
+"""A new user's first minutes: the built wheel, pip, an empty environment. `make test-wheel`; needs a package index."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+from berth.channel import DEFAULT_TARGET
+from testkit.e2e.process import ROOT, environment, serving, short_directory
+from testkit.markdown import blocks
+
+OF_THE_SERVER = {"numpy", "kubernetes-asyncio", "aiohttp", "uvloop"}
+
+
+def main() -> None:
+    """Go from `pip install` to a score in three lines of Python, and from the `cli` extra to `berth why`."""
+    program = next(iter(blocks((ROOT / "docs" / "reference" / "sdk.md").read_text(encoding="utf-8"), "python")))
+    assert len([line for line in program.splitlines() if line]) == 3
+    with short_directory() as home, serving() as (_, address):
+        _run(ROOT, sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", home)
+        (wheel,) = home.glob("*.whl")
+        _run(home, sys.executable, "-m", "venv", ".")
+
+        installed = _install(home, str(wheel))
+        chosen = _run(home, "bin/python", "-c", program.replace(DEFAULT_TARGET, address))
+        assert chosen.startswith("gpu-"), chosen
+        assert "pip install 'berth-scheduler[cli]'" in _run(home, "bin/berth", want_code=1)
+        sys.stdout.write(f"wheel: {', '.join(installed)}\nthree lines of Python: {chosen}")
+
+        _install(home, f"{wheel}[cli]")
+        why = ("bin/berth", "why", "finetune-large", "-n", "data")
+        said = _run(home, *why, "--server", address)
+        assert "InsufficientCapacity" in said, said
+        assert "pip install 'berth-scheduler[server]'" in _run(home, *why, "--cluster", ".", want_code=1)
+        sys.stdout.write(f"wheel[cli], berth why:\n{said}")
+
+
+def _install(home: Path, requirement: str) -> list[str]:
+    _run(home, "bin/pip", "install", "--no-compile", requirement)
+    names = [
+        line.partition("==")[0].replace("_", "-") for line in _run(home, "bin/pip", "list", "--format=freeze").split()
+    ]
+    assert OF_THE_SERVER.isdisjoint(names), names
+    return names
+
+
+def _run(folder: Path, *command: str | Path, want_code: int = 0) -> str:
+    """Return the standard output of a command, or the standard error of one that is meant to fail."""
+    variables = environment() | {"PYTHONPATH": ""}
+    done = subprocess.run(command, cwd=folder, env=variables, capture_output=True, text=True, check=False)
+    assert done.returncode == want_code, f"{command}: {done.stdout}{done.stderr}"
+    return done.stderr if want_code else done.stdout
+
+
+if __name__ == "__main__":
+    main()

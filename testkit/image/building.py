@@ -1,0 +1,105 @@
+"""Builds the image on a base made of Debian packages, with no registry, and runs programs in it as a cluster would."""
+
+import fcntl
+import json
+import os
+import shutil
+import subprocess
+from dataclasses import dataclass
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, Final
+
+ROOT: Final = Path(__file__).parents[2]
+SUITE: Final = "bookworm"
+PACKAGES: Final = "python3,python3-venv,ca-certificates"
+PROGRAMS: Final = ("buildah", "podman", "runc", "mmdebstrap")
+BASE: Final = "localhost/berth-base:test"
+IMAGE: Final = "localhost/berth-server:test"
+# What a machine trusts beyond the usual, and where its packages come from, if it says so: for the build alone.
+_HOST_FILES: Final = ("/etc/ssl/certs", "/etc/pip.conf")
+_RESTRICTED: Final = (
+    *("--runtime", "runc", "run", "--rm", "--network", "host", "--read-only", "--user", "65532:65532"),
+    *("--cap-drop", "ALL", "--security-opt", "no-new-privileges"),
+    *("--ulimit", "nofile=1024:1024", "--ulimit", "nproc=1024:1024"),
+)
+
+
+def missing() -> str:
+    """Say what keeps an image from being built here; empty: nothing."""
+    if os.geteuid():
+        return "no image can be built here: that needs root"
+    absent = [name for name in PROGRAMS if shutil.which(name) is None]
+    return f"no image can be built here: install {', '.join(absent)}" if absent else ""
+
+
+@dataclass(frozen=True, slots=True)
+class Image:
+    """The image that was built."""
+
+    def command(self, *arguments: str, entrypoint: str = "", mounts: tuple[str, ...] = ()) -> list[str]:
+        """Return how to run something in it: read-only, as a user, with no capability."""
+        command = ["podman", *_RESTRICTED]
+        for mount in mounts:
+            command += ["--volume", mount]
+        if entrypoint:
+            command += ["--entrypoint", entrypoint]
+        return [*command, IMAGE, *arguments]
+
+    def run(self, *arguments: str, entrypoint: str = "") -> str:
+        """Run something to its end, and return what it said."""
+        return _run(self.command(*arguments, entrypoint=entrypoint))
+
+    def size(self) -> int:
+        """Return by how many bytes it is larger than its base."""
+        whole, base = (int(_inspected(name)["Size"]) for name in (IMAGE, BASE))
+        return whole - base
+
+    def labels(self) -> dict[str, str]:
+        """Return its labels."""
+        found: dict[str, str] = _inspected(IMAGE)["Labels"]
+        return found
+
+
+def build() -> Image:
+    """Build the base, unless it is here, and the image. Concurrent callers take turns and reuse the layers."""
+    with (ROOT / "Dockerfile").open() as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        _build()
+    return Image()
+
+
+def export(image: str, archive: Path, name: str) -> None:
+    """Write an image to an archive, from which containerd imports it as `name`."""
+    _run(["buildah", "push", "--quiet", image, f"docker-archive:{archive}:{name}"])
+
+
+def export_program(program: Path, archive: Path, name: str) -> None:
+    """Like `export`, for an image that holds one static program and nothing else."""
+    container = _run(["buildah", "from", "scratch"]).strip()
+    _run(["buildah", "copy", "--chmod", "755", container, str(program), "/program"])
+    _run(["buildah", "config", "--entrypoint", '["/program"]', "--user", "65532", container])
+    _run(["buildah", "commit", "--quiet", "--rm", container, f"docker-archive:{archive}:{name}"])
+
+
+def _build() -> None:
+    if not _run(["podman", "images", "--quiet", BASE]).strip():
+        with TemporaryDirectory() as folder:
+            archive = Path(folder) / "base.tar"
+            _run(["mmdebstrap", "--quiet", "--variant=minbase", f"--include={PACKAGES}", SUITE, str(archive)])
+            _run(["podman", "import", "--quiet", str(archive), BASE])
+    mounts = " ".join(f"-v {file}:{file}:ro" for file in _HOST_FILES if Path(file).exists())
+    flags = f"--layers --isolation chroot --network host {mounts}"
+    _run(["make", "--no-print-directory", "image", f"BASE={BASE}", f"IMAGE={IMAGE}", f"BUILD_FLAGS={flags}"])
+
+
+def _inspected(image: str) -> dict[str, Any]:
+    (found,) = json.loads(_run(["podman", "image", "inspect", image]))
+    whole: dict[str, Any] = found
+    return whole
+
+
+def _run(command: list[str]) -> str:
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert not done.returncode, f"{' '.join(command)}: {done.stderr}"
+    return done.stdout

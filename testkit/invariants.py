@@ -1,0 +1,197 @@
+"""What must hold after every step, whatever happened: CAP, ONE, SAME, and that nothing is left over in the end."""
+
+from collections import Counter
+from collections.abc import Iterable
+from typing import Any
+
+from berth_server.framework.kind import Seen
+from berth_server.kinds.run.candidate import candidate_of
+from berth_server.kinds.run.item import item_of
+from berth_server.kinds.run.objects import Run
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.item import Item
+from berth_server.objects.related import Related
+from berth_server.objects.resources import Pod
+from berth_server.state.cluster import ClusterState
+from berth_server.state.reservations import State
+from testkit.builders import KINDS
+from testkit.harness import Harness
+
+Amounts = dict[str, Counter[str]]
+"""Pod UID -> resource -> units."""
+
+
+class Bounds:
+    """How much of each Pod may be taken: what it ever had, or what was taken when the test began, if that was more."""
+
+    def __init__(self, harness: Harness) -> None:
+        self._most: Amounts = {}
+        self._initial = _active(harness)
+        self.learn(harness)
+
+    def check(self, harness: Harness) -> None:
+        """CAP: active in the API and reserved but not active there, together, never exceed what there was."""
+        self.learn(harness)
+        taken = _active(harness)
+        placed = harness.placements()
+        for reservation in harness.reservations:
+            uid, candidate = reservation.item.uid, reservation.candidate.uid
+            if placed.get(uid) != candidate:
+                taken.setdefault(candidate, Counter()).update(dict(reservation.item.requests))
+        for candidate, amounts in taken.items():
+            most, initial = self._most.get(candidate, Counter()), self._initial.get(candidate, Counter())
+            for resource, amount in amounts.items():
+                bound = max(most[resource], initial[resource])
+                assert amount <= bound, f"CAP: {amount} {resource} of {candidate}, which has {bound}"
+
+    def learn(self, harness: Harness) -> None:
+        """Note what the Pods have now: reservations that are made on it stay right when it shrinks."""
+        for resource in _objects(harness, "Pod"):
+            assert isinstance(resource, Pod)
+            candidate = candidate_of(resource)
+            if candidate is not None:
+                most = self._most.setdefault(candidate.uid, Counter())
+                for name, amount in (candidate.capacity or {}).items():
+                    most[name] = max(most[name], amount)
+
+
+def check_one(harness: Harness) -> None:
+    """ONE: no item is assigned twice in one attempt, nor reserved twice, and each is counted once where it is."""
+    twice = {key: count for key, count in harness.store.assigned.items() if count > 1}
+    assert not twice, f"ONE: assigned more than once: {twice}"
+    service = harness.service
+    holds = {reservation.item.uid: reservation.candidate.uid for reservation in service.reservations}
+    assert len(holds) == len(service.reservations), "ONE: an item is reserved twice"
+    assert service.state.holds == holds
+    binding = [each for each in service.reservations if each.state is State.BINDING]
+    assert len(binding) <= len(harness.service._binder._writes), "LEAK: a reservation is BINDING without a write"
+
+
+def check_judged(harness: Harness) -> None:
+    """What the filters took at this generation they still take: a bind rests on it without asking them again."""
+    state, reader = harness.service.state, harness.service.reader
+    for reservation in harness.reservations:
+        if reservation.checked_generation == state.generation and reservation.state is State.HELD:
+            cycle = reader.engine(reservation.profile, reservation.item.kind).cycle(
+                reservation.item, state.view(reservation.item)
+            )
+            assert cycle.filter_one(cycle.view.columns.row_of_uid[reservation.candidate.uid]) == 0
+
+
+def check_same(harness: Harness) -> None:
+    """SAME: the state that grew event by event equals one that is told everything at once, in another order."""
+    everything = (
+        kind.translate(resource, monotonic=harness.clock.monotonic(), before=None)
+        for resources in reversed(harness.seen.values())
+        for resource in reversed(resources.values())
+        for kind, _ in harness.kinds.followers(resource.kind)
+    )
+    check_rebuilt(harness, everything)
+
+
+def check_rebuilt(harness: Harness, everything: Iterable[Seen]) -> None:
+    """SAME: the state equals a new one that is built from `everything` and the reservations."""
+    state = ClusterState(harness.standing_at)
+    for seen in everything:
+        _tell(state, seen, harness)
+    for reservation in harness.service.reservations:
+        candidate = reservation.candidate
+        item = state.items.get(reservation.item.uid, reservation.item)
+        state.hold(item, candidate.uid, candidate.name if candidate.by_name else "")
+    grown, rebuilt = canonical(harness.service.state), canonical(state)
+    assert grown == rebuilt, f"SAME: {[key for key in grown if grown[key] != rebuilt[key]]}"
+
+
+def _tell(state: ClusterState, seen: Seen, harness: Harness) -> None:
+    match seen:
+        case Item():
+            state.put_item(seen)
+        case Candidate():
+            # While the clock runs, a pulse depends on when its heartbeat was first seen, which no object says.
+            pulse = harness.service.state.heartbeats._pulses.get(seen.uid) if harness.standing_at is None else None
+            state.put_candidate(seen, monotonic=harness.clock.monotonic(), wall=harness.clock.wall(), pulse=pulse)
+        case Related():
+            state.put_related(seen)
+
+
+def canonical(state: ClusterState) -> dict[str, Any]:
+    """Return all that a state says, free of how it came about."""
+    ledger = state.occupancy.ledger
+    pools = {}
+    for key, pool in state.pools.items():
+        columns = pool.columns()
+        named = {name: row for name, row in columns.resources.items() if (columns.capacity[row] >= 0).any()}
+        pools[key] = (
+            columns.names,
+            columns.uids,
+            columns.availability.tolist(),
+            {name: columns.capacity[row].tolist() for name, row in sorted(named.items())},
+            {name: columns.used[row].tolist() for name, row in sorted(named.items())},
+        )
+    return {
+        "items": state.items,
+        "item names": state.item_uids,
+        "candidates": state.candidates,
+        "candidate names": state.candidate_uids,
+        "related": state.related,
+        "holds": state.holds,
+        "use": {uid: dict(ledger.use(uid)) for uid in ledger.candidates()},
+        "pools": pools,
+        "targets": {name: (each._by_labels, each._by_term) for name, each in state.occupancy.targets.items()},
+    }
+
+
+def check_nothing_left(harness: Harness) -> None:
+    """Whatever was kept for items that are gone is gone, too."""
+    service = harness.service
+    left = {
+        "reservations": list(service.reservations),
+        "holds": service.state.holds,
+        "use": list(service.state.occupancy.ledger.candidates()),
+        "targets": service.state.occupancy.targets,
+        "attempts": list(service.attempts),
+        "keys": list(service.queue.rows()),
+        "events for attempts in flight": service.queue.inflight_events,
+        "writes": list(service._binder._writes),
+        "slots of the writer": harness.writer._slots,
+        "messages": [*service.reporter._wanted, *service.reporter._noted_at, *service.reporter._tasks],
+        "views to wait for": service.handlers._stale,
+    }
+    assert not any(left.values()), f"LEAK: {[(name, value) for name, value in left.items() if value]}"
+
+
+def misses(harness: Harness) -> list[str]:
+    """WAKE, when the queue is quiet: names of Runs that would fit now and that nobody is going to try."""
+    service = harness.service
+    now = service.clock.monotonic()
+    found = []
+    for item in service.state.items.values():
+        if service.reservations.of_item(item.uid) is not None or not _eligible(harness, item):
+            continue
+        state = service.queue.state_of(item.uid)
+        cycle = service.reader.new_cycle(item)
+        if (cycle.filter() == 0).any() and (state is None or state.name == "UNSCHEDULABLE"):
+            found.append(f"{item.name} ({state}) at {now}")
+    return found
+
+
+def _eligible(harness: Harness, item: Item) -> bool:
+    service = harness.service
+    return service.reader.ineligibility(item) is None and not service.reader.kind(item).caveats(
+        item, service.state.view(item)
+    )
+
+
+def _active(harness: Harness) -> Amounts:
+    """What is active in the API, by the UID that it names."""
+    taken: Amounts = {}
+    for run in _objects(harness, "Run"):
+        assert isinstance(run, Run)
+        item = item_of(run, monotonic=0.0)
+        if item.holds_capacity and item.assigned_uid:
+            taken.setdefault(item.assigned_uid, Counter()).update(dict(item.requests))
+    return taken
+
+
+def _objects(harness: Harness, kind: str) -> list[Any]:
+    return [KINDS.decoder.decode(kind, stored.json) for stored in harness.api._objects.get(kind, {}).values()]

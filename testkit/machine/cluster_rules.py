@@ -1,0 +1,203 @@
+"""The rules by which users, controllers and kubelets change the cluster. None of them assigns an item."""
+
+from collections.abc import Iterable
+from typing import Final, TypeVar
+
+from hypothesis.stateful import precondition, rule
+from hypothesis.strategies import integers, sampled_from
+
+from berth_server.kube.memory.mergepatch import merge_patch
+from testkit.builders import Json
+from testkit.group_objects import RACK, composite, pod_group
+from testkit.machine.cluster import key_of
+from testkit.machine.kinds import SHAPES, seat_of
+from testkit.machine.world import World
+
+T = TypeVar("T")
+PICK: Final = integers(0, 59)
+SHAPE: Final = sampled_from(SHAPES)
+GROUP: Final = sampled_from(("g", "h"))
+KEY: Final = sampled_from(("", RACK))
+NAMES: Final = "abcdefuv"
+LABELS: Final = ((RACK, "r0"), (RACK, "r1"), (RACK, None), ("runtime", "js"), ("runtime", None))
+
+
+def picked(choices: Iterable[T], pick: int) -> list[T]:
+    """Return one of the choices, or nothing if there is none."""
+    listed = list(choices)
+    return [listed[pick % len(listed)]] if listed else []
+
+
+class ClusterRules:
+    """Part of `PlacementMachine`. Names are few, so that objects are often recreated under an old name."""
+
+    world: World
+    with_groups: bool
+
+    def has_groups(self) -> bool:
+        """Whether this history has groups."""
+        return self.with_groups
+
+    def has_runs(self) -> bool:
+        """Whether its items are Runs."""
+        return self.world.kind.items == "Run"
+
+    def has_spare_candidate(self) -> bool:
+        """Whether there are more than two. Nothing happens in a cluster that has lost them all."""
+        return len(self.world.cluster.now(self.world.kind.candidates)) > 2
+
+    def items(self) -> list[Json]:
+        """Return the items. Those with a reservation are listed three times: most races concern them."""
+        items = list(self.world.cluster.now(self.world.kind.items).values())
+        return items + 2 * [each for each in items if each["metadata"]["uid"] in self.world.replica.service.state.holds]
+
+    def candidates(self) -> Iterable[Json]:
+        """Return the candidates."""
+        return self.world.cluster.now(self.world.kind.candidates).values()
+
+    def new_name(self) -> str:
+        """Return a free name for an item, deleting the oldest item if there is none."""
+        items = self.world.cluster.now(self.world.kind.items)
+        if len(items) == len(NAMES):
+            self.world.cluster.remove(next(iter(items.values())))
+            return self.new_name()
+        return min(set(NAMES) - {name for _, name in items})
+
+    # --- items ----------------------------------------------------------------------------------------------------
+
+    @rule(shape=SHAPE, count=integers(1, 2))
+    def create_items(self, shape: str, count: int) -> None:
+        """A user creates items that are alike."""
+        for _ in range(count):
+            self.world.cluster.put(self.world.kind.item(self.new_name(), shape))
+
+    @rule(pick=PICK)
+    def delete_item(self, pick: int) -> None:
+        """A user deletes an item."""
+        for item in picked(self.items(), pick):
+            self.world.cluster.remove(item)
+
+    @rule(pick=PICK)
+    def recreate_item(self, pick: int) -> None:
+        """An item is deleted and created again under the same name."""
+        kind = self.world.kind
+        for item in picked(self.items(), pick):
+            (namespace, name), group = key_of(item), kind.group(item)
+            shape = "small" if namespace == "ns" else "other namespace"
+            self.world.cluster.put(kind.member(name, group) if group else kind.item(name, shape))
+
+    @rule(pick=PICK)
+    def relabel_item(self, pick: int) -> None:
+        """An item becomes a target of affinity or stops being one. Members get a label that nobody selects."""
+        for item in picked(self.items(), pick):
+            key = "tier" if self.world.kind.group(item) else "app"
+            value = None if key in item["metadata"].get("labels", {}) else "x"
+            self.world.cluster.edit(item, {"metadata": {"labels": {key: value}}})
+
+    @rule(pick=PICK)
+    def cancel_item(self, pick: int) -> None:
+        """A Run is cancelled, or a Pod begins to terminate."""
+        for item in picked(self.items(), pick):
+            self.world.cluster.edit(item, self.world.kind.cancel)
+
+    @rule(pick=PICK, phase=sampled_from(("Succeeded", "Failed", "Running")))
+    def execute_item(self, pick: int, phase: str) -> None:
+        """An assigned item starts or ends."""
+        for item in picked((each for each in self.items() if seat_of(self.world.kind, each)), pick):
+            self.world.cluster.edit(item, {"status": {"phase": phase}})
+
+    @precondition(has_runs)
+    @rule(pick=PICK, running=sampled_from(("Unknown", "False")))
+    def retry_run(self, pick: int, running: str) -> None:
+        """A controller sets a Run back to Pending with attempt + 1. Running=False starts a retry delay."""
+        for item in picked(self.items(), pick):
+            condition = {"type": "Running", "status": running, "lastTransitionTime": self.world.stamp()}
+            status = {"phase": "Pending", "attempt": item["status"].get("attempt", 1) + 1, "conditions": [condition]}
+            self.world.cluster.edit(item, {"status": status | {"assignedPod": None, "assignedPodUID": None}})
+
+    # --- candidates -----------------------------------------------------------------------------------------------
+
+    @rule(number=integers(0, 3), room=integers(1, 3))
+    def replace_candidate(self, number: int, room: int) -> None:
+        """A candidate is created, in place of any other of its name."""
+        racked = {"metadata": {"labels": {RACK: f"r{number % 2}"}}}
+        self.world.cluster.put(merge_patch(self.world.kind.candidate(number, room), racked | self.world.heartbeat()))
+
+    @precondition(has_spare_candidate)
+    @rule(pick=PICK)
+    def delete_candidate(self, pick: int) -> None:
+        """A candidate vanishes with its items still assigned."""
+        for candidate in picked(self.candidates(), pick):
+            self.world.cluster.remove(candidate)
+
+    @rule(pick=PICK)
+    def flip_readiness(self, pick: int) -> None:
+        """A candidate that is not ready recovers; if all are ready, one fails."""
+        down = [each for each in self.candidates() if not self.world.kind.is_ready(each)]
+        for candidate in picked(down or self.candidates(), pick):
+            self.world.cluster.edit(candidate, self.world.kind.set_ready(ready=bool(down)))
+
+    @rule(pick=PICK, label=sampled_from(LABELS))
+    def relabel_candidate(self, pick: int, label: tuple[str, str | None]) -> None:
+        """A candidate moves to another rack or pool, or to none. One that has left its pool comes back."""
+        for candidate in picked(self.candidates(), pick):
+            self.world.cluster.edit(candidate, {"metadata": {"labels": dict([("runtime", "py"), label])}})
+
+    @rule(pick=PICK, room=integers(0, 4))
+    def resize_candidate(self, pick: int, room: int) -> None:
+        """Capacity goes up or down, also below what is in use."""
+        for candidate in picked(self.candidates(), pick):
+            self.world.cluster.edit(candidate, self.world.kind.resize(room))
+
+    # --- groups ---------------------------------------------------------------------------------------------------
+
+    @precondition(has_groups)
+    @rule(group=GROUP, count=integers(1, 3))
+    def create_members(self, group: str, count: int) -> None:
+        """A controller creates members of a group, which need not exist."""
+        for _ in range(count):
+            self.world.cluster.put(self.world.kind.member(self.new_name(), group))
+
+    @precondition(has_groups)
+    @rule(pauses=integers(0, 6), change=sampled_from(("drain", "drain", "move", "candidate", "item")), pick=PICK)
+    def interrupt_evaluation(self, pauses: int, change: str, pick: int) -> None:
+        """A group gets room and a member, and the cluster changes at one of the pauses of its evaluation."""
+        world = self.world
+        world.gates.closed["evaluation"] = 1
+        self.resize_candidate(pick, 4)
+        self.create_members("g", 1)
+        for _ in range(pauses + 1):
+            world.gates.admit("evaluation")
+            world.loop.run_until_idle()
+        match change:
+            case "drain":
+                self.resize_candidate(pick, 0)
+            case "move":
+                self.relabel_candidate(pick, (RACK, "r2"))
+            case "candidate":
+                self.delete_candidate(pick)
+            case _:
+                self.delete_item(pick)
+
+    @precondition(has_groups)
+    @rule(name=GROUP, minimum=integers(1, 3), key=KEY, parent=sampled_from(("", "root")))
+    def replace_group(self, name: str, minimum: int, key: str, parent: str) -> None:
+        """A PodGroup is created, in place of any other of its name. A root that needs one member is a basic group."""
+        self.world.cluster.put(pod_group(name, minimum if parent or minimum > 1 else None, key=key, parent=parent))
+
+    @precondition(has_groups)
+    @rule(minimum=integers(1, 2), key=KEY)
+    def replace_composite(self, minimum: int, key: str) -> None:
+        """The CompositePodGroup is created or recreated."""
+        self.world.cluster.put(composite("root", minimum, key=key))
+
+    @precondition(has_groups)
+    @rule(pick=PICK, minimum=integers(0, 3))
+    def resize_or_delete_group(self, pick: int, minimum: int) -> None:
+        """A gang gets another minCount. With 0, and if it has none, the group is deleted."""
+        cluster = self.world.cluster
+        for group in picked((*cluster.now("PodGroup").values(), *cluster.now("CompositePodGroup").values()), pick):
+            if minimum and "minCount" in group["spec"]["schedulingPolicy"].get("gang", {}):
+                cluster.edit(group, {"spec": {"schedulingPolicy": {"gang": {"minCount": minimum}}}})
+            else:
+                cluster.remove(group)

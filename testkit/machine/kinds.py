@@ -1,0 +1,254 @@
+"""What the machine knows of Runs and of Pods: how to build, change and read them as JSON, and which oracle to ask.
+
+Nothing here may use the server's reading of an object, because that is what is tested.
+"""
+
+from collections.abc import Hashable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final, Protocol
+
+from berth_server.framework.kinds import Kinds
+from berth_server.framework.profile import Profile
+from berth_server.kinds.pod.kind import PodKind
+from berth_server.kinds.run.kind import RunKind
+from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.objects.timestamps import instant
+from testkit.builders import NOW, Json, ago, avoids, joins, pod, run, term
+from testkit.group_objects import FOLLOWED, RACK, member_pod, member_run
+from testkit.harness import PROFILE
+from testkit.machine.cluster import key_of, uid_of
+from testkit.oracle import rules as run_rules
+from testkit.oracle.pods import rules as pod_rules
+from testkit.oracle.pods.world import HOST, World
+from testkit.oracle.view import CAPACITY_PREFIX
+from testkit.pods import POD_PROFILE, SCHEDULING, node_json, pod_json
+
+SHAPES: Final = ("small", "small", "large", "app=x", "joins x", "avoids x", "picky", "other namespace")
+ENDED: Final = frozenset({"Succeeded", "Failed", "Cancelled"})
+_HUGE: Final = 2**62
+_X: Final = {"app": "x"}
+
+Reserved = Sequence[tuple[Json, str]]
+"""Items with the seat that each is reserved on."""
+
+
+@dataclass(frozen=True, slots=True)
+class Choice:
+    """The oracle's verdict on an item: names of the candidates that can take it, and of the best of them."""
+
+    feasible: set[str]
+    best: set[str]
+
+
+class Kind(Hashable, Protocol):
+    """One kind of item. A *seat* is what an assignment names: the UID of a Runtime Pod, the name of a Node."""
+
+    items: str
+    candidates: str
+    seat_field: str
+    """The field of a candidate's metadata that is its seat."""
+    kinds: Kinds
+    profile: Profile
+    cancel: Json
+    """The patch by which a user gives an item up."""
+
+    def item(self, name: str, shape: str) -> Json:
+        """Build a pending item of one of `SHAPES`."""
+
+    def member(self, name: str, group: str) -> Json:
+        """Build a small pending member of a group."""
+
+    def candidate(self, number: int, room: int) -> Json:
+        """Build a ready candidate with room for so many small items."""
+
+    def resize(self, room: int) -> Json:
+        """Return the patch that sets a candidate's room."""
+
+    def set_ready(self, *, ready: bool) -> Json:
+        """Return the patch that makes a candidate ready or not."""
+
+    def is_ready(self, candidate: Json) -> bool:
+        """Whether a candidate is ready."""
+
+    def takes_members(self, candidate: Json) -> bool:
+        """Whether a candidate is ready and in the pool of the members of groups."""
+
+    def capacity(self, candidate: Json) -> Mapping[str, int]:
+        """Return what a candidate has."""
+
+    def requests(self, item: Json) -> Mapping[str, int]:
+        """Return what an item takes."""
+
+    def assigned(self, item: Json) -> str:
+        """Return the seat that an item is assigned to, also after it has ended; empty: none."""
+
+    def group(self, item: Json) -> str:
+        """Return the name of an item's PodGroup; empty: none."""
+
+    def judge(self, item: Json, items: Sequence[Json], candidates: Sequence[Json], reserved: Reserved) -> Choice:
+        """Ask the oracle where an item can go."""
+
+
+def seat_of(kind: Kind, item: Json) -> str:
+    """Return the seat on which an item takes capacity; empty: none."""
+    return "" if item["status"]["phase"] in ENDED else kind.assigned(item)
+
+
+def is_waiting(kind: Kind, item: Json) -> bool:
+    """Whether an item is to be placed."""
+    given_up = item["spec"].get("cancelRequested") or item["metadata"].get("deletionTimestamp")
+    return item["status"]["phase"] == "Pending" and not kind.assigned(item) and not given_up
+
+
+class Runs:
+    """Runs on Runtime Pods. The last Pod has the name of the first, in another namespace.
+
+    `huge`: Pods also have about 2^62 bytes, which floats cannot tell apart and int64 cannot add.
+    """
+
+    items, candidates, seat_field = "Run", "Pod", "uid"
+    kinds, profile = Kinds([RunKind()], FOLLOWED), PROFILE
+
+    def __init__(self, *, huge: bool = False) -> None:
+        self.cancel: Json = {"spec": {"cancelRequested": True}}
+        self._huge = huge
+
+    def item(self, name: str, shape: str) -> Json:
+        """See Kind."""
+        shapes: dict[str, Json] = {
+            "small": {"requests": {"bytes": "1"}} if self._huge else {},
+            "large": {"requests": {"bytes": str(_HUGE)} if self._huge else {"runs": "2"}},
+            "app=x": {"labels": _X},
+            "joins x": {"affinity": joins(term(**_X))},
+            "avoids x": {"affinity": avoids(term(**_X))},
+            "picky": {"runtime": "js"},
+            "other namespace": {"namespace": "other", "labels": _X},
+        }
+        return run(name, **shapes[shape])
+
+    def member(self, name: str, group: str) -> Json:
+        """See Kind."""
+        return member_run(name, group)
+
+    def candidate(self, number: int, room: int) -> Json:
+        """See Kind."""
+        capacity = {"runs": room} | ({"bytes": _HUGE - (number == 0)} if self._huge else {})
+        return pod(f"p{number % 3}", namespace="other" if number == 3 else "ns", capacity=capacity)
+
+    def resize(self, room: int) -> Json:
+        """See Kind."""
+        return {"metadata": {"annotations": {f"{CAPACITY_PREFIX}runs": str(room)}}}
+
+    def set_ready(self, *, ready: bool) -> Json:
+        """See Kind."""
+        return {"status": {"phase": "Running" if ready else "Pending"}}
+
+    def is_ready(self, candidate: Json) -> bool:
+        """See Kind."""
+        return bool(candidate["status"]["phase"] == "Running")
+
+    def takes_members(self, candidate: Json) -> bool:
+        """See Kind."""
+        metadata = candidate["metadata"]
+        return self.is_ready(candidate) and (metadata["namespace"], metadata["labels"].get("runtime")) == ("ns", "py")
+
+    def capacity(self, candidate: Json) -> Mapping[str, int]:
+        """See Kind."""
+        advertised = candidate["metadata"]["annotations"]
+        return {name.removeprefix(CAPACITY_PREFIX): int(amount) for name, amount in advertised.items()}
+
+    def requests(self, item: Json) -> Mapping[str, int]:
+        """See Kind."""
+        asked = item["spec"].get("resources", {}).get("requests", {})
+        return {"runs": 1} | {name: int(amount) for name, amount in asked.items()}
+
+    def assigned(self, item: Json) -> str:
+        """See Kind."""
+        return str(item["status"].get("assignedPodUID", ""))
+
+    def group(self, item: Json) -> str:
+        """See Kind."""
+        return str(item["metadata"].get("annotations", {}).get(run_rules.GROUP_ANNOTATION, ""))
+
+    def judge(self, item: Json, items: Sequence[Json], candidates: Sequence[Json], reserved: Reserved) -> Choice:
+        """See Kind."""
+        held = [run_rules.Reserved(uid_of(each), key_of(each), seat) for each, seat in reserved]
+        verdict = run_rules.judge([*items, *candidates], instant(NOW), key_of(item), reserved=held)
+        return Choice(set(verdict.scores), {verdict.chosen or ""})
+
+
+class Pods:
+    """Pods on Nodes."""
+
+    items, candidates, seat_field = "Pod", "Node", "name"
+    kinds, profile = Kinds([PodKind(SCHEDULING)], FOLLOWED), POD_PROFILE
+
+    def __init__(self) -> None:
+        self.cancel: Json = {"metadata": {"deletionTimestamp": ago(1)}}
+
+    def item(self, name: str, shape: str) -> Json:
+        """See Kind."""
+        required = "requiredDuringSchedulingIgnoredDuringExecution"
+        shapes: dict[str, Json] = {
+            "small": {},
+            "large": {"cpu": "2", "priority": 1},
+            "app=x": {"labels": _X},
+            "joins x": {"affinity": {"podAffinity": {required: [term(**_X) | {"topologyKey": RACK}]}}},
+            "avoids x": {"affinity": {"podAntiAffinity": {required: [term(**_X) | {"topologyKey": HOST}]}}},
+            "picky": {"nodeSelector": {"runtime": "js"}},
+            "other namespace": {"namespace": "other", "labels": _X},
+        }
+        return pod_json(name, **shapes[shape])
+
+    def member(self, name: str, group: str) -> Json:
+        """See Kind."""
+        return member_pod(name, group)
+
+    def candidate(self, number: int, room: int) -> Json:
+        """See Kind."""
+        return node_json(f"n{min(number, 2)}", cpu=str(room))
+
+    def resize(self, room: int) -> Json:
+        """See Kind."""
+        return {"status": {"allocatable": {"cpu": str(room)}}}
+
+    def set_ready(self, *, ready: bool) -> Json:
+        """See Kind."""
+        return {
+            "spec": {"taints": None if ready else [{"key": "node.kubernetes.io/not-ready", "effect": "NoSchedule"}]}
+        }
+
+    def is_ready(self, candidate: Json) -> bool:
+        """See Kind."""
+        return "taints" not in candidate["spec"]
+
+    takes_members = is_ready
+
+    def capacity(self, candidate: Json) -> Mapping[str, int]:
+        """See Kind."""
+        return {"cpu": 1000 * int(candidate["status"]["allocatable"]["cpu"])}
+
+    def requests(self, item: Json) -> Mapping[str, int]:
+        """See Kind."""
+        return {"cpu": 1000 * int(item["spec"]["containers"][0]["resources"]["requests"]["cpu"])}
+
+    def assigned(self, item: Json) -> str:
+        """See Kind."""
+        return str(item["spec"].get("nodeName", ""))
+
+    def group(self, item: Json) -> str:
+        """See Kind."""
+        return str(item["spec"].get("schedulingGroup", {}).get("podGroupName", ""))
+
+    def judge(self, item: Json, items: Sequence[Json], candidates: Sequence[Json], reserved: Reserved) -> Choice:
+        """See Kind."""
+        assumed = [
+            merge_patch(each, {"spec": {"nodeName": seat}, "status": {"phase": "Pending"}})
+            for each, seat in reserved
+            if each is not item and seat_of(self, each) != seat
+        ]
+        verdict = pod_rules.judge(World(list(candidates), [*items, *assumed], {"ns": {}, "other": {}}), item)
+        return Choice(verdict.feasible, verdict.best)
+
+
+KINDS: Final[Mapping[str, Kind]] = {"runs": Runs(), "huge runs": Runs(huge=True), "pods": Pods()}

@@ -1,0 +1,63 @@
+"""What must hold once the faults end: all that fits is placed (WAKE), and nothing is left over (LEAK).
+
+The checks only let time pass. They must not send an event or a call that could make up for a lost wake-up.
+"""
+
+from collections.abc import Iterator
+from typing import Final
+
+from testkit.invariants import check_nothing_left
+from testkit.machine.cluster import uid_of
+from testkit.machine.gangs import placeable_trees
+from testkit.machine.kinds import is_waiting
+from testkit.machine.replica import Replica
+from testkit.machine.world import World
+
+PAUSES: Final = (1, 3, 10, 20, 30, 60, 300)
+"""Seconds. Together they outlast a hold, the longest retry delay and the longest backoff."""
+
+
+def check_quiet(world: World) -> None:
+    """End the faults and wait until the server has nothing left to do. Fail if that never happens."""
+    world.heal()
+    pauses = iter(PAUSES)
+    while unfinished := next(_unfinished(world.replica), ""):
+        pause = next(pauses, 0)
+        assert pause, unfinished
+        world.loop.run_for(pause)
+    world.safety.check()
+    world.network.held = world.network.latency > 0
+
+
+def check_empty(world: World) -> None:
+    """Delete every item and group: the server then keeps nothing of them."""
+    for resource in (world.kind.items, "PodGroup", "CompositePodGroup"):
+        for thing in world.cluster.now(resource).values():
+            world.cluster.remove(thing)
+    check_quiet(world)
+    check_nothing_left(world.replica)
+
+
+def _unfinished(replica: Replica) -> Iterator[str]:
+    """Yield the violations that this state would be if it lasted, the cheapest check first."""
+    service, kind = replica.service, replica.kind
+    for resource in kind.kinds.followed:
+        if replica.view(resource) is not replica.cluster.now(resource):
+            yield f"SAME: the view of {resource} does not catch up"
+    if not replica.leads:
+        yield "WAKE: the standby never leads"
+    for reservation in service.reservations:
+        yield f"LEAK: {reservation.item.uid} stays {reservation.state.name}"
+    for attempt in service.attempts:
+        yield f"LEAK: the attempt of {attempt.uid} never ends"
+    if service.queue.inflight_events:
+        yield "LEAK: the log of events for attempts in flight is not empty"
+    for task in replica.tasks():
+        yield f"LEAK: the task {task!r} never ends"
+    for item in replica.cluster.now(kind.items).values():
+        if item["spec"].get("cancelRequested") and item["status"]["phase"] == "Pending":
+            yield f"WAKE: {uid_of(item)} is never cancelled"
+        if is_waiting(kind, item) and not kind.group(item) and replica.judge(item, all_fresh=True).feasible:
+            yield f"WAKE: {uid_of(item)} fits and stays {service.queue.state_of(uid_of(item))}"
+    for name in placeable_trees(replica):
+        yield f"WAKE: the group {name} fits and is not placed"

@@ -1,0 +1,152 @@
+"""One server process: the service with its own watches, driver, settle loop and promotion barrier, on a fake network.
+
+The election is not run here; `tests/property/test_election.py` covers it. A replica is handed the lease.
+"""
+
+import asyncio
+import sys
+from collections.abc import Awaitable, Callable
+from functools import cache
+from types import SimpleNamespace
+from typing import Any, Final, cast
+
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.app.leadership import Candidacy
+from berth_server.driver.loop import Driver
+from berth_server.framework.engine import Engine
+from berth_server.observability.metrics import Metrics
+from berth_server.state.freshness import Pulse
+from berth_server.state.reservations import Reservation
+from testkit.builders import Json, pod
+from testkit.fakes.clock import FakeClock
+from testkit.harness import Harness, new_metrics
+from testkit.machine.cluster import Cluster, Snapshot, uid_of
+from testkit.machine.kinds import Choice, Kind, Reserved
+from testkit.machine.loop import Gates, SteppedLoop
+from testkit.machine.network import Network
+
+_FRESH: Final = pod()["status"]["conditions"]
+
+
+class _SlowCalls:
+    """The service as a remote driver sees it: each call first passes a gate, and Bind may get lost."""
+
+    _GATES: Final = {"reserve_group": "plan", "bind_group": "bind"}
+
+    def __init__(self, service: object, gates: Gates) -> None:
+        self._service = service
+        self._gates = gates
+
+    def __getattr__(self, verb: str) -> Callable[..., Awaitable[object]]:
+        async def call(*arguments: object, **more: object) -> object:
+            await self._gates.enter(self._GATES.get(verb, verb))
+            if verb.startswith("bind") and "lost binds" in self._gates.closed:
+                raise PlacementError(Reason.OVER_LIMIT, "the call did not reach the service")
+            return await getattr(self._service, verb)(*arguments, **more)
+
+        return call
+
+
+class Replica(Harness):
+    """Starts as a standby and leads once the gate `lease` is open. `heartbeats`: Runtime Pods go stale without them."""
+
+    def __init__(
+        self, kind: Kind, network: Network, gates: Gates, loop: SteppedLoop, clock: FakeClock, *, heartbeats: bool
+    ) -> None:
+        super().__init__(
+            kinds=kind.kinds,
+            engines={kind.items: Engine(kind.profile)},
+            metrics=_metrics(kind),
+            clock=clock,
+            store=network,
+            standing=not heartbeats,
+            leader=False,
+        )
+        self.kind = kind
+        self.network = network
+        self.cluster = cast("Cluster", network.api)
+        self.loop = loop
+        self._gates = gates
+        self.driver = Driver(cast("Any", _SlowCalls(self.service, gates)), self.log)
+        self.log.exception = self._bug  # type: ignore[method-assign]
+        self._permanent = {
+            loop.spawn(self._serve(), "serve"),
+            loop.spawn(self.service.timers.keep(), "time"),
+            loop.spawn(self.service.settler.run(), "settler"),
+        }
+
+    @property
+    def leads(self) -> bool:
+        """Whether it has passed the promotion barrier."""
+        return self.service.reader.replica.leader
+
+    def tasks(self) -> list[str]:
+        """Return the names of the tasks that an idle server does not have."""
+        tasks = asyncio.all_tasks(self.loop).difference(self._permanent, self.service.ingest._tasks)
+        return sorted(task.get_name() for task in tasks)
+
+    async def upkeep(self) -> None:
+        """Do the periodic work that writes. The sweep is left out: it would hide a lost wake-up."""
+        self.service.partial_groups.look()
+        self.service.rescuer.look()
+
+    # --- what it has been shown, as JSON --------------------------------------------------------------------------
+
+    def view(self, resource: str) -> Snapshot:
+        """Return the cluster's objects at the version that the server says it has reached."""
+        return self.cluster.at(resource, self.service.ingest.views[resource].version)
+
+    def candidates(self) -> dict[str, Json]:
+        """Return the candidates in view, by seat. A Pod without a runtime is none."""
+        found = self.view(self.kind.candidates).values()
+        return {
+            each["metadata"][self.kind.seat_field]: each
+            for each in found
+            if each["kind"] == "Node" or "runtime" in each["metadata"]["labels"]
+        }
+
+    def seat(self, reservation: Reservation) -> str:
+        """Return the seat of a reservation."""
+        return str(getattr(reservation.candidate, self.kind.seat_field))
+
+    def reserved(self) -> Reserved:
+        """Return the reserved items as the view has them, with their seats."""
+        items = {uid_of(each): each for each in self.view(self.kind.items).values()}
+        gone = [each.item.uid for each in self.reservations if each.item.uid not in items]
+        assert not gone, f"LEAK: reservations of deleted items: {gone}"
+        return [(items[each.item.uid], self.seat(each)) for each in self.reservations]
+
+    def judge(self, item: Json, *, all_fresh: bool = False) -> Choice:
+        """Ask the oracle about an item of the view. Which heartbeats are fresh is the server's verdict."""
+        candidates = list(self.candidates().values())
+        if self.standing_at is None:
+            candidates = [self._restamped(each, is_fresh=all_fresh) for each in candidates]
+        return self.kind.judge(item, list(self.view(self.kind.items).values()), candidates, self.reserved())
+
+    def _restamped(self, candidate: Json, *, is_fresh: bool) -> Json:
+        is_fresh = is_fresh or self.service.state.heartbeats.pulse(uid_of(candidate)) is Pulse.FRESH
+        return candidate | {"status": candidate["status"] | {"conditions": _FRESH if is_fresh else []}}
+
+    # --- the process ----------------------------------------------------------------------------------------------
+
+    async def _serve(self) -> None:
+        await self.service.start()
+        self._permanent.add(self.loop.spawn(self.service.follow(), "follow"))
+        await self._gates.enter("lease")
+        # The fence: the API server has timed out every write of the old leader before its lease can be taken.
+        self.network.late.clear()
+        elector: Any = SimpleNamespace()
+        candidacy = Candidacy(elector, self.service.reader.replica, self._newest, self.clock, self.log)
+        candidacy._leads.set()
+        await candidacy._promote(self.service, self.driver.run)
+
+    async def _newest(self, kind: str) -> int:
+        return self.cluster.revisions[kind][-1].version
+
+    def _bug(self, event: str, **values: object) -> None:
+        self.loop.fail(sys.exception() or AssertionError(event))
+
+
+@cache
+def _metrics(kind: Kind) -> Metrics:
+    return new_metrics(kind.kinds, kind.profile)

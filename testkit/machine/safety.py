@@ -1,0 +1,212 @@
+"""What must hold after every step, and at the instant of every decision. docs/tasks/testing.md lists the invariants.
+
+The checks compare the server with the cluster's JSON, the writes on the network and the oracles. They change nothing.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
+
+from berth_server.api.ports import WatchEvent
+from berth_server.driver.loop import OWNER
+from berth_server.state.reservations import End, Reservation, State
+from testkit.builders import Json
+from testkit.invariants import check_judged, check_one, check_rebuilt
+from testkit.machine.cluster import uid_of, version_of
+from testkit.machine.gangs import check_gang
+from testkit.machine.kinds import is_waiting, seat_of
+from testkit.machine.network import target_of
+from testkit.machine.replica import Replica
+
+
+class Safety:
+    """Watches one replica, and counts what it did in `coverage`."""
+
+    def __init__(self, replica: Replica, coverage: Counter[str]) -> None:
+        self._replica = replica
+        self._kind = replica.kind
+        self._coverage = coverage
+        self._rebuilt_at = -1
+        self._swept_at = -1, -1
+        self._checked_writes = len(replica.network.changes)
+        self._judged_at: dict[str, int] = {}
+        self._group_holds: dict[str, list[Reservation]] = {}
+        """UID of a root -> its last hold, until the binds begin."""
+        reservations = replica.service.reservations
+        self._after(reservations, "hold", lambda held, *_: self._held(held))
+        self._after(reservations, "hold_all", lambda held, *_: self._held_all(held))
+        self._after(reservations, "commit", lambda _, root, *__: check_gang(replica, self._group_holds.pop(root)))
+        self._after(reservations, "send", lambda _, sent, *__: self._sent(sent))
+        self._after(reservations, "_ended", lambda _, ended, end: self._ended(ended, end))
+        self._apply = replica.service.ingest.apply
+        replica.service.ingest.apply = self._apply_checked  # type: ignore[method-assign]
+
+    def _after(self, owner: object, method: str, check: Callable[..., None]) -> None:
+        """Call `check` with the result and the positional arguments of every call of a method."""
+        original = getattr(owner, method)
+
+        def checked(*arguments: Any, **more: Any) -> Any:
+            result = original(*arguments, **more)
+            try:
+                check(result, *arguments)
+            except AssertionError as violation:
+                self._replica.loop.fail(violation)
+            return result
+
+        setattr(owner, method, checked)
+
+    # --- after every step -----------------------------------------------------------------------------------------
+
+    def check(self) -> None:
+        """Check a server that is idle."""
+        replica = self._replica
+        self._check_writes()
+        check_one(replica)
+        self._check_view()
+        if replica.leads:
+            self._check_counted()
+            self._check_sleepers()
+        for root, held in self._group_holds.items():
+            left = sum(replica.service.reservations.get(each.id) is not None for each in held)
+            assert left in {0, len(held)}, f"GANG: {root} keeps {left} of {len(held)} reservations"
+        now, state = replica.clock.monotonic(), replica.service.state
+        expired = [each.item.uid for each in replica.reservations if each.state is State.HELD and each.held_until < now]
+        assert not expired, f"LEAK: expired holds: {expired}"
+        if state.generation != self._rebuilt_at:
+            self._rebuilt_at = state.generation
+            self._check_ledger()
+            check_judged(replica)
+            check_rebuilt(
+                replica, [*reversed(state.items.values()), *state.candidates.values(), *state.related.values()]
+            )
+
+    def _check_sleepers(self) -> None:
+        """WAKE: no item waits for a cure that it already has. By the end of the faults another event may hide that."""
+        service = self._replica.service
+        moment = service.state.generation, self._replica.service.work.ended
+        if moment == self._swept_at:
+            return
+        self._swept_at = moment
+        for item in filter(None, map(service.state.items.get, service.queue.unschedulable())):
+            if item.uid not in service.state.holds and service.reader.ineligibility(item) is None:
+                rejections = service.reader.engine("", item.kind).cycle(item, service.state.view(item)).filter()
+                assert rejections.all(), f"WAKE: {item.uid} fits and waits for an event"
+
+    def _check_writes(self) -> None:
+        """ONE: the server assigns only what waits, and touches an assigned item only to take back an unclaimed Run."""
+        kind, network = self._kind, self._replica.network
+        changes = list(network.changes.values())[self._checked_writes :]
+        self._checked_writes += len(changes)
+        for before, after in changes:
+            if before["kind"] != kind.items:
+                continue
+            phases = before["status"]["phase"], after["status"]["phase"]
+            if phases == ("Scheduled", "Pending") and not kind.assigned(after):
+                network.assigned[uid_of(after), after["status"].get("attempt", 1)] -= 1
+                self._coverage["assignments taken back"] += 1
+            elif kind.assigned(after):
+                assert is_waiting(kind, before), f"ONE: a write on {uid_of(before)}, which did not wait: {phases}"
+                self._coverage[f"{kind.items}s assigned"] += 1
+            else:
+                assert phases[0] == "Pending", f"ONE: a write on {uid_of(before)}, which was {phases[0]}"
+
+    def _check_view(self) -> None:
+        """SAME: the state has exactly the objects that the cluster had at the version of the view."""
+        replica, state = self._replica, self._replica.service.state
+        items = replica.view(self._kind.items).values()
+        groups = (*replica.view("PodGroup").values(), *replica.view("CompositePodGroup").values())
+        want = {(uid_of(each), version_of(each)) for each in (*items, *replica.candidates().values(), *groups)}
+        known: list[Any] = [*state.items.values(), *state.candidates.values(), *state.groups]
+        got = {(each.uid, each.version) for each in known}
+        assert got == want, f"SAME: the state has {sorted(got - want)} and lacks {sorted(want - got)}"
+
+    def _check_ledger(self) -> None:
+        """ONE: every assigned or reserved item is counted once."""
+        replica, kind = self._replica, self._kind
+        use = self._use([*self._seated(replica.view(kind.items).values()), *replica.reserved()])
+        for seat, candidate in replica.candidates().items():
+            counted = replica.service.state.occupancy.ledger.use(uid_of(candidate))
+            for resource in kind.capacity(candidate):
+                got, want = counted.get(resource, 0), use[seat][resource]
+                assert got == want, f"ONE: {got} {resource} counted on {seat}, not {want}"
+
+    def _check_counted(self) -> None:
+        """CAP: the leader counts all that is assigned or may still become so. Else it could give that room away."""
+        candidates, ledger = self._replica.candidates(), self._replica.service.state.occupancy.ledger
+        for item, seat in self._committed():
+            is_counted = seat not in candidates or ledger.own(uid_of(candidates[seat]), uid_of(item))
+            assert is_counted, f"CAP: {uid_of(item)} is on {seat} or may land there, and is not counted"
+
+    def _committed(self) -> Iterator[tuple[Json, str]]:
+        """Yield the assignments in the cluster, and those on the network whose precondition still holds."""
+        items = self._replica.cluster.now(self._kind.items)
+        yield from self._seated(items.values())
+        for write in self._replica.network.unlanded():
+            item = items.get((write.ref.namespace, write.ref.name))
+            if target_of(write) and item is not None and version_of(item) == write.version:
+                yield item, target_of(write)
+
+    def _seated(self, items: Iterable[Json]) -> list[tuple[Json, str]]:
+        return [(item, seat) for item in items if (seat := seat_of(self._kind, item))]
+
+    def _use(self, seated: Iterable[tuple[Json, str]]) -> dict[str, Counter[str]]:
+        use: dict[str, Counter[str]] = defaultdict(Counter)
+        for (_, seat), item in {(uid_of(item), seat): item for item, seat in seated}.items():
+            use[seat].update(self._kind.requests(item))
+        return use
+
+    # --- at every decision ----------------------------------------------------------------------------------------
+
+    def _held(self, reservation: Reservation) -> None:
+        item, name = self._check_room(reservation), reservation.candidate.name
+        choice = self._replica.judge(item)
+        want = choice.best if reservation.owner == OWNER and not self._kind.group(item) else choice.feasible
+        assert name in want, f"FIT: {uid_of(item)} is reserved on {name}, the oracle says {sorted(want)}"
+        self._judged_at[reservation.id] = self._replica.service.state.generation
+
+    def _held_all(self, held: list[Reservation]) -> None:
+        self._coverage["trees of groups reserved"] += 1
+        check_gang(self._replica, held)
+        self._group_holds[held[0].group] = list(held)
+
+    def _sent(self, reservation: Reservation) -> None:
+        item, name = self._check_room(reservation), reservation.candidate.name
+        attempt = item["status"].get("attempt", 1)
+        assert attempt == reservation.item.attempt, f"ONE: {uid_of(item)} was reserved before attempt {attempt}"
+        if self._judged_at.get(reservation.id) != self._replica.service.state.generation:
+            assert name in self._replica.judge(item).feasible, f"FIT: {uid_of(item)} no longer fits {name}"
+
+    def _check_room(self, reservation: Reservation) -> Json:
+        """CAP: all that is assigned, in flight and reserved there fits the capacity in view. Return the item."""
+        replica, kind, seat = self._replica, self._kind, self._replica.seat(reservation)
+        item = replica.view(kind.items)[reservation.item.namespace, reservation.item.name]
+        assert replica.leads, "ONE: a standby decides"
+        assert is_waiting(kind, item), f"FIT: {uid_of(item)} does not wait"
+        candidate = replica.candidates().get(seat)
+        assert candidate is not None, f"FIT: {seat} is gone"
+        use, capacity = self._use([*self._committed(), *replica.reserved()])[seat], kind.capacity(candidate)
+        for resource in kind.requests(item):
+            assert use[resource] <= capacity[resource], (
+                f"CAP: {use[resource]} of {capacity[resource]} {resource} on {seat}"
+            )
+        return item
+
+    def _ended(self, reservation: Reservation, end: End) -> None:
+        self._coverage[f"{reservation.state.name} ended: {end.value}"] += 1
+
+    def _apply_checked(self, event: WatchEvent) -> None:
+        """IDLE: the echo of the server's own message does not wake an item that waits for room."""
+        replica, queue = self._replica, self._replica.service.queue
+        _, written = replica.network.changes.get(event.version, (None, None))
+        uid = (
+            uid_of(written)
+            if written and written["kind"] == self._kind.items and is_waiting(self._kind, written)
+            else ""
+        )
+        sleeps = (
+            queue.waits_for_event(uid)
+            and uid not in replica.service.state.holds
+            and not replica.service.handlers._stale
+        )
+        self._apply(event)
+        assert not sleeps or queue.waits_for_event(uid), f"IDLE: its own message woke {uid}"

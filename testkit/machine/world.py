@@ -1,0 +1,130 @@
+"""One history's cluster, network, clock, server and client. Left alone it makes progress; rules disturb it."""
+
+import signal
+from collections import Counter
+from collections.abc import Coroutine
+from contextlib import ExitStack
+from itertools import count
+from typing import Any, Final
+from unittest.mock import patch
+
+from berth_server.objects.clock import SECOND
+from berth_server.placement.context.steps import ShortSteps
+from testkit.builders import MONOTONIC, NOW, Json, ago, pod
+from testkit.fakes.clock import FakeClock
+from testkit.machine.client import Client
+from testkit.machine.cluster import Cluster
+from testkit.machine.kinds import Kind
+from testkit.machine.loop import Gates, SteppedLoop
+from testkit.machine.network import Network
+from testkit.machine.replica import Replica
+from testkit.machine.safety import Safety
+
+HEARTBEAT_SECONDS: Final = 14.0
+MAX_CPU_SECONDS: Final = 10.0
+"""Of one history, which needs about a tenth of a second. It ends a loop that never yields."""
+
+
+class World:
+    """Must be closed. `heartbeats`: Runtime Pods send them, stamped by a clock that is never stepped."""
+
+    def __init__(self, kind: Kind, coverage: Counter[str], *, latency: int, heartbeats: bool) -> None:
+        self.kind = kind
+        self.clock = FakeClock()
+        self.loop = SteppedLoop(self.clock)
+        self.gates = Gates()
+        self.cluster = Cluster(kind.kinds, self.clock)
+        self.network = Network(self.cluster, self.gates, latency)
+        self._coverage = coverage
+        self._heartbeats = heartbeats and kind.items == "Run"
+        self._serial = count()
+        self._patches = ExitStack()
+        # Virtual time stands still during an evaluation, which would therefore never pause by itself.
+        self._patches.enter_context(patch.object(ShortSteps, "__call__", lambda _: self.gates.enter("evaluation")))
+        # Holds that end at the same instant end in the order of their ids, and a history must be repeatable.
+        self._patches.enter_context(patch("secrets.token_hex", lambda _: f"{next(self._serial):08x}"))
+        self._patches.callback(signal.signal, signal.SIGVTALRM, signal.signal(signal.SIGVTALRM, self._interrupt))
+        self._patches.callback(signal.setitimer, signal.ITIMER_VIRTUAL, 0)
+        signal.setitimer(signal.ITIMER_VIRTUAL, MAX_CPU_SECONDS, 1.0)
+        self._start_replica()
+        if self._heartbeats:
+            self._keep_beating()
+
+    def close(self) -> None:
+        """End every task, in whatever state the history is."""
+        with self._patches:
+            self._kill_replica()
+            self.loop.close()
+
+    def run(self, work: Coroutine[Any, Any, object]) -> None:
+        """Run a coroutine and all that follows from it."""
+        _ = self.loop.spawn(work, "rule")
+        self.loop.run_until_idle()
+
+    def end_step(self) -> None:
+        """Let the server react, deliver what is due, and check the invariants."""
+        self.gates.tick()
+        self.loop.run_until_idle()
+        for write in self.network.tick():
+            self.run(self.network.answer(write))
+        self.safety.check()
+
+    def wait(self, seconds: float) -> None:
+        """Let time pass on both clocks, with a round of upkeep before and after."""
+        self.run(self.replica.upkeep())
+        self.loop.run_for(seconds)
+        self.run(self.replica.upkeep())
+
+    def heal(self) -> None:
+        """End every fault. Lost writes stay on the network."""
+        self.gates.open(*self.gates.closed)
+        self.network.held = False
+        self.network.read_failures.clear()
+        self.clock.step_wall(self._elapsed() - (self.clock.wall() - NOW) / SECOND)
+        for write in list(self.network.writes):
+            self.run(self.network.answer(write))
+        self.loop.run_until_idle()
+
+    def stamp(self) -> str:
+        """Return the time as the other machines of the cluster tell it."""
+        return ago(-self._elapsed())
+
+    def heartbeat(self) -> Json:
+        """Return the patch that a candidate's heartbeat makes now."""
+        return {"status": {"conditions": pod(stamp=self.stamp())["status"]["conditions"]}} if self._heartbeats else {}
+
+    # --- processes ------------------------------------------------------------------------------------------------
+
+    def fail_over(self, behind: int) -> None:
+        """Kill the server. A standby whose view is `behind` versions old takes over; writes may still land."""
+        self._kill_replica()
+        self.network.late = list(self.network.unlanded())
+        self.network.writes.clear()
+        self.network.list_at = dict.fromkeys(self.kind.kinds.followed, max(self.cluster.version - behind, 0))
+        self._start_replica()
+
+    def replace_client(self) -> None:
+        """Start a client that knows nothing of the last one's reservations."""
+        self.client = Client(self.replica, f"local/{next(self._serial)}")
+
+    def _start_replica(self) -> None:
+        self.replica = Replica(self.kind, self.network, self.gates, self.loop, self.clock, heartbeats=self._heartbeats)
+        self.safety = Safety(self.replica, self._coverage)
+        self.replace_client()
+
+    def _kill_replica(self) -> None:
+        self.replica.service.reader.replica.leader = False
+        self.loop.cancel_all()
+
+    def _keep_beating(self) -> None:
+        if "heartbeats" not in self.gates.closed:
+            beat = self.heartbeat()
+            for candidate in self.cluster.now("Pod").values():
+                self.cluster.edit(candidate, beat)
+        self.clock.call_at(self.clock.monotonic() + HEARTBEAT_SECONDS, self._keep_beating)
+
+    def _interrupt(self, *_: object) -> None:
+        raise AssertionError("IDLE: the server is in an endless loop")
+
+    def _elapsed(self) -> float:
+        return self.clock.monotonic() - MONOTONIC

@@ -1,0 +1,86 @@
+"""Members of groups and the places that they go to, for tests that hold for every kind of item."""
+
+from dataclasses import dataclass
+from typing import Any, Protocol
+
+from testkit.builders import Json, node, pod
+from testkit.group_objects import member_pod, member_run
+from testkit.harness import Harness
+from testkit.pods import node_json, node_of
+
+
+class Members(Protocol):
+    """One kind of item: places with room for so many, members that each take one, and where those are."""
+
+    kind: str
+
+    def place(self, name: str, room: int, **labels: str) -> list[Json]:
+        """Build a candidate in these topology domains."""
+        ...
+
+    def member(self, name: str, group: str = "g", *, on: str = "", **more: Any) -> Json:
+        """Build a member that waits, or runs on a place."""
+        ...
+
+    def node(self, place: str) -> str:
+        """Return the Node that a place is on, by name."""
+        ...
+
+    def placed(self, harness: Harness) -> dict[str, str]:
+        """Return member -> place, by name, of all that the API has assigned."""
+        ...
+
+
+@dataclass(frozen=True)
+class Runs:
+    """Runs on Runtime Pods, whose domains are those of their Nodes."""
+
+    kind: str = "Run"
+
+    def place(self, name: str, room: int, **labels: str) -> list[Json]:
+        """See Members."""
+        return [node(f"node-{name}", labels=_keys(labels)), pod(name, capacity={"runs": room}, node=f"node-{name}")]
+
+    def member(self, name: str, group: str = "g", *, on: str = "", **more: Any) -> Json:
+        """See Members."""
+        return member_run(name, group, on=pod(on) if on else None, **more)
+
+    def node(self, place: str) -> str:
+        """See Members."""
+        return f"node-{place}"
+
+    def placed(self, harness: Harness) -> dict[str, str]:
+        """See Members."""
+        return {uid.removeprefix("ns/"): on.removeprefix("ns/") for uid, on in harness.placements().items()}
+
+
+@dataclass(frozen=True)
+class Pods:
+    """Pods on Nodes."""
+
+    kind: str = "Pod"
+
+    def place(self, name: str, room: int, **labels: str) -> list[Json]:
+        """See Members."""
+        return [node_json(name, cpu=str(room), labels=_keys(labels))]
+
+    def member(self, name: str, group: str = "g", *, on: str = "", **more: Any) -> Json:
+        """See Members."""
+        return member_pod(name, group, on=on, **more)
+
+    def node(self, place: str) -> str:
+        """See Members."""
+        return place
+
+    def placed(self, harness: Harness) -> dict[str, str]:
+        """See Members."""
+        names = [each.name for each in harness.service.state.items.values() if each.kind == "Pod"]
+        found = {name: node_of(harness, name) for name in names}
+        return {name: on for name, on in found.items() if on}
+
+
+KINDS = (Runs(), Pods())
+
+
+def _keys(labels: dict[str, str]) -> dict[str, str]:
+    return {f"example.com/{key}": value for key, value in labels.items()}

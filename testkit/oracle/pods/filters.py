@@ -1,0 +1,179 @@
+"""The filters of kube-scheduler's default profile, one Node after another: slow, and from manifests alone."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from testkit.oracle.pods.requests import allocatable, asked
+from testkit.oracle.pods.terms import matches, terms, together
+from testkit.oracle.pods.volumes import volume_problem
+from testkit.oracle.pods.world import Json, World, labels, selected, selects, tolerates, untolerated
+
+LACKS = {
+    "pods": "TooManyPods",
+    "cpu": "InsufficientCPU",
+    "memory": "InsufficientMemory",
+    "ephemeral-storage": "InsufficientEphemeralStorage",
+}
+VOLUMES = {
+    "TooManyVolumes": "node(s) exceed max volume count",
+    "VolumeNodeAffinity": "node(s) didn't match PersistentVolume's node affinity",
+    "VolumeZone": "node(s) had no available volume zone",
+}
+SPREAD = {
+    "MissingTopologyLabel": "node(s) didn't match pod topology spread constraints (missing required label)",
+    "TopologySpread": "node(s) didn't match pod topology spread constraints",
+}
+BETWEEN = {
+    "PodAffinity": "node(s) didn't match pod affinity rules",
+    "PodAntiAffinity": "node(s) didn't match pod anti-affinity rules",
+    "ExistingPodAntiAffinity": "node(s) didn't satisfy existing pods anti-affinity rules",
+}
+
+
+@dataclass(frozen=True)
+class Rejection:
+    """The first filter that rejects a Node, and its reason in Berth's vocabulary; `words`: in kube-scheduler's."""
+
+    plugin: str
+    reason: str
+    words: tuple[str, ...]
+
+
+def first_rejection(world: World, pod: Json, node: Json) -> Rejection | None:
+    """Give the rejection that kube-scheduler reports."""
+    return next(rejections(world, pod, node), None)
+
+
+def rejections(world: World, pod: Json, node: Json) -> Iterator[Rejection]:
+    """Ask the filters in kube-scheduler's order."""
+    cordon = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}
+    if node["spec"].get("unschedulable") and not tolerates(pod, cordon):
+        yield Rejection("NodeUnschedulable", "NodeUnschedulable", ("node(s) were unschedulable",))
+    if untolerated(pod, node):
+        yield Rejection("TaintToleration", "UntoleratedTaint", ("node(s) had untolerated taint(s)",))
+    if not selected(pod, node):
+        yield Rejection("NodeAffinity", "NodeAffinity", ("node(s) didn't match Pod's node affinity/selector",))
+    if ports_taken(world, pod, node):
+        yield Rejection("NodePorts", "PortsTaken", ("node(s) didn't have free ports for the requested pod ports",))
+    short = lacks(world, pod, node)
+    if short:
+        yield Rejection("NodeResourcesFit", LACKS.get(short[0], "InsufficientResource"), tuple(map(said, short)))
+    for plugin, problem, known in (
+        ("NodeVolumes", volume_problem, VOLUMES),
+        ("PodTopologySpread", spread_problem, SPREAD),
+        ("InterPodAffinity", affinity_problem, BETWEEN),
+    ):
+        reason = problem(world, pod, node)
+        if reason:
+            yield Rejection(plugin, reason, (known[reason],))
+
+
+def host_ports(pod: Json) -> list[tuple[str, str, int]]:
+    """Return address, protocol and number of each host port."""
+    spec = pod["spec"]
+    sidecars = [one for one in spec.get("initContainers", []) if one.get("restartPolicy") == "Always"]
+    return [
+        (port.get("hostIP") or "0.0.0.0", port.get("protocol", "TCP"), port["hostPort"])  # noqa: S104 -- a manifest's value
+        for container in [*spec["containers"], *sidecars]
+        for port in container.get("ports", [])
+        if port.get("hostPort")
+    ]
+
+
+def ports_taken(world: World, pod: Json, node: Json) -> bool:
+    """Whether a port of the Pod is taken on the Node."""
+    taken = [port for other in world.on(node) for port in host_ports(other)]
+    return any(
+        mine[1:] == its[1:] and (mine[0] == its[0] or "0.0.0.0" in (mine[0], its[0]))  # noqa: S104 -- a manifest's value
+        for mine in host_ports(pod)
+        for its in taken
+    )
+
+
+def lacks(world: World, pod: Json, node: Json) -> list[str]:
+    """Return the resources that are short, in the order in which they are asked."""
+    there = world.on(node) + world.coming_to(node, pod)
+    short = ["pods"] if len(there) + 1 > allocatable(node, "pods") else []
+    for key in ("cpu", "memory", "ephemeral-storage", "example.com/gpu"):
+        wanted = asked(pod, key)
+        if wanted > 0 and wanted > allocatable(node, key) - sum(asked(other, key) for other in there):
+            short.append(key)
+    return short
+
+
+def said(resource: str) -> str:
+    """Say that a resource is short."""
+    return "Too many pods" if resource == "pods" else f"Insufficient {resource}"
+
+
+def constraints(pod: Json, action: str) -> list[Json]:
+    """Return the topology spread constraints of one action."""
+    every = pod["spec"].get("topologySpreadConstraints", [])
+    return [one for one in every if one["whenUnsatisfiable"] == action]
+
+
+def counted(pod: Json, one: Json, others: list[Json]) -> int:
+    """Count the Pods that a constraint counts."""
+    selector = one.get("labelSelector")
+    keys = [key for key in one.get("matchLabelKeys", []) if key in labels(pod)]
+    if selector is None:
+        return 0
+    return sum(
+        other["metadata"]["namespace"] == pod["metadata"]["namespace"]
+        and "deletionTimestamp" not in other["metadata"]
+        and selects(selector, labels(other))
+        and all(labels(other).get(key) == labels(pod)[key] for key in keys)
+        for other in others
+    )
+
+
+def included(pod: Json, one: Json, node: Json) -> bool:
+    """Whether a constraint looks at a Node."""
+    if one.get("nodeAffinityPolicy", "Honor") == "Honor" and not selected(pod, node):
+        return False
+    return one.get("nodeTaintsPolicy", "Ignore") == "Ignore" or not untolerated(pod, node)
+
+
+def spread_problem(world: World, pod: Json, node: Json) -> str:
+    """Return the reason of the first constraint that the Node breaks."""
+    hard = constraints(pod, "DoNotSchedule")
+    eligible = [each for each in world.nodes if all(one["topologyKey"] in labels(each) for one in hard)]
+    for one in hard:
+        key = one["topologyKey"]
+        if key not in labels(node):
+            return "MissingTopologyLabel"
+        numbers: dict[str, int] = {}
+        for each in eligible:
+            if included(pod, one, each):
+                value = labels(each)[key]
+                numbers[value] = numbers.get(value, 0) + counted(pod, one, world.on(each))
+        least = min(numbers.values(), default=0) if len(numbers) >= one.get("minDomains", 1) else 0
+        own = selects(one.get("labelSelector"), labels(pod))
+        if numbers.get(labels(node)[key], 0) + own - least > one["maxSkew"]:
+            return "TopologySpread"
+    return ""
+
+
+def affinity_problem(world: World, pod: Json, node: Json) -> str:
+    """Return the reason of the first rule between Pods that the Node breaks."""
+    wanted = [term for _, term in terms(pod, "podAffinity", required=True)]
+    if wanted:
+        everybody = [(each, other) for each in world.nodes for other in world.on(each)]
+        good = [(each, other) for each, other in everybody if all(matches(world, pod, term, other) for term in wanted)]
+        labelled = all(term["topologyKey"] in labels(node) for term in wanted)
+        met = all(any(together(node, each, term["topologyKey"]) for each, _ in good) for term in wanted)
+        anywhere = any(term["topologyKey"] in labels(each) for each, _ in good for term in wanted)
+        first = not anywhere and all(matches(world, pod, term, pod) for term in wanted)
+        if not labelled or not (met or first):
+            return "PodAffinity"
+    for each in world.nodes:
+        for other in world.on(each):
+            for _, term in terms(pod, "podAntiAffinity", required=True):
+                if together(node, each, term["topologyKey"]) and matches(world, pod, term, other):
+                    return "PodAntiAffinity"
+    for each in world.nodes:
+        for other in world.on(each):
+            for _, term in terms(other, "podAntiAffinity", required=True):
+                if together(node, each, term["topologyKey"]) and matches(world, other, term, pod):
+                    return "ExistingPodAntiAffinity"
+    return ""

@@ -1,0 +1,139 @@
+"""The scores of kube-scheduler's default profile, normalized over the feasible Nodes: slow, from manifests alone."""
+
+import math
+
+from testkit.oracle.pods.filters import constraints, counted, included
+from testkit.oracle.pods.requests import allocatable, asked, assumed, taken
+from testkit.oracle.pods.terms import matches, terms, together, weighted
+from testkit.oracle.pods.world import HOST, Json, World, labels, name, node_affinity, taints, term_selects, tolerates
+
+MIB = 2**20
+
+
+def scores(world: World, pod: Json, feasible: list[Json]) -> dict[str, list[int]]:
+    """Return each plugin's normalized scores of the feasible Nodes, in their order."""
+    return {
+        "TaintToleration": taint_scores(pod, feasible),
+        "NodeAffinity": proportional([preference(pod, node) for node in feasible]),
+        "NodeResourcesFit": [least_allocated(world, pod, node) for node in feasible],
+        "PodTopologySpread": spread_scores(world, pod, feasible),
+        "InterPodAffinity": affinity_scores(world, pod, feasible),
+        "NodeResourcesBalancedAllocation": [balance(world, pod, node) for node in feasible],
+        "ImageLocality": [image_score(world, pod, node) for node in feasible],
+    }
+
+
+def proportional(raw: list[int]) -> list[int]:
+    """Return shares of the largest, in percent."""
+    most = max(raw)
+    return [value * 100 // most if most else 0 for value in raw]
+
+
+def taint_scores(pod: Json, feasible: list[Json]) -> list[int]:
+    """Score taints of the milder effect."""
+    mild = "PreferNoSchedule"
+    raw = [
+        sum(taint["effect"] == mild and not tolerates(pod, taint, ("", mild)) for taint in taints(node))
+        for node in feasible
+    ]
+    return [100 - share for share in proportional(raw)]
+
+
+def preference(pod: Json, node: Json) -> int:
+    """Sum up the weights of preferred node terms."""
+    every = node_affinity(pod).get("preferredDuringSchedulingIgnoredDuringExecution", [])
+    return sum(one["weight"] for one in every if term_selects(one["preference"], node))
+
+
+def least_allocated(world: World, pod: Json, node: Json) -> int:
+    """Score how empty the Node would be."""
+    found = []
+    for key in ("cpu", "memory"):
+        whole = allocatable(node, key)
+        if whole:
+            use = assumed(pod, key) + sum(taken(other, key) for other in world.on(node))
+            found.append((whole - use) * 100 // whole if use <= whole else 0)
+    return sum(found) // len(found) if found else 0
+
+
+def balance(world: World, pod: Json, node: Json) -> int:
+    """Score what the Pod does to the balance of cpu and memory."""
+    if not asked(pod, "cpu") and not asked(pod, "memory"):
+        return 0
+
+    def even(uses: list[int]) -> int:
+        wholes = [allocatable(node, key) for key in ("cpu", "memory")]
+        shares = [min(use / whole, 1.0) for use, whole in zip(uses, wholes, strict=True) if whole]
+        deviation = abs((shares[0] - shares[1]) / 2) if len(shares) == 2 else 0.0
+        return int((1 - deviation) * 100)
+
+    before = [sum(asked(other, key) for other in world.on(node)) for key in ("cpu", "memory")]
+    after = [use + asked(pod, key) for use, key in zip(before, ("cpu", "memory"), strict=True)]
+    return 50 + (50 + even(after) - even(before)) // 2
+
+
+def spread_scores(world: World, pod: Json, feasible: list[Json]) -> list[int]:
+    """Score the preferred constraints."""
+    soft = constraints(pod, "ScheduleAnyway")
+    if not soft:
+        return [0] * len(feasible)
+    keys = [one["topologyKey"] for one in soft]
+    known = [node for node in feasible if all(key in labels(node) for key in keys)]
+    raw: dict[str, int] = {}
+    for node in known:
+        total = 0.0
+        for one in soft:
+            key = one["topologyKey"]
+            if key == HOST:
+                size, count = len(known), counted(pod, one, world.on(node))
+            else:
+                size = len({labels(each)[key] for each in known})
+                count = sum(
+                    counted(pod, one, world.on(each))
+                    for each in world.nodes
+                    if all(other in labels(each) for other in keys)
+                    and included(pod, one, each)
+                    and labels(each)[key] == labels(node)[key]
+                )
+            total += count * math.log(size + 2) + (one["maxSkew"] - 1)
+        raw[name(node)] = math.floor(total + 0.5)
+    most, least = max(raw.values(), default=0), min(raw.values(), default=0)
+    return [
+        0 if name(node) not in raw else 100 * (most + least - raw[name(node)]) // most if most else 100
+        for node in feasible
+    ]
+
+
+def affinity_scores(world: World, pod: Json, feasible: list[Json]) -> list[int]:
+    """Score preferred terms of both sides."""
+    raw = []
+    for node in feasible:
+        total = 0
+        for each in world.nodes:
+            for other in world.on(each):
+                pairs = [(pod, weight, term, other) for weight, term in weighted(pod)]
+                pairs += [(other, weight, term, pod) for weight, term in weighted(other)]
+                pairs += [(other, 1, term, pod) for _, term in terms(other, "podAffinity", required=True)]
+                for owner, weight, term, target in pairs:
+                    if together(node, each, term["topologyKey"]) and matches(world, owner, term, target):
+                        total += weight
+        raw.append(total)
+    least, most = min(raw), max(raw)
+    return [int(100.0 * (float(value - least) / float(most - least))) if most > least else 0 for value in raw]
+
+
+def image_score(world: World, pod: Json, node: Json) -> int:
+    """Score images that are there."""
+
+    def sizes(each: Json) -> dict[str, int]:
+        return {key: one["sizeBytes"] for one in each["status"].get("images", []) for key in one["names"]}
+
+    containers = [*pod["spec"].get("initContainers", []), *pod["spec"]["containers"]]
+    total = 0
+    for container in containers:
+        image = container["image"] if ":" in container["image"].rpartition("/")[2] else container["image"] + ":latest"
+        if image in sizes(node):
+            share = sum(image in sizes(each) for each in world.nodes) / len(world.nodes)
+            total += int(float(sizes(node)[image]) * share)
+    most = 1000 * MIB * len(containers)
+    return 100 * (min(max(total, 23 * MIB), most) - 23 * MIB) // (most - 23 * MIB)

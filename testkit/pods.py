@@ -1,0 +1,102 @@
+"""Builders of Pods and Nodes, and a service that places them: what `builders` and `harness` are for Runs."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from berth_server.api.requests import ExistingItem
+from berth_server.framework.engine import Engine
+from berth_server.framework.kinds import Kinds
+from berth_server.framework.profile import build
+from berth_server.kinds.pod.eligibility import Ownership
+from berth_server.kinds.pod.kind import PodKind
+from berth_server.kinds.run.kind import RunKind
+from testkit.builders import Json, ago, metadata
+from testkit.harness import PROFILE, Harness, new_metrics
+
+OURS: Final = "berth"
+POD_PROFILE: Final = build("default", (), PodKind.PLUGINS)
+ENGINES: Final = {"Run": Engine(PROFILE), "Pod": Engine(POD_PROFILE)}
+SCHEDULING: Final = Ownership(frozenset({OURS}))
+
+
+def pod_json(
+    name: str = "a",
+    *,
+    namespace: str = "ns",
+    uid: str = "",
+    version: int = 1,
+    cpu: str = "1",
+    labels: Mapping[str, str] | None = None,
+    on: str = "",
+    phase: str = "",
+    scheduler: str = OURS,
+    gates: Sequence[str] = (),
+    terminating: bool = False,
+    status: Json | None = None,
+    **spec: Any,
+) -> Json:
+    """Build a Pod of ours that asks for cpu: Pending, or Running on the Node `on`. `spec` and `status` add to that."""
+    meta = metadata(
+        name,
+        namespace,
+        uid,
+        version,
+        labels=labels,
+        creationTimestamp=ago(60),
+        deletionTimestamp=ago(1) if terminating else None,
+    )
+    main = {"name": "main", "image": "main:1", "resources": {"requests": {"cpu": cpu}}}
+    whole: Json = {"schedulerName": scheduler, "containers": [main]} | spec
+    if on:
+        whole["nodeName"] = on
+    if gates:
+        whole["schedulingGates"] = [{"name": gate} for gate in gates]
+    found = {"phase": phase or ("Running" if on else "Pending")} | (status or {})
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": whole, "status": found}
+
+
+def node_json(
+    name: str = "n1",
+    *,
+    uid: str = "",
+    version: int = 1,
+    cpu: str = "2",
+    pods: str = "110",
+    labels: Any = None,
+    **spec: Any,
+) -> Json:
+    """Build a Node with room, without taints."""
+    meta = metadata(name, "", uid or f"node/{name}", version, labels={"kubernetes.io/hostname": name} | (labels or {}))
+    room = {"cpu": cpu, "memory": "8Gi", "pods": pods}
+    return {"apiVersion": "v1", "kind": "Node", "metadata": meta, "spec": spec, "status": {"allocatable": room}}
+
+
+def claim_json(name: str, volume: str = "", namespace: str = "ns") -> Json:
+    """Build a claim, bound if it names a volume."""
+    meta = metadata(name, namespace, f"claim/{namespace}/{name}", 1)
+    spec = {"volumeName": volume} if volume else {}
+    return {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": meta, "spec": spec}
+
+
+async def stage(*things: Json, claims: Ownership = SCHEDULING, held: bool = False) -> Harness:
+    """Start a service with Runs and Pods."""
+    kinds = Kinds([RunKind(), PodKind(claims)])
+    metrics = new_metrics(kinds, POD_PROFILE)
+    return await Harness(*things, kinds=kinds, engines=ENGINES, metrics=metrics, held=held).start()
+
+
+def named(name: str, namespace: str = "ns") -> ExistingItem:
+    """Name a Pod."""
+    return ExistingItem("Pod", namespace, name, f"{namespace}/{name}")
+
+
+def node_of(harness: Harness, name: str, namespace: str = "ns") -> str:
+    """Return the Node that the API has a Pod on; empty: none."""
+    found: str = harness.api.get(harness.ref("Pod", name, namespace))["spec"].get("nodeName") or ""
+    return found
+
+
+def condition_of(harness: Harness, name: str, namespace: str = "ns") -> Json:
+    """Return the condition PodScheduled as the API has it."""
+    status = harness.api.get(harness.ref("Pod", name, namespace)).get("status") or {}
+    return next((each for each in status.get("conditions") or () if each["type"] == "PodScheduled"), {})

@@ -1,0 +1,70 @@
+"""Prints what `make test-all` will build or install, and then runs those targets of the Makefile."""
+
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from testkit import needs
+from testkit.cache import UnavailableError
+from testkit.chart import binaries as chart
+from testkit.cluster.binaries import ASSETS, CONDA_PACKAGES, OLDEST, RELEASE, is_complete, version
+from testkit.node import binaries as node
+from testkit.node.launch import missing_on_host
+
+
+class Step(NamedTuple):
+    """A target of the Makefile, the program that it needs, and what it does."""
+
+    target: str
+    needs: str
+    action: str
+
+
+def steps() -> Iterator[Step]:
+    """Yield a step for everything that is missing, the short ones first."""
+    if chart.find() is None:
+        yield Step("helm", "micromamba", f"install {' and '.join(chart.PACKAGES)} from conda-forge")
+    if not is_complete(OLDEST):
+        packages = " and ".join(CONDA_PACKAGES[OLDEST])
+        yield Step(f"apiserver-{OLDEST}", "micromamba", f"install {packages} from conda-forge")
+    if not needs.find("promtool") and shutil.which("apt-get"):
+        yield Step("promtool", "apt-get", "unpack promtool from Debian's package of Prometheus")
+    if not needs.find("grpcurl"):
+        yield Step("grpcurl", "go", "build grpcurl (about 1 minute)")
+    if not is_complete(RELEASE):
+        action = f"build etcd, kube-apiserver and kube-scheduler of {version(RELEASE)} (about 10 minutes)"
+        yield Step("apiserver", "go", action)
+    if not missing_on_host() and not all(node.program(name).is_file() for name in node.PACKAGES):
+        yield Step("node-tools", "go", "build kubelet, kube-proxy and kube-controller-manager (about 5 minutes)")
+
+
+def main() -> int | str:
+    """Return the exit code of make, or the reason why nothing was started."""
+    try:
+        plan = list(steps())
+    except UnavailableError as error:
+        return str(error)
+    if reason := missing_on_host():
+        print(f"The node test will be skipped: {reason}.")
+    if not plan:
+        print("All programs that the tests need are installed.")
+        return 0
+    print("The tests need programs that are not installed yet. This happens once; the times are for two cores.")
+    for step in plan:
+        print(f"  make {step.target:<15} {step.action}")
+    sys.stdout.flush()
+    if absent := sorted({step.needs for step in plan if not shutil.which(step.needs)}):
+        return (
+            f"Cannot continue without {' and '.join(absent)}. Install what is missing, or put the programs above "
+            f"on the PATH and Kubernetes into {ASSETS[RELEASE]} and {ASSETS[OLDEST]} (see docs/tasks/testing.md)."
+        )
+    command = [os.environ.get("MAKE", "make"), "--no-print-directory", *(step.target for step in plan)]
+    return subprocess.run(command, cwd=Path(__file__).parents[1], check=False).returncode
+
+
+if __name__ == "__main__":
+    sys.exit(main())

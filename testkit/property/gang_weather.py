@@ -1,0 +1,148 @@
+"""Groups in random weather: members, groups, places and domains come, change and go, and writes fail in every way."""
+
+import contextlib
+from collections.abc import Sequence
+from random import Random
+
+from berth_server.api.ports import KubeError, RefusedError
+from berth_server.groups.model.assembly import seat_of
+from berth_server.objects.group import POD_GROUP, Group
+from berth_server.objects.item import Stage
+from berth_server.state.domains import topology_value
+from berth_server.state.reservations import MemberAssignment, Reservation, Terms
+from testkit.builders import Json
+from testkit.group_objects import RACK, composite, pod_group, stage
+from testkit.harness import Harness
+from testkit.members import Members
+
+GROUPS = ("g", "h", "i")
+ROOTS = ("", "root")
+
+
+class GangWeather:
+    """One world. Every decision that takes room is judged when it does: GANG."""
+
+    def __init__(self, rng: Random, members: Members) -> None:
+        self._rng = rng
+        self._members = members
+        self._serial = 0
+        self._version = 10_000
+        self.decisions = 0
+
+    async def start(self) -> Harness:
+        """Build the world and follow it."""
+        rng = self._rng
+        things = [thing for number in range(rng.randrange(2, 6)) for thing in self._place(f"p{number}")]
+        things += [self._group(name) for name in GROUPS]
+        things += [composite("root", rng.randrange(1, 3), key=rng.choice(("", RACK)))] if rng.random() < 0.7 else []
+        things += [self._member() for _ in range(rng.randrange(9))]
+        self.harness = await stage(*things, held=True)
+        self._hold_all = self.harness.service.reservations.hold_all
+        self.harness.service.reservations.hold_all = self._judged  # type: ignore[method-assign]
+        return self.harness
+
+    # --- GANG -----------------------------------------------------------------------------------------------------
+
+    def _judged(
+        self, seats: Sequence[MemberAssignment], terms: Terms, earlier: Sequence[Reservation] = ()
+    ) -> list[Reservation]:
+        held = self._hold_all(seats, terms, earlier)
+        self.decisions += 1
+        state = self.harness.service.state
+        root = state.groups.by_uid(terms.group)
+        assert not root.parent
+        assert self._has_enough(root), f"GANG: {root.title} got {len(held)} places, and has too few"
+        self._check_domain(root)
+        return held
+
+    def _has_enough(self, group: Group) -> bool:
+        state = self.harness.service.state
+        if group.kind == POD_GROUP:
+            return len(self._seats(group)) >= group.minimum
+        return sum(map(self._has_enough, state.groups.children(group))) >= group.minimum
+
+    def _check_domain(self, group: Group) -> None:
+        """Whoever was placed now is in one domain with all others of its group."""
+        state = self.harness.service.state
+        for child in state.groups.children(group):
+            self._check_domain(child)
+        there = self._seats(group)
+        if group.key and any(uid in state.holds for uid, _ in there):
+            found = {topology_value(state.candidates[seat], group.key, state.related) for _, seat in there}
+            assert len(found) == 1, f"GANG: {group.title} is in {found}"
+            assert found != {None}
+
+    def _seats(self, group: Group) -> list[tuple[str, str]]:
+        state = self.harness.service.state
+        if group.kind != POD_GROUP:
+            return [seat for child in state.groups.children(group) for seat in self._seats(child)]
+        found = ((uid, seat_of(state, state.items[uid])) for uid in state.groups.members(group))
+        return [(uid, seat) for uid, seat in found if seat is not None]
+
+    # --- what others do -------------------------------------------------------------------------------------------
+
+    async def blow(self) -> None:
+        """Let one thing happen to the cluster that is not Berth's doing."""
+        # What is not there, or not like that, stays as it is.
+        with contextlib.suppress(KubeError):
+            await self._blow()
+
+    async def _blow(self) -> None:
+        rng, harness, kind = self._rng, self.harness, self._members.kind
+        items = [item for item in harness.service.state.items.values() if item.kind == kind]
+        match rng.choice(("member", "member", "member", "gone", "claim", "end", "place", "label", "regroup", "lower")):
+            case "member":
+                harness.put(self._member())
+            case "gone" if items:
+                await harness.delete(kind, rng.choice(items).name)
+            case "claim" if found := [item for item in items if item.holds_capacity]:
+                # The view lags: the item may have ended, and no worker starts such an item again.
+                item = rng.choice(found)
+                stored = harness.api.get(harness.ref(kind, item.name, item.namespace))
+                if stored["status"].get("phase") not in ("Succeeded", "Failed"):
+                    await harness.set_status(kind, item.name, phase="Running")
+            case "end" if found := [item for item in items if item.stage is Stage.ACTIVE]:
+                await harness.set_status(kind, rng.choice(found).name, phase=rng.choice(("Succeeded", "Failed")))
+            case "place":
+                for thing in self._place(f"q{self._next()}"):
+                    harness.put(thing)
+            case "label":
+                node = self._members.node(f"p{rng.randrange(4)}")
+                labels = {RACK: rng.choice(("r1", "r2", "", None))}
+                await harness.change("Node", node, {"metadata": {"labels": labels}}, "")
+            case "regroup":
+                name = rng.choice(GROUPS)
+                await harness.delete("PodGroup", name)
+                harness.put(self._group(name))
+            case "lower":
+                name = rng.choice(GROUPS)
+                await harness.change("PodGroup", name, {"spec": {"schedulingPolicy": {"gang": {"minCount": 1}}}})
+            case _:
+                pass
+
+    def spoil(self) -> None:
+        """Let one write on its way be answered, refused or lost."""
+        store, rng = self.harness.store, self._rng
+        fresh = [write for write in store.writes if write.landed is None]
+        if fresh and rng.random() < 0.3:
+            store.refuse(rng.choice(fresh), RefusedError("no", code=403, reason="Forbidden"))
+
+    def _place(self, name: str) -> list[Json]:
+        rack = self._rng.choice(("r1", "r2", "r2", ""))
+        labels = {"rack": rack} if rack or self._rng.random() < 0.5 else {}
+        return self._members.place(name, self._rng.randrange(1, 5), **labels)
+
+    def _group(self, name: str) -> Json:
+        rng = self._rng
+        parent = rng.choice(ROOTS)
+        minimum = rng.choice((None, 1, 2, 3, 4))
+        uid = f"{name}-{self._next()}"
+        return pod_group(name, minimum, uid=uid, parent=parent, key=rng.choice(("", "", RACK)), version=self._version)
+
+    def _member(self) -> Json:
+        return self._members.member(f"m{self._next()}", self._rng.choice(GROUPS))
+
+    def _next(self) -> int:
+        self._serial += 1
+        self._version += 1
+        return self._serial

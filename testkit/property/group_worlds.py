@@ -1,0 +1,181 @@
+"""Random worlds of groups of Runs, for the server and for the oracle: the same world twice, in either's own words."""
+
+import json
+from collections.abc import Coroutine, Mapping
+from dataclasses import replace
+from functools import cache
+from random import Random
+from typing import Any, Final
+
+from berth_server.config.file import PluginConfig
+from berth_server.framework.engine import Engine
+from berth_server.framework.kinds import Kinds
+from berth_server.framework.profile import build
+from berth_server.groups.algorithm.context import PlacementContext
+from berth_server.groups.algorithm.evaluation import evaluate
+from berth_server.groups.model.outcome import Outcome
+from berth_server.groups.model.tree import Composite, Leaf, Tree
+from berth_server.kinds.pod.kind import PodKind
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.item import Item
+from berth_server.state.cluster import ClusterState
+from berth_server.state.trial import Trial
+from testkit.builders import DEFAULT_PROFILE, KINDS, MONOTONIC, Json, candidate, item, see, state_of
+from testkit.oracle import groups as oracle
+from testkit.pods import SCHEDULING, node_json, pod_json
+
+PODS: Final = Kinds([PodKind(SCHEDULING)])
+KEYS: Final = ("zone", "rack", "row")
+
+
+def evaluated(state: ClusterState, tree: Tree) -> Outcome:
+    """Evaluate a tree on a state as it is."""
+    return at_once(evaluate(PlacementContext(state, {"Run": Engine(DEFAULT_PROFILE)}, KINDS, Trial(state)), tree))
+
+
+def at_once(evaluation: Coroutine[Any, Any, Outcome]) -> Outcome:
+    """Run an evaluation that never pauses."""
+    try:
+        evaluation.send(None)
+    except StopIteration as done:
+        outcome: Outcome = done.value
+        return outcome
+    raise AssertionError("it paused")
+
+
+async def no_shapes(*_: object) -> None:
+    """In the place of `shapes_of`, make an evaluation try every member in every domain."""
+
+
+def where(outcome: Outcome) -> dict[str, str]:
+    """Return member -> candidate, by name."""
+    return {each.item.name: each.candidate.removeprefix("ns/") for each in outcome.placed}
+
+
+def place(name: str, labels: Mapping[str, str], **capacity: int) -> Candidate:
+    """Build a Runtime Pod that is in these domains."""
+    return replace(candidate(name, capacity=capacity), labels=dict(labels))
+
+
+class World:
+    """A few Runtime Pods in zones and racks, some taken, and a tree of groups over them."""
+
+    def __init__(self, rng: Random, *, alike: bool = False) -> None:
+        self._rng = rng
+        self._alike = alike
+        self._serial = 0
+        self.places: dict[str, oracle.Place] = {}
+        things: list[Candidate] = []
+        for number in range(rng.randrange(2, 9)):
+            labels = {key: rng.choice("abc") for key in KEYS if rng.random() < 0.9}
+            if rng.random() < 0.1:
+                labels["rack"] = ""
+            capacity = {"runs": rng.randrange(5), "gpu": rng.choice((0, 2, 4, 8))}
+            if rng.random() < 0.2:
+                del capacity["gpu"]
+            things.append(place(f"p{number}", labels, **capacity))
+            self.places[f"p{number}"] = oracle.Place(f"p{number}", capacity, {}, labels)
+        self.state = state_of(*things)
+        for _ in range(rng.randrange(4)):
+            self._occupy(rng.choice(list(self.places)))
+        self.server, self.oracle = self._tree(0)
+
+    def _occupy(self, name: str) -> None:
+        self._serial += 1
+        asked = {"gpu": self._rng.randrange(3)}
+        self.state.put_item(item(f"x{self._serial}", on=name, requests=asked))
+        there = self.places[name]
+        used = {key: there.used.get(key, 0) + amount for key, amount in {"runs": 1, **asked}.items()}
+        self.places[name] = replace(there, used=used)
+
+    def _tree(self, depth: int) -> tuple[Tree, oracle.Group]:
+        rng = self._rng
+        self._serial += 1
+        name, key = f"g{self._serial}", rng.choice(("", *KEYS))
+        if depth < 2 and rng.random() < (0.5, 0.3)[depth]:
+            children = [self._tree(depth + 1) for _ in range(rng.randrange(1, 4))]
+            minimum = rng.randrange(1, len(children) + 1)
+            return (
+                Composite(name, minimum, tuple(each for each, _ in children), key),
+                oracle.CompositePodGroup(name, minimum, [each for _, each in children], key),
+            )
+        running = [rng.choice(list(self.places)) for _ in range(rng.choice((0, 0, 0, 1, 2)))]
+        for each in running:
+            self._occupy(each)
+        shape = {"runs": rng.choice((1, 1, 1, 2)), "gpu": rng.randrange(3)}
+        members = []
+        for number in range(rng.randrange(6)):
+            if not self._alike and rng.random() < 0.4:
+                shape = {"runs": 1, "gpu": rng.randrange(4)}
+            members.append((f"{name}-{number}", dict(shape)))
+        minimum = rng.randrange(1, max(len(members) + len(running), 1) + 2)
+        return (
+            Leaf(
+                name,
+                minimum,
+                tuple(item(each, requests=asked) for each, asked in members),
+                tuple(f"ns/{each}" for each in running),
+                key,
+            ),
+            oracle.PodGroup(
+                name,
+                minimum,
+                [
+                    oracle.Member(each, {key: amount for key, amount in asked.items() if amount})
+                    for each, asked in members
+                ],
+                running,
+                key,
+            ),
+        )
+
+
+def engines_evaluated(state: ClusterState, tree: Tree, strategy: str) -> Outcome:
+    """Evaluate a tree of Pods under a scoring strategy; of a member that is refused, why."""
+    context = PlacementContext(state, {"Pod": _engine(strategy)}, PODS, Trial(state))
+    return at_once(evaluate(context, tree, lambda _cycle, _rows, codes, _first: codes.tolist()))
+
+
+@cache
+def _engine(strategy: str) -> Engine:
+    fit = PluginConfig("NodeResourcesFit", arguments={"scoringStrategy": strategy})
+    return Engine(build("default", [fit], PodKind.PLUGINS))
+
+
+def pod_gangs(rng: Random, *, alike: bool) -> tuple[ClusterState, Tree]:
+    """Build Nodes in racks, with Pods of others on them, and one or two gangs of Pods."""
+    state = state_of()
+    for number in range(rng.randrange(2, 12)):
+        labels = {"rack": rng.choice("abc")} if rng.random() < 0.9 else {}
+        taints = [{"key": "slow", "effect": "PreferNoSchedule"}] if rng.random() < 0.1 else []
+        node = node_json(
+            f"n{number}", cpu=str(rng.randrange(9)), pods=str(rng.randrange(3, 9)), labels=labels, taints=taints
+        )
+        node["status"]["allocatable"]["memory"] = f"{rng.randrange(1, 9)}Gi"
+        _see(state, node)
+        for other in range(rng.randrange(3)):
+            _see(state, pod_json(f"x{number}-{other}", cpu=f"{rng.randrange(1500)}m", on=f"n{number}"))
+    leaves = []
+    for name in ("g", "h")[: rng.randrange(1, 3)]:
+        size, changes = rng.randrange(1, 20), 0.0 if alike else rng.choice((0.15, 0.9))
+        main = _container(rng)
+        for number in range(size):
+            main = _container(rng) if rng.random() < changes else main
+            label = {"index": str(number)} if rng.random() < 0.5 else {}
+            _see(state, pod_json(f"{name}{number}", containers=[main], labels=label))
+        members = tuple(state.items[f"ns/{name}{number}"] for number in range(size))
+        leaves.append(Leaf(name, rng.randrange(1, size + 1), members, key=rng.choice(("", "rack"))))
+    return state, leaves[0] if len(leaves) == 1 else Composite("c", rng.randrange(1, 3), tuple(leaves))
+
+
+def _container(rng: Random) -> Json:
+    asked = {"cpu": f"{rng.choice((0, 250, 500, 1000))}m"} | ({"memory": "1Gi"} if rng.random() < 0.5 else {})
+    return {"name": "main", "resources": {"requests": asked}}
+
+
+def _see(state: ClusterState, thing: Json) -> None:
+    seen = PODS["Pod"].translate(
+        PODS.decoder.decode(thing["kind"], json.dumps(thing).encode()), monotonic=MONOTONIC, before=None
+    )
+    if isinstance(seen, Candidate | Item):
+        see(state, seen)

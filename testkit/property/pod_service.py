@@ -1,0 +1,93 @@
+"""Asks the service in process about Pods in a world of plain Kubernetes JSON, and answers as the oracle does."""
+
+import json
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import count
+
+from berth_server.api.ports import Listing
+from berth_server.api.requests import ExistingItem, FilterRequest, ScoreRequest
+from berth_server.api.results import FilterResult, FilterRow, ScoreResult
+from berth_server.framework.engine import Engine
+from berth_server.framework.kinds import Kinds
+from berth_server.framework.profile import build
+from berth_server.kinds.pod.eligibility import Ownership
+from berth_server.kinds.pod.kind import PodKind
+from berth_server.kinds.pod.messages import PHRASES
+from berth_server.kinds.pod.plugins import PLUGINS
+from berth_server.placement.context.ingest import Ingest
+from berth_server.placement.context.reader import Reader, Replica
+from berth_server.placement.cycle.evaluate import filter_candidates, score_candidates
+from berth_server.state.cluster import ClusterState
+from testkit.fakes.clock import FakeClock
+from testkit.fakes.log import NullLog
+from testkit.fakes.store import DeafStore
+from testkit.oracle.pods.filters import Rejection
+from testkit.oracle.pods.rules import Verdict
+from testkit.oracle.pods.world import Json, World
+
+ALL = 1000
+
+
+class PodService:
+    """The reading part of the service on what it is shown. What is kept of a class of Pods lives as long as it."""
+
+    def __init__(self) -> None:
+        clock = FakeClock()
+        kinds = Kinds([PodKind(Ownership())])
+        self._decoder = kinds.decoder
+        self._kinds = tuple(kinds.followed)
+        self._versions = count(1)
+        self._ingest = Ingest(DeafStore(), ClusterState(), kinds, clock, NullLog())
+        engines = {"default": {"Pod": Engine(build("default", (), PLUGINS))}}
+        self._reader = Reader(self._ingest, kinds, engines, clock, Replica("test"))
+
+    def translate(self, objects: Iterable[Json]) -> None:
+        """Take these for all that there is."""
+        by_kind: dict[str, list[Json]] = {kind: [] for kind in self._kinds}
+        for each in objects:
+            by_kind[each["kind"]].append(each)
+        version = next(self._versions)
+        for kind, found in by_kind.items():
+            assert self._ingest.replace(self._listing(kind, found, version))
+
+    async def judge(self, namespace: str, name: str) -> tuple[Verdict, str]:
+        """Return the verdict on a Pod that was seen, and the Node that it would go to, empty for none."""
+        item = ExistingItem("Pod", namespace, name)
+        filtered = await filter_candidates(self._reader, FilterRequest(item, page_size=ALL))
+        scored = await score_candidates(self._reader, ScoreRequest(item, limit=ALL))
+        return _verdict(filtered, scored), scored.chosen.name if scored.chosen else ""
+
+    def _listing(self, kind: str, objects: Sequence[Json], version: int) -> Listing:
+        resources = []
+        for each in objects:
+            # Objects that no API server has seen have no version; without a new one they would be taken for known.
+            versioned = {**each, "metadata": {"resourceVersion": str(version)} | each["metadata"]}
+            resources.append(self._decoder.decode(kind, json.dumps(versioned).encode()))
+        return Listing(kind, version, resources)
+
+
+def objects_of(world: World) -> Iterator[Json]:
+    """Yield all objects of a world as an API server shows them."""
+    for title, labels in world.namespaces.items():
+        yield {"kind": "Namespace", "metadata": {"name": title, "uid": title, "labels": labels}}
+    for every in (world.nodes, world.volumes, world.claims, world.csi_nodes, world.pods):
+        yield from every
+
+
+def _verdict(filtered: FilterResult, scored: ScoreResult) -> Verdict:
+    assert not filtered.diagnosis.caveats
+    rejections = {row.candidate.name: _rejection(row) for row in filtered.rows if row.rejections}
+    scores = {row.candidate.name: {each.plugin: each.normalized for each in row.scores} for row in scored.rows}
+    assert set(scores) == {row.candidate.name for row in filtered.rows if not row.rejections}
+    assert len(filtered.rows) == filtered.diagnosis.considered
+    counted = {each.reason: each.count for each in filtered.diagnosis.reasons}
+    assert counted == Counter(each.reason for each in rejections.values())
+    return Verdict(rejections, scores)
+
+
+def _rejection(row: FilterRow) -> Rejection:
+    (first,) = row.rejections
+    # Of resources the detail names each that is short; of all else it may name what stands in the way.
+    words = first.detail.split(", ") if first.plugin == "NodeResourcesFit" else [PHRASES[first.reason]]
+    return Rejection(first.plugin, first.reason, tuple(words))
