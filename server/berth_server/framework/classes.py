@@ -140,7 +140,7 @@ class ClassCache:
 
 def _key(speaking: Sequence[Plugin], item: Item) -> list[Hashable]:
     """Return the item's class key for each plugin that applies to it."""
-    return [plugin.class_key(item) for plugin in speaking]
+    return [guarded(plugin.NAME, plugin.class_key, item) for plugin in speaking]
 
 
 def _compute(cycle: Cycle) -> _Class | None:

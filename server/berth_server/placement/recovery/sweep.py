@@ -6,6 +6,7 @@ depend on the sweep, so it can be slow.
 
 from typing import Final
 
+from berth_server.framework.contracts import PluginError
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
@@ -46,4 +47,7 @@ class Sweeper:
         cycle = self._reader.new_cycle(item)
         if self._reader.ineligibility(item) is not None or self._reader.kind(item).blockers(item, cycle.view):
             return False
-        return self._reader.engine("", item.kind).decide(cycle).row >= 0
+        try:
+            return self._reader.engine("", item.kind).decide(cycle).row >= 0
+        except PluginError:
+            return False  # the item's next attempt reports the error

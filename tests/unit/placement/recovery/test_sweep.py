@@ -1,8 +1,13 @@
 """The safety net under the wake-ups: what it rescues, what it leaves alone, and that it counts."""
 
+import pytest
+
+from berth_server.framework.classes import ClassCache
+from berth_server.kinds.run.plugins.runtime_pod_availability import RuntimePodAvailability
 from berth_server.placement.recovery.sweep import Sweeper
 from berth_server.queue.key import PendingState
 from testkit.builders import pod, run
+from testkit.group_objects import member_run, pod_group, stage
 from testkit.harness import Harness
 
 SWEPT = "berth_queue_activations_total"
@@ -47,3 +52,16 @@ async def test_a_sweep_goes_on_where_the_last_one_ended() -> None:
     harness.service.state.take_events()
     sweeper = Sweeper(harness.service.reader, harness.service.queue, harness.service.telemetry, keys=2)
     assert [sweeper.sweep() for _ in range(3)] == [2, 2, 1]
+
+
+@pytest.mark.parametrize("method", ["class_key", "prepare", "filter"])
+@pytest.mark.parametrize("sweeper", ["sweeper", "group_sweeper"])
+async def test_a_failing_plugin_does_not_end_a_sweep(sweeper, method, monkeypatch):
+    """An error that left the sweep would stop the server."""
+    full = pod(capacity={"runs": 1})
+    harness = await stage(full, run("a", on=full), run("b"), pod_group(minimum=1), member_run("c"))
+    await harness.drive()
+    harness.service.reader.engine("", "Run").classes = ClassCache()
+    monkeypatch.setattr(RuntimePodAvailability, method, lambda *_: 1 / 0)
+    swept = getattr(harness.service, sweeper).sweep()
+    assert (await swept if sweeper == "group_sweeper" else swept) == 0
