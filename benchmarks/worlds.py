@@ -64,7 +64,7 @@ def item(
 
 
 def state_of(candidates: int, *, odd: bool = False, seed: int = 1) -> ClusterState:
-    """Return a pool of that size in random use. `odd`: capacities without a common denominator."""
+    """Return a pool of that size in random use. `undecodable_keys`: capacities without a common denominator."""
     rng = random.Random(seed)
     state = ClusterState(standing_at=0)
     for number in range(candidates):

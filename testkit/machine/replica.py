@@ -87,8 +87,8 @@ class Replica(Harness):
 
     async def upkeep(self) -> None:
         """Do the periodic work that writes. The sweep is left out: it would hide a lost wake-up."""
-        self.service.partial_groups.look()
-        self.service.rescuer.look()
+        self.service.partial_groups.check()
+        self.service.rescuer.check()
 
     # --- what it has been shown, as JSON --------------------------------------------------------------------------
 

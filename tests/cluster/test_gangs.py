@@ -32,7 +32,8 @@ async def test_a_gang_of_a_thousand(shared_cluster: Cluster, capsys: pytest.Capt
                 began = time.monotonic()
                 last = await create_pod(api, namespace, "last", "gangs-07", 2)
                 observer.knows(last)
-                await until_phase(observer, "Scheduled", SIZE)
+                async with beating(api, [last]):
+                    await until_phase(observer, "Scheduled", SIZE)
                 took = time.monotonic() - began
                 assigned = observer.judge()
                 assert len(assigned) == SIZE

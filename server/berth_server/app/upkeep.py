@@ -14,10 +14,10 @@ async def upkeep(service: PlacementService, *, rescues: bool = True, sleep: Slee
     count = 0
     while True:
         service.run_due_timers()
-        service.partial_groups.look()
+        service.partial_groups.check()
         gauges.refresh(service)
         if rescues:
-            service.rescuer.look()
+            service.rescuer.check()
         count += 1
         if count % rounds == 0:
             service.sweeper.sweep()

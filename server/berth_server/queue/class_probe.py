@@ -31,7 +31,7 @@ def unlike_others(_uid: str) -> Signature:
 class ClassProbe:
     """Moves keys between the unschedulable pool and the other sub-queues. Only `PendingQueue` calls it."""
 
-    __slots__ = ("_ends", "_places", "_schedule_wakeup", "_signature", "_untold")
+    __slots__ = ("_ends", "_places", "_schedule_wakeup", "_signature", "_unreported")
 
     def __init__(
         self, places: SubQueues, signature: Callable[[str], Signature], schedule_wakeup: ScheduleWakeup
@@ -41,11 +41,11 @@ class ClassProbe:
         self._schedule_wakeup = schedule_wakeup
         self._ends: LazyHeap[str, float] = LazyHeap()
         """The deadline of each in-flight turn, by UID."""
-        self._untold: OrderedDict[str, None] = OrderedDict()
+        self._unreported: OrderedDict[str, None] = OrderedDict()
 
     # --- class membership -----------------------------------------------------------------------------------------
 
-    def liken(self, entry: Entry, now: float) -> None:
+    def refresh_signature(self, entry: Entry, now: float) -> None:
         """Recompute the signature of a key that is not in the unschedulable pool. If it changed, end the key's turn.
 
         Signatures are expensive. If no key of the same pool waits, the signature is left unset until `found` needs it.
@@ -57,7 +57,7 @@ class ClassProbe:
 
     def joins_its_class(self, entry: Entry, now: float) -> bool:
         """Move a popped key into the unschedulable pool if its class waits there. Return whether it was moved."""
-        self.liken(entry, now)
+        self.refresh_signature(entry, now)
         known, uid = self._places.waiting.find(entry.class_id), entry.key.uid
         if known is None or entry.own_turn or (known.is_clear and known.trying == uid):
             return False
@@ -69,7 +69,7 @@ class ClassProbe:
             known.newcomers.append(uid)
             self.clear(known, now)
         else:
-            self._untold[uid] = None
+            self._unreported[uid] = None
         return True
 
     def found(self, entry: Entry) -> None:
@@ -86,14 +86,14 @@ class ClassProbe:
         assert known is not None
         entry.signature = known.signature
         is_news = known.reasons and known.reasons != entry.reasons
-        self._untold.update(dict.fromkeys(known.members if is_news else known.newcomers))
-        self._untold.pop(entry.key.uid, None)
+        self._unreported.update(dict.fromkeys(known.members if is_news else known.newcomers))
+        self._unreported.pop(entry.key.uid, None)
         known.newcomers.clear()
         self._places.waiting.judge(known, hints, entry.reasons, entry.message)
 
     def forget(self, entry: Entry, now: float) -> None:
         """Drop a key that was removed from the queue, and end its turn."""
-        self._untold.pop(entry.key.uid, None)
+        self._unreported.pop(entry.key.uid, None)
         self.step_aside(entry, now)
 
     # --- turns ----------------------------------------------------------------------------------------------------
@@ -166,13 +166,13 @@ class ClassProbe:
     # --- pending status updates -----------------------------------------------------------------------------------
 
     @property
-    def has_untold(self) -> bool:
-        """Whether any key is queued for `take_untold`."""
-        return bool(self._untold)
+    def has_unreported(self) -> bool:
+        """Whether any key is queued for `take_unreported`."""
+        return bool(self._unreported)
 
-    def take_untold(self) -> tuple[str, str] | None:
+    def take_unreported(self) -> tuple[str, str] | None:
         """See PendingQueue."""
-        uid, _ = self._untold.popitem(last=False)
+        uid, _ = self._unreported.popitem(last=False)
         known = self._places.waiting.class_of(uid)
         if known is None:
             return None

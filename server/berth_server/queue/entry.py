@@ -42,7 +42,7 @@ class Entry:
             return self.key.pool, self.key.uid
         return self.key.pool, self.signature
 
-    def said(self, state: PendingState, reasons: tuple[str, ...] = (), message: str = "") -> PendingState:
+    def set_reasons(self, state: PendingState, reasons: tuple[str, ...] = (), message: str = "") -> PendingState:
         """Store the reasons and the message of an outcome, and return `state` unchanged."""
         self.reasons = reasons
         self.message = message

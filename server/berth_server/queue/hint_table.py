@@ -21,7 +21,7 @@ from berth_server.queue.outcomes import (
     RetryAt,
     Unschedulable,
 )
-from berth_server.queue.unschedulable import NO_CURES
+from berth_server.queue.unschedulable import NO_HINTS
 
 
 class HintTable:
@@ -38,7 +38,7 @@ class HintTable:
         known = frozenset(reasons)
         hints = self._of_reasons.get(known)
         if hints is None:
-            hints = NO_CURES.union(*(self._hints[reason] for reason in known))
+            hints = NO_HINTS.union(*(self._hints[reason] for reason in known))
             self._of_reasons[known] = hints
         return hints
 
@@ -54,23 +54,23 @@ def note(entry: Entry, outcome: Requeue, now: float, jitter: Jitter) -> PendingS
         case Unschedulable(reasons=reasons, message=message, size=size):
             entry.attempts += 1
             entry.backoff_until = now + backoff(entry.attempts, jitter, limit_of(size))
-            return entry.said(PendingState.UNSCHEDULABLE, reasons, message)
+            return entry.set_reasons(PendingState.UNSCHEDULABLE, reasons, message)
         case Held(reason=reason, message=message):
-            return entry.said(PendingState.UNSCHEDULABLE, (reason,), message)
+            return entry.set_reasons(PendingState.UNSCHEDULABLE, (reason,), message)
         case ReservedForOther():
-            return entry.said(PendingState.UNSCHEDULABLE, (RESERVED_FOR_OTHER,))
+            return entry.set_reasons(PendingState.UNSCHEDULABLE, (RESERVED_FOR_OTHER,))
         case RetryAt(until=until):
             entry.retry_at = until
-            return entry.said(PendingState.RETRY_DELAY)
+            return entry.set_reasons(PendingState.RETRY_DELAY)
         case Error(message=message, not_before=not_before, alone=alone, size=size):
             entry.errors += 1
             limit = ALONE_LIMIT if alone else limit_of(size)
             entry.backoff_until = max(now + backoff(entry.errors, jitter, limit), not_before)
-            return entry.said(PendingState.BACKOFF, (), message)
+            return entry.set_reasons(PendingState.BACKOFF, (), message)
         case Left():
             entry.attempts = 0
             entry.backoff_until = -inf
-            return entry.said(PendingState.ACTIVE)
+            return entry.set_reasons(PendingState.ACTIVE)
         case Conflict() | Forget():
             # Keep the reasons and the message of the previous attempt.
             return PendingState.ACTIVE

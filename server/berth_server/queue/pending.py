@@ -22,7 +22,7 @@ from berth_server.queue.hint_table import HintTable, note
 from berth_server.queue.key import PendingRow, PendingState, Popped, QueueKey
 from berth_server.queue.outcomes import Forget, Requeue, Unschedulable
 from berth_server.queue.subqueues import SubQueues
-from berth_server.queue.unschedulable import NO_CURES, Signature
+from berth_server.queue.unschedulable import NO_HINTS, Signature
 
 _PASSED_A_CALL: Final = 500
 """The most keys that one `pop` moves to their waiting class. This limits the call to a few milliseconds."""
@@ -82,8 +82,8 @@ class PendingQueue:
             self._turns.step_aside(entry, now)
             self._places.leave(entry)
         entry.key, entry.alone = key, True
-        self._places.enter(entry, entry.said(PendingState.UNSCHEDULABLE, (reason,), message))
-        self._turns.settle(entry, NO_CURES)
+        self._places.enter(entry, entry.set_reasons(PendingState.UNSCHEDULABLE, (reason,), message))
+        self._turns.settle(entry, NO_HINTS)
 
     def restore(self, row: PendingRow) -> None:
         """Add a key from a dump, so that listings show it as it was. No event wakes it."""
@@ -92,9 +92,9 @@ class PendingQueue:
         entry = self._places.entries[row.key.uid] = Entry(row.key, attempts=row.attempts, errors=row.errors, alone=True)
         if row.not_before is not None:
             entry.backoff_until = entry.retry_at = row.not_before
-        self._places.enter(entry, entry.said(row.state, row.reasons, row.message))
+        self._places.enter(entry, entry.set_reasons(row.state, row.reasons, row.message))
         if row.state is PendingState.UNSCHEDULABLE:
-            self._turns.settle(entry, NO_CURES)
+            self._turns.settle(entry, NO_HINTS)
 
     def rekey(self, key: QueueKey, now: float) -> None:
         """Replace the key of an in-flight entry, without activating it."""
@@ -126,7 +126,7 @@ class PendingQueue:
         The event is also logged for the attempts in flight, which check it when they are done.
         """
         self._places.log.append(event)
-        return sum(self._turns.clear(known, now) for known in self._places.waiting.cured_by(event))
+        return sum(self._turns.clear(known, now) for known in self._places.waiting.woken_by(event))
 
     def pop(
         self, now: float, limit: int = 1, besides: Container[str] = (), paused: Collection[str] = ()
@@ -167,7 +167,7 @@ class PendingQueue:
         if entry is None:
             return False
         self._places.log.look(attempt)
-        self._turns.liken(entry, now)
+        self._turns.refresh_signature(entry, now)
         return True
 
     def reserved(self, attempt: int, now: float) -> None:
@@ -187,7 +187,7 @@ class PendingQueue:
         if isinstance(outcome, Forget):
             self.remove(entry.key.uid, now)
             return True
-        hints = self._hints.of(outcome.reasons) if isinstance(outcome, Unschedulable) else NO_CURES
+        hints = self._hints.of(outcome.reasons) if isinstance(outcome, Unschedulable) else NO_HINTS
         cured = self._places.log.cured(attempt, entry.key, hints)
         self._places.leave(entry)
         state = note(entry, outcome, now, self._jitter)
@@ -248,16 +248,16 @@ class PendingQueue:
         return known is not None and not known.is_clear
 
     @property
-    def has_untold(self) -> bool:
-        """Whether any key is queued for `take_untold`."""
-        return self._turns.has_untold
+    def has_unreported(self) -> bool:
+        """Whether any key is queued for `take_unreported`."""
+        return self._turns.has_unreported
 
-    def take_untold(self) -> tuple[str, str] | None:
+    def take_unreported(self) -> tuple[str, str] | None:
         """Return the UID of a key that needs a status update, and the message of its class's latest rejection.
 
-        Return None if the next queued key needs no update now. Call this again while `has_untold` is true.
+        Return None if the next queued key needs no update now. Call this again while `has_unreported` is true.
         """
-        return self._turns.take_untold()
+        return self._turns.take_unreported()
 
     def rows(self) -> Iterator[PendingRow]:
         """Yield every key, next first: active, in flight, in backoff, in retry delay, unschedulable."""

@@ -19,7 +19,7 @@ from berth_server.objects.heap import LazyHeap
 from berth_server.queue.events import ClusterEvent, Near, QueueingHint, Scope, near
 from berth_server.queue.key import QueueKey
 
-NO_CURES: Final[frozenset[QueueingHint]] = frozenset()
+NO_HINTS: Final[frozenset[QueueingHint]] = frozenset()
 Signature = tuple[Hashable, ...] | None
 """All the fields of an item that filters read, or None if its result cannot be shared with other items."""
 ClassId = tuple[PoolKey, str | tuple[Hashable, ...]]
@@ -35,7 +35,7 @@ class KeyClass:
     id: ClassId
     pools: _Pools
     """The pools in which a matching event must happen."""
-    hints: frozenset[QueueingHint] = NO_CURES
+    hints: frozenset[QueueingHint] = NO_HINTS
     reasons: tuple[str, ...] = ()
     message: str = ""
     is_clear: bool = False
@@ -143,7 +143,7 @@ class UnschedulablePool:
         """Return the class that a key waits with."""
         return self._class_of.get(uid)
 
-    def cured_by(self, event: ClusterEvent) -> list[KeyClass]:
+    def woken_by(self, event: ClusterEvent) -> list[KeyClass]:
         """Return all classes with a hint that matches `event`."""
         places = self._index.get(near(event.kind, event.pool))
         if places is None:

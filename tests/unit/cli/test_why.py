@@ -200,7 +200,7 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             [run("two", annotations={"berth.dev/pod-group-name": "g"}), FREE],
             "two",
             [
-                "GroupNotFound: Run ns/two names PodGroup ns/g, which is not there",
+                "GroupNotFound: Run ns/two names PodGroup ns/g, which does not exist",
                 waiting(),
             ],
             id="member-of-a-group",

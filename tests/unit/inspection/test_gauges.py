@@ -8,6 +8,7 @@ from berth_server.inspection.gauges import refresh
 from testkit.builders import pod, run
 from testkit.harness import Harness
 from testkit.listing import listed
+from testkit.pods import pod_json, stage
 
 
 async def test_gauges_tell_what_the_state_is() -> None:
@@ -75,3 +76,10 @@ async def test_the_oldest_reservation_has_an_age() -> None:
     assert await harness.service.release(ReleaseRequest(reservation.id, OWNER))
     refresh(harness.service)
     assert harness.metric("berth_assumed_oldest_age_seconds") == 0
+
+
+async def test_gated_pods_of_this_scheduler_are_counted():
+    pods = [pod_json("ours", gates=["a"]), pod_json("free"), pod_json("theirs", gates=["a"], scheduler="other")]
+    harness = await stage(*pods)
+    refresh(harness.service)
+    assert harness.metric("berth_pending", queue="gated") == 1

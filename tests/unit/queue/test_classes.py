@@ -49,8 +49,8 @@ def attempt(queue: PendingQueue, now: float, outcome: Requeue) -> str | None:
 def told(queue: PendingQueue) -> list[str]:
     """Take all who are to be told."""
     found = []
-    while queue.has_untold:
-        one = queue.take_untold()
+    while queue.has_unreported:
+        one = queue.take_unreported()
         assert one is not None
         found.append(one[0])
     return found
@@ -64,8 +64,8 @@ def test_one_verdict_is_that_of_all() -> None:
         ("b", PendingState.UNSCHEDULABLE, ("Full",), 0),
         ("c", PendingState.UNSCHEDULABLE, ("Full",), 0),
     ]
-    assert [queue.take_untold(), queue.take_untold()] == [("b", FULL.message), ("c", FULL.message)]
-    assert not queue.has_untold
+    assert [queue.take_unreported(), queue.take_unreported()] == [("b", FULL.message), ("c", FULL.message)]
+    assert not queue.has_unreported
 
 
 def test_a_cure_lets_them_be_tried_one_after_the_other_until_a_verdict() -> None:
@@ -151,14 +151,14 @@ def test_newcomers_fall_in_line() -> None:
     queue = full("a", "b")
     queue.add(key("later", arrival=9), LATER)
     assert queue.pop(LATER) == []
-    assert [queue.take_untold(), queue.take_untold()] == [("b", FULL.message), ("later", FULL.message)]
+    assert [queue.take_unreported(), queue.take_unreported()] == [("b", FULL.message), ("later", FULL.message)]
     queue.happened(RELEASED, LATER)
     (first,) = queue.pop(LATER)
     queue.add(key("last", arrival=10), LATER)
     assert queue.pop(LATER) == []
     queue.reserved(first.attempt, LATER)
     assert attempt(queue, LATER, FULL) == "b"
-    assert queue.take_untold() == ("last", FULL.message)
+    assert queue.take_unreported() == ("last", FULL.message)
 
 
 def test_others_are_told_when_the_reasons_change() -> None:

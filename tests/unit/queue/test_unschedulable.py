@@ -19,9 +19,9 @@ def wait(
     return known
 
 
-def cured_by(room: UnschedulablePool, happened: ClusterEvent) -> list[str]:
+def woken_by(room: UnschedulablePool, happened: ClusterEvent) -> list[str]:
     """Return the members of all classes that it cures."""
-    return sorted(uid for known in room.cured_by(happened) for uid in known.members)
+    return sorted(uid for known in room.woken_by(happened) for uid in known.members)
 
 
 def test_finds_those_that_an_event_can_cure() -> None:
@@ -32,10 +32,10 @@ def test_finds_those_that_an_event_can_cure() -> None:
     wait(room, key("lonely"), HINTS["Lonely"])
     wait(room, key("both"), HINTS["Full"] | HINTS["Lonely"])
     wait(room, key("held"), HINTS["Hopeless"])
-    assert cured_by(room, RELEASED) == ["both", "full"]
-    assert cured_by(room, FOREIGN) == ["elsewhere"]
-    assert cured_by(room, ADDED) == ["both", "lonely"]
-    assert cured_by(room, event(ChangeKind.CAPACITY_RELEASED, "ns/")) == ["both", "elsewhere", "full"]
+    assert woken_by(room, RELEASED) == ["both", "full"]
+    assert woken_by(room, FOREIGN) == ["elsewhere"]
+    assert woken_by(room, ADDED) == ["both", "lonely"]
+    assert woken_by(room, event(ChangeKind.CAPACITY_RELEASED, "ns/")) == ["both", "elsewhere", "full"]
     assert len(room) == 5
 
 
@@ -48,14 +48,14 @@ def test_an_event_does_not_touch_what_it_cannot_cure() -> None:
     for lot in room._lots.values():
         if lot.key[0][0].name != "py":
             del lot.classes
-    assert cured_by(room, RELEASED) == ["full"]
+    assert woken_by(room, RELEASED) == ["full"]
 
 
 def test_an_event_finds_a_class_once_however_many_wait_in_it() -> None:
     """Its members are not looked at, until one of them is next."""
     room = UnschedulablePool()
     classes = {id(wait(room, key(f"u{number:02}"), HINTS["Full"], alike=True)) for number in range(50)}
-    (known,) = room.cured_by(RELEASED)
+    (known,) = room.woken_by(RELEASED)
     assert classes == {id(known)}
     assert known.next(NOW) == "u00"
 
@@ -79,8 +79,8 @@ def test_a_class_waits_for_what_its_last_verdict_says() -> None:
     room = UnschedulablePool()
     wait(room, key("a"), HINTS["Full"], alike=True)
     wait(room, key("b"), HINTS["Lonely"], alike=True)
-    assert cured_by(room, RELEASED) == []
-    assert cured_by(room, ADDED) == ["a", "b"]
+    assert woken_by(room, RELEASED) == []
+    assert woken_by(room, ADDED) == ["a", "b"]
 
 
 def test_nothing_stays_of_those_that_left() -> None:

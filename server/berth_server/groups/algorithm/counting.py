@@ -37,7 +37,7 @@ class CountingEvaluator:
         where = np.sort(everywhere) if len(everywhere) * _FEW < size else ALL
         takes, codes = np.zeros(size, np.int64), np.zeros(size, np.uint8)
         takes[where] = room(subject.shapes, where)
-        codes[where] = judge_after(subject.shapes, where, takes[where])
+        codes[where] = filter_after(subject.shapes, where, takes[where])
         outcomes = []
         for place, rows in subject.places.items():
             await subject.context.pause()
@@ -83,12 +83,12 @@ def room(shapes: Shapes, rows: Rows | slice) -> Int64s:
     probes = iter((likely, likely + 1))
     while (unsettled := low < high).any():
         middle = np.minimum(np.maximum(next(probes, (low + high + 1) // 2), low + 1), high)
-        takes = judge_after(shapes, rows, np.maximum(middle - 1, 0)) == 0
+        takes = filter_after(shapes, rows, np.maximum(middle - 1, 0)) == 0
         low, high = np.where(takes, middle, low), np.where(takes | ~unsettled, high, middle - 1)
     return low
 
 
-def judge_after(shapes: Shapes, rows: Rows | slice, counts: Int64s) -> Codes:
+def filter_after(shapes: Shapes, rows: Rows | slice, counts: Int64s) -> Codes:
     """Put exactly `counts` members of the single shape on `rows`, and return the filter codes for one more member."""
     (shape,) = shapes.distinct
     shapes.reset()

@@ -11,7 +11,7 @@ from dataclasses import replace
 import numpy as np
 
 from berth_server.groups.algorithm.context import PlacementContext, chunks
-from berth_server.groups.algorithm.counting import judge_after
+from berth_server.groups.algorithm.counting import filter_after
 from berth_server.groups.algorithm.shapes import Shapes
 from berth_server.groups.model.assembly import seat_of
 from berth_server.groups.model.outcome import Outcome, Placed, Region
@@ -83,7 +83,7 @@ def still_fit(context: PlacementContext, members: Sequence[tuple[Region, Placed]
         counts = Counter(shapes.view.columns.row_of_uid.get(each.candidate, -1) for each in placed)
         if not counts.keys() <= set(context.rows(shapes.view, region).tolist()):
             return False
-        return not judge_after(shapes, np.array(list(counts)), np.array(list(counts.values())) - 1).any()
+        return not filter_after(shapes, np.array(list(counts)), np.array(list(counts.values())) - 1).any()
     for region, each in members:
         cycle = context.cycle(each.item)
         row = cycle.view.columns.row_of_uid.get(each.candidate)

@@ -127,7 +127,7 @@ class CircuitBreaker:
         """Return the kinds whose brake is engaged and whose next probe is not due yet."""
         return {kind for kind, brake in self._on.items() if self._clock.monotonic() < brake.probe_at}
 
-    def room(self, wanted: int) -> tuple[int, set[str]]:
+    def allowance(self, wanted: int) -> tuple[int, set[str]]:
         """Return how many of `wanted` keys may be popped now, and the keys to skip because they were probed."""
         if self.unsettled():
             return 0, set()

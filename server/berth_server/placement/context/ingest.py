@@ -279,11 +279,11 @@ class Ingest:
             self._drop(kind, key)
         view.held[key] = (metadata.uid, metadata.version)
         if not isinstance(found, Undecodable):
-            view.odd.discard(key)
+            view.undecodable_keys.discard(key)
             self._put(found)
-        elif key not in view.odd:
+        elif key not in view.undecodable_keys:
             # Warn once, not on every heartbeat.
-            view.odd.add(key)
+            view.undecodable_keys.add(key)
             self._warn(kind, fault, "keeping its last good version" if uid == metadata.uid else "ignoring it")
 
     def _put(self, resource: Resource) -> None:
@@ -332,7 +332,7 @@ class Ingest:
 
     def _drop(self, resource: str, key: Named) -> None:
         uid, _ = self.views[resource].held.pop(key)
-        self.views[resource].odd.discard(key)
+        self.views[resource].undecodable_keys.discard(key)
         if self._kinds.followed[resource].role is Role.GROUP:
             self.state.remove_group(uid)
             self._publish(None, None, uid)

@@ -24,7 +24,7 @@ class KindView:
     """During a list: the entries of `held` that no page has contained yet."""
     held: dict[Named, tuple[str, int]] = field(default_factory=dict)
     """The UID and newest observed version of each existing object."""
-    odd: set[Named] = field(default_factory=set)
+    undecodable_keys: set[Named] = field(default_factory=set)
     """Objects whose newest version cannot be decoded. The state has their last good version, if any."""
     nameless: int = 0
     """The number of objects with unreadable metadata, counted from the start of the last list."""
@@ -36,12 +36,12 @@ class KindView:
         if found.metadata is None:
             return False
         key = key_of(found.metadata)
-        return self.held.get(key) == (found.metadata.uid, found.metadata.version) and key not in self.odd
+        return self.held.get(key) == (found.metadata.uid, found.metadata.version) and key not in self.undecodable_keys
 
     @property
     def undecodable(self) -> int:
         """The number of objects that currently cannot be decoded."""
-        return len(self.odd) + self.nameless
+        return len(self.undecodable_keys) + self.nameless
 
 
 def key_of(metadata: Identity) -> Named:

@@ -42,7 +42,7 @@ def summarize(cycle: Cycle, counts: Sequence[int], kind: Kind) -> Diagnosis:
     return _diagnosis(sum(counts), reasons, kind)
 
 
-def of_fault(reason: str, detail: str) -> Diagnosis:
+def invalid_spec_diagnosis(reason: str, detail: str) -> Diagnosis:
     """Return the diagnosis of an item whose spec cannot be evaluated."""
     return Diagnosis(0, 0, (ReasonCount("", reason, 0, nearest_miss=detail),), reason)
 

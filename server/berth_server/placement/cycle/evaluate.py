@@ -9,7 +9,7 @@ from berth_server.api.requests import (
 )
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.cycle.diagnosis import diagnose, of_fault
+from berth_server.placement.cycle.diagnosis import diagnose, invalid_spec_diagnosis
 from berth_server.placement.cycle.rows import best_rows, candidate_at, chosen, filter_row, named_rows
 
 
@@ -65,4 +65,4 @@ async def score_candidates(reader: Reader, request: ScoreRequest) -> results.Sco
 def _unevaluable(reader: Reader, item: Item) -> results.Diagnosis | None:
     """Return a diagnosis if the item's spec cannot be evaluated, otherwise None."""
     found = reader.kind(item).unevaluable(item)
-    return None if found is None else of_fault(*found)
+    return None if found is None else invalid_spec_diagnosis(*found)

@@ -85,8 +85,8 @@ class Planner:
         return planned
 
     def _cycle(self, item: Item, request: PlanRequest) -> _Result:
-        # 1. PreFilter, on a snapshot of the item's pool.
-        cycle = self._prefilter(item, request.read.profile)
+        # 1. Take a snapshot of the item's pool.
+        cycle = self._snapshot(item, request.read.profile)
 
         # 2. Stop if the item is not eligible, is already reserved, or has a constraint that Berth cannot evaluate.
         if why := self._reader.ineligibility(item):
@@ -96,7 +96,7 @@ class Planner:
         if why := blocked(self._reader.kind(item), cycle):
             return self._ineligible(cycle, why)
 
-        # 3. Filter and Score.
+        # 3. PreFilter, Filter and Score.
         try:
             row, diagnosis = self._filter_and_score(cycle, request.read.profile)
         except PluginError as error:
@@ -109,7 +109,7 @@ class Planner:
         # 5. Reserve. Binding is a separate call.
         return self._reserve(cycle, row, diagnosis, request)
 
-    def _prefilter(self, item: Item, profile: str) -> Cycle:
+    def _snapshot(self, item: Item, profile: str) -> Cycle:
         with self._telemetry.tracer.span("snapshot"):
             return self._reader.new_cycle(item, profile)
 

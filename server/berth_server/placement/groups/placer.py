@@ -199,7 +199,11 @@ class GroupPlacer:
             decision_id = self._committer.record(decision)
         status, reasons, message = CycleStatus.SELECTION_ERROR, tuple[str, ...](), outcome.message
         if outcome.verdict is Verdict.UNSCHEDULABLE:
-            status, reasons, message = CycleStatus.UNSCHEDULABLE, rejections.reasons(ready), rejections.told(message)
+            status, reasons, message = (
+                CycleStatus.UNSCHEDULABLE,
+                rejections.reasons(ready),
+                rejections.with_first_rejection(message),
+            )
         elif outcome.verdict is Verdict.UNRESOLVABLE:
             # Only a change of the members can help, and every such change activates the key.
             status, reasons = CycleStatus.HELD, (GroupOutcome.UNRESOLVABLE.value,)

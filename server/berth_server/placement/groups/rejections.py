@@ -54,6 +54,6 @@ class Rejections:
             found.append(TOPOLOGY)
         return tuple(found) or tuple(sorted({kind.MESSAGES.none for kind in self._kinds}))
 
-    def told(self, message: str) -> str:
+    def with_first_rejection(self, message: str) -> str:
         """Return the group's message, followed by the diagnosis of the first member that did not fit."""
         return f"{message}; {self._first}" if self._first else message

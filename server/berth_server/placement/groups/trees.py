@@ -45,7 +45,7 @@ class Trees:
         if not item.group:
             raise invalid_field("member", f"{item.title} is not in a group: call Plan with dry_run instead")
         group = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group)
-        missing = f"{item.title} names PodGroup {item.namespace}/{item.group}, which is not there"
+        missing = f"{item.title} names PodGroup {item.namespace}/{item.group}, which does not exist"
         return group or IncompleteTree(IncompleteReason.GROUP_NOT_FOUND, missing)
 
     async def drafted(

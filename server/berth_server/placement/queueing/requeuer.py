@@ -71,7 +71,7 @@ class Requeuer:
             self._report(attempt, requeue)
             self._queue.done(attempt.number, requeue, self._reader.clock.monotonic())
             self._breaker.ended(attempt.uid)
-            self._reporter.look()
+            self._reporter.schedule_messages()
 
     def lose(self, attempt: Attempt) -> None:
         """Requeue an attempt whose driver is gone. A write in flight continues, and activates the key when it ends."""

@@ -19,7 +19,7 @@ from berth_server.queue.key import Popped
 from berth_server.queue.pending import PendingQueue
 from berth_server.state.reservations import Reservations
 
-NO_ROOM: Final = (0, frozenset[str]())
+NO_ALLOWANCE: Final = (0, frozenset[str]())
 
 
 @dataclass(eq=False)
@@ -58,11 +58,11 @@ class WorkQueue:
         now = self._reader.clock.monotonic()
         found = []
         paused = self._breaker.paused()
-        room, besides = self._breaker.room(max_items) if self._queue.ready(now) else NO_ROOM
+        room, besides = self._breaker.allowance(max_items) if self._queue.ready(now) else NO_ALLOWANCE
         for popped in self._queue.pop(now, room, besides, paused):
             self._breaker.taken(popped.key.pool.kind, popped.key.uid)
             found.append(self._begin(popped, now, lease))
-        self._reporter.look()
+        self._reporter.schedule_messages()
         self.popped += len(found)
         return found
 
@@ -81,7 +81,7 @@ class WorkQueue:
     def _has_ready_keys(self) -> bool:
         """Whether keys are still ready. A pop can return nothing if it spent its step adding keys to classes."""
         now = self._reader.clock.monotonic()
-        return self._queue.ready(now, self._breaker.paused()) and self._breaker.room(1)[0] > 0
+        return self._queue.ready(now, self._breaker.paused()) and self._breaker.allowance(1)[0] > 0
 
     async def done(self, attempt_id: str) -> None:
         """See ports.Service."""

@@ -27,7 +27,7 @@ REASON: Final = "GroupBelowMinCount"
 
 
 class PartialGroups:
-    """Finds partly bound groups when `look` is called, every few seconds. Only the leader writes. Not thread-safe."""
+    """Finds partly bound groups when `check` is called, every few seconds. Only the leader writes. Not thread-safe."""
 
     def __init__(
         self, reader: Reader, api: ApiClient, telemetry: Telemetry, groups: GroupKeys, *, timeout: float
@@ -51,7 +51,7 @@ class PartialGroups:
         """The longest time for which any group has been partly bound, in seconds, or 0 if there is none."""
         return self._reader.clock.monotonic() - min(self._since.values()) if self._since else 0.0
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Update the set of partly bound groups, and unassign at most one that has exceeded the timeout."""
         now = self._reader.clock.monotonic()
         self._groups.pass_time(now)  # brings `news` up to date

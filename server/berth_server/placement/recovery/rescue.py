@@ -42,7 +42,7 @@ def lost(reader: Reader) -> Iterator[Item]:
 
 
 class Rescuer:
-    """Finds lost assignments when `look` is called, every few seconds. Only the leader writes. Not thread-safe."""
+    """Finds lost assignments when `check` is called, every few seconds. Only the leader writes. Not thread-safe."""
 
     def __init__(self, reader: Reader, api: ApiClient, telemetry: Telemetry) -> None:
         self._reader = reader
@@ -52,7 +52,7 @@ class Rescuer:
         """When each item was first seen to be lost, in monotonic seconds, by UID."""
         self._writes: dict[str, asyncio.Task[None]] = {}
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Unassign the items that have been lost for at least PATIENCE_SECONDS."""
         now = self._reader.clock.monotonic()
         found = list(lost(self._reader))

@@ -62,20 +62,20 @@ class Reporter:
         self._tasks: set[asyncio.Task[None]] = set()
         self.members: Callable[[str], Iterable[Item]] = lambda _: ()
         """Returns the pending members under a group's key, given its UID."""
-        self._untold: OrderedDict[str, tuple[str, str]] = OrderedDict()
+        self._unreported: OrderedDict[str, tuple[str, str]] = OrderedDict()
         """Group messages that have yet to be reported, with their decision ids, by member UID."""
 
     @property
-    def _has_untold(self) -> bool:
-        return bool(self._untold) or self._queue.has_untold
+    def _has_unreported(self) -> bool:
+        return bool(self._unreported) or self._queue.has_unreported
 
     def group_waits(self, uid: str, message: str, decision_id: str = "") -> None:
         """Queue a message for the pending members of a tree. There may be thousands, so they are handled in batches."""
-        self._untold.update((item.uid, (message, decision_id)) for item in self.members(uid))
+        self._unreported.update((item.uid, (message, decision_id)) for item in self.members(uid))
 
-    def look(self) -> None:
+    def schedule_messages(self) -> None:
         """Schedule a wake-up if any item has yet to receive its shared message."""
-        if self._has_untold:
+        if self._has_unreported:
             self._schedule_wakeup(self.next_due())
 
     def waits(self, item: Item, message: str, note: str = "", *, decision_id: str = "") -> None:
@@ -95,13 +95,13 @@ class Reporter:
         """Forget an item that is no longer pending."""
         self._drop(uid)
         self._noted_at.pop(uid, None)
-        self._untold.pop(uid, None)
+        self._unreported.pop(uid, None)
 
     def next_due(self) -> float:
         """Return the monotonic time at which the next message is due, or infinity if there is none."""
         head = self._due.head()
         due = inf if head is None else head[0]
-        if self._has_untold:
+        if self._has_unreported:
             due = min(due, self._look_at)
         return due if due == inf else max(due, self._api.budget.free_at(self._reader.clock.monotonic()))
 
@@ -112,7 +112,7 @@ class Reporter:
             head = self._due.head()
             if head is not None and head[0] <= now:
                 self._write(head[1], now)
-            elif self._has_untold and self._look_at <= now:
+            elif self._has_unreported and self._look_at <= now:
                 self._report_next_shared()
                 looks += 1
                 self._look_at = now + _LOOK_PAUSE if looks == LOOKS else now
@@ -121,11 +121,11 @@ class Reporter:
 
     def _report_next_shared(self) -> None:
         state = self._reader.state
-        if self._untold:
-            uid, (message, decision_id) = self._untold.popitem(last=False)
+        if self._unreported:
+            uid, (message, decision_id) = self._unreported.popitem(last=False)
             if uid in state.items and uid not in state.holds:
                 self.waits(state.items[uid], message, decision_id=decision_id)
-        elif (found := self._queue.take_untold()) is not None:
+        elif (found := self._queue.take_unreported()) is not None:
             if found[0] in state.items:
                 self.waits(state.items[found[0]], found[1])
             else:

@@ -8,7 +8,7 @@ from berth_server.framework.engine import Engine
 from berth_server.kinds.run.kind import RunKind
 from berth_server.objects.candidate import Candidate, CandidateRef
 from berth_server.objects.item import Item
-from berth_server.placement.cycle.diagnosis import diagnose, of_fault, summarize
+from berth_server.placement.cycle.diagnosis import diagnose, invalid_spec_diagnosis, summarize
 from testkit.builders import DEFAULT_PROFILE, candidate, cycle_of, item, joins, state_of, term
 
 STALE = [candidate(f"stale{number}", age=99.0) for number in range(3)]
@@ -89,6 +89,6 @@ def test_the_text_is_bounded() -> None:
 
 def test_a_fault_of_the_item_itself() -> None:
     """No candidate was judged; the reason carries what is wrong."""
-    found = of_fault("InvalidResources", "spec.resources: is odd")
+    found = invalid_spec_diagnosis("InvalidResources", "spec.resources: is odd")
     assert (found.considered, found.feasible, found.message) == (0, 0, "InvalidResources")
     assert [(one.reason, one.nearest_miss) for one in found.reasons] == [("InvalidResources", "spec.resources: is odd")]

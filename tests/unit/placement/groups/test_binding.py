@@ -97,21 +97,21 @@ async def test_two_groups_that_are_partly_bound() -> None:
     waiting = [run for run in rest if run["metadata"]["name"] not in {half["metadata"]["name"] for half in halves}]
     harness = await stage(pod_group("g", 4, age=60), pod_group("h", 4, age=30), *pods, *halves, *waiting)
     partial = harness.service.partial_groups
-    partial.look()
+    partial.check()
     await harness.drive()
     assert len(partial) == 2
     await harness.advance(299)
-    partial.look()
+    partial.check()
     await harness.drive()
     assert len(harness.placements()) == 4
     await harness.advance(1)
-    partial.look()
+    partial.check()
     await partial.drain()
     harness.pump()
     await harness.drive()
     assert {uid[:4] for uid in harness.placements()} == {"ns/g"}
     assert len(harness.placements()) == 4
-    partial.look()
+    partial.check()
     assert len(partial) == 0
 
 
@@ -119,10 +119,10 @@ async def test_members_that_were_begun_are_not_given_back() -> None:
     """A claim that comes first wins; the group is then degraded, and no longer partly bound."""
     harness = await stage(pod_group(minimum=4), room(2), *scheduled(2, "g", room(2)), *gang(4)[2:])
     partial = harness.service.partial_groups
-    partial.look()
+    partial.check()
     await harness.advance(300)
     await harness.set_status("Run", "g-0", phase="Running")
-    partial.look()
+    partial.check()
     await partial.drain()
     harness.pump()
     assert set(harness.placements()) == {"ns/g-0"}
@@ -133,10 +133,10 @@ async def test_a_group_that_becomes_whole_gives_nothing_more_back(monkeypatch: p
     monkeypatch.setattr("berth_server.placement.recovery.partial.MOST_AT_ONCE", 1)
     harness = await stage(pod_group(minimum=4), room(2), *scheduled(2, "g", room(2)), *gang(5)[2:])
     partial = harness.service.partial_groups
-    partial.look()
+    partial.check()
     await harness.advance(300)
     harness.store.held = True
-    partial.look()
+    partial.check()
     await harness.rest()
     harness.store.held = False
     harness.put(room(3, "p2"))

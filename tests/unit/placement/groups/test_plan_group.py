@@ -179,7 +179,7 @@ async def test_a_member_whose_group_is_not_there() -> None:
     """It waits for it, and is not placed alone meanwhile."""
     answer = await asked(await stage(member_pod("a")), ExistingItem("Pod", "ns", "a"))
     assert (answer.outcome, answer.reason) == (GroupOutcome.HELD, "GroupNotFound")
-    assert answer.message == "Pod ns/a names PodGroup ns/g, which is not there"
+    assert answer.message == "Pod ns/a names PodGroup ns/g, which does not exist"
 
 
 @pytest.mark.parametrize(

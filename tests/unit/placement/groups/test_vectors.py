@@ -43,20 +43,20 @@ EXAMPLE = (
     composite("root", 2, key=ZONE),
     *(pod_group(name, size, parent="root", key=RACK) for name, size in (("driver", 1), ("workers", 8))),
 )
-NO_ROOM = {"g": "Unschedulable"}
+NO_ALLOWANCE = {"g": "Unschedulable"}
 VECTORS = {
-    "1 gang of 4, room for 3": Vector([pod_group(minimum=4)], [rack("a", 3)], gang(4), {}, NO_ROOM),
+    "1 gang of 4, room for 3": Vector([pod_group(minimum=4)], [rack("a", 3)], gang(4), {}, NO_ALLOWANCE),
     "2 gang of 2 with 4, room for 3": Vector([pod_group(minimum=2)], [rack("a", 3)], gang(4), {"a": 3}),
     "3 gang of 4, 3 run, 1 is new": Vector(
         [pod_group(minimum=4)], [rack("a", 3), rack("b", 1)], [*gang(3, on="a"), *gang(1)], {"a": 3, "b": 1}
     ),
     "3 the new one does not fit": Vector(
-        [pod_group(minimum=4)], [rack("a", 3)], [*gang(3, on="a"), *gang(1)], {"a": 3}, NO_ROOM
+        [pod_group(minimum=4)], [rack("a", 3)], [*gang(3, on="a"), *gang(1)], {"a": 3}, NO_ALLOWANCE
     ),
     "4 gang of 4 is whole, 1 more does not fit": Vector(
         [pod_group(minimum=4)], [rack("a", 4)], [*gang(4, on="a"), *gang(1)], {"a": 4}
     ),
-    "5 basic, no room": Vector([pod_group(minimum=None)], [rack("a", 0)], gang(3), {}, NO_ROOM),
+    "5 basic, no room": Vector([pod_group(minimum=None)], [rack("a", 0)], gang(3), {}, NO_ALLOWANCE),
     "5 basic, room for 1": Vector([pod_group(minimum=None)], [rack("a", 1)], gang(3), {"a": 1}),
     "6 members in a full rack": Vector(
         [pod_group(minimum=1, key=RACK)],
@@ -82,12 +82,12 @@ VECTORS = {
         for first, second in (("", "r1"), ("r1", ""))
     },
     "8 an empty value is no domain": Vector(
-        [pod_group(minimum=2, key=RACK)], [("a", 5, {"rack": ""})], gang(2), {}, NO_ROOM
+        [pod_group(minimum=2, key=RACK)], [("a", 5, {"rack": ""})], gang(2), {}, NO_ALLOWANCE
     ),
     "8 one place has no label": Vector(
         [pod_group(minimum=2, key=RACK)], [rack("a", 5), rack("b", 2, "r1")], gang(2), {"b": 2}
     ),
-    "8 no place has a label": Vector([pod_group(minimum=2, key=RACK)], [rack("a", 5)], gang(2), {}, NO_ROOM),
+    "8 no place has a label": Vector([pod_group(minimum=2, key=RACK)], [rack("a", 5)], gang(2), {}, NO_ALLOWANCE),
     "9 the tighter rack": Vector(
         [pod_group(minimum=2, key=RACK)], [rack("a", 8, "r1"), rack("b", 4, "r2")], gang(2), {"b": 2}
     ),

@@ -101,7 +101,7 @@ async def test_a_parent_that_closes_a_cycle() -> None:
     await harness.drive()
     harness.put(composite("b", 1, parent="a"))
     await after(harness, 0)
-    harness.service.partial_groups.look()
+    harness.service.partial_groups.check()
     assert await reasons(harness) == ["PodGroupError"]
 
 
@@ -124,5 +124,6 @@ async def test_the_sweep_finds_a_group_whose_wake_up_was_lost(monkeypatch: pytes
     harness.put(room(1, "p2"))
     assert await after(harness, 30) == 0
     assert await harness.service.group_sweeper.sweep() == 1
+    assert [harness.metric("berth_queue_activations_total", cause=each) for each in ("sweep", "group_sweep")] == [0, 1]
     await harness.drive()
     assert len(harness.placements()) == 2
