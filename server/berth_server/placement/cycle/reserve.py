@@ -127,7 +127,7 @@ class Reserver:
 def blocked(kind: Kind, cycle: Cycle) -> Ineligible | None:
     """Return NOT_JUDGED if the item has constraints that Berth cannot evaluate, otherwise None."""
     blockers = kind.blockers(cycle.item, cycle.view)
-    return Ineligible(IneligibleReason.NOT_JUDGED, detail=f"not judged: {', '.join(blockers)}") if blockers else None
+    return Ineligible(IneligibleReason.NOT_JUDGED, detail=f"not evaluated: {', '.join(blockers)}") if blockers else None
 
 
 def row_of(cycle: Cycle, candidate: CandidateRef, kind: Kind) -> int:

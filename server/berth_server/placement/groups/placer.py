@@ -183,7 +183,7 @@ class GroupPlacer:
                 if item.pool not in views:
                     views[item.pool] = self._reader.state.view(item)
                 if blockers := self._reader.kind(item).blockers(item, views[item.pool]):
-                    return f"{item.title} is not judged: {', '.join(blockers)}"
+                    return f"{item.title} has constraints that Berth does not evaluate: {', '.join(blockers)}"
         return ""
 
     def _not_judged(self, ready: ReadyTree, message: str) -> _Result:

@@ -76,7 +76,7 @@ async def test_refuses_what_is_not_judged() -> None:
     await harness.advance(1)
     await harness.rest()
     assert node_of(harness, "a") == ""
-    want = "not judged: VolumeBinding (1 unbound claim)"
+    want = "not evaluated: VolumeBinding (1 unbound claim)"
     assert (condition_of(harness, "a")["reason"], condition_of(harness, "a")["message"]) == ("Unschedulable", want)
     harness.put(
         {
