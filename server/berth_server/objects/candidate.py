@@ -1,6 +1,6 @@
-"""The engine's model of a candidate: a Runtime Pod, a Node, or any other place for an item.
+"""The engine's model of a candidate: a Node, a Runtime Pod, or anything else that can run an item (a Pod or a Run).
 
-Each kind translates its own objects into these values.
+The adapter for each kind of item translates its own Kubernetes objects into these values.
 """
 
 from collections.abc import Mapping
@@ -52,16 +52,19 @@ class Candidate:
     stamp: int | None = None
     """The last heartbeat, in wall microseconds."""
     silent: tuple[int, int] | None = None
-    """The codes that replace `unavailable` for a (stale, skewed) heartbeat, or None if it sends no heartbeats."""
+    """The two codes that replace `unavailable`: one for a stale heartbeat, one for a heartbeat with clock skew.
+
+    None if the candidate sends no heartbeats.
+    """
     labels: Mapping[str, str] | None = None
     node: str = ""
-    """The Node that the candidate is, or runs on. That Node's labels determine its topology domains."""
+    """The name of the candidate's Node, whose labels determine the topology domains. A Node has its own name here."""
     tallied: tuple[str, ...] = ()
-    """The names in `Item.tally` that are summed for this candidate."""
+    """The names of the `Item.tally` amounts that are summed over the items on this candidate."""
     status: Any = None
     """Other kind-specific data."""
     by_name: bool = False
-    """Whether assignments refer to it by name only, and so pass to a new candidate with the same name."""
+    """Whether assignments name the candidate without its UID, so that a replacement with the same name keeps them."""
 
     @property
     def namespace(self) -> str:
@@ -70,7 +73,7 @@ class Candidate:
 
     @property
     def traits(self) -> object:
-        """The fields that decisions read besides capacity and availability. The Node determines topology domains."""
+        """The fields that decisions read besides capacity and availability. `node` is read for topology domains."""
         return self.labels, self.status, self.node
 
     @property

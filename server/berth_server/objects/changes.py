@@ -1,7 +1,9 @@
-"""The kinds of cluster change that can wake a waiting item.
+"""The types of cluster change that can wake a waiting item (a Pod or a Run).
 
-The state emits them as events, plugins list them in queueing hints, and the queue matches the two. They are coarse on
-purpose: none refers to a single object, so the queue stores little for them.
+The state emits changes as events, plugins list them in queueing hints, and the queue matches events to hints. The types
+are coarse on purpose: none refers to a single object, so the queue stores little for them.
+
+A candidate is a Node or a Runtime Pod. A target is a placed item, which the affinity terms of other items can match.
 """
 
 from enum import StrEnum

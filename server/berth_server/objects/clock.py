@@ -1,7 +1,7 @@
 """The injected clock: monotonic time for durations, wall time for timestamps from other machines.
 
-The two diverge, because NTP steps only the wall clock. No other module reads `time`, and timers are set through this
-clock, so that tests can control time.
+The two diverge, because NTP steps only the wall clock. No other module uses the `time` module, and timers are set
+through this clock, so that tests can control time.
 """
 
 import asyncio
@@ -77,7 +77,7 @@ class SystemClock:
 class SinceBoot(SystemClock):
     """A clock that keeps running while the machine is suspended, if the system has CLOCK_BOOTTIME.
 
-    Use it for timeouts that other machines keep counting meanwhile.
+    Use it for a timeout that other machines also measure, because their clocks keep running during the suspension.
     """
 
     def monotonic(self) -> float:

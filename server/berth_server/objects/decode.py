@@ -1,7 +1,7 @@
 """Decodes JSON into structs, and reports all malformed input as `DecodeError`.
 
-A decoded struct holds no reference to its input buffer. This module does not validate meaning: an invalid spec decodes,
-and the object's kind reports the error.
+A decoded struct holds no reference to its input buffer. This module checks only the shape of an object. An invalid spec
+still decodes, and the adapter for Pods or Runs reports the error later.
 """
 
 from collections.abc import Iterable

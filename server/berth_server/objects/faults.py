@@ -1,8 +1,8 @@
 """Validation errors in users' objects, represented as values.
 
 An unsupported value may be valid in a newer API version, so the object waits. An invalid value breaks a known rule, so
-the object fails. One unsupported value therefore takes precedence over all invalid ones, and a parser must continue
-after the first error: it reports to a `Faults` collector instead of raising.
+the object fails. An object with both types of error waits. A parser must therefore continue after the first error: it
+reports each error to a `Faults` collector instead of raising.
 """
 
 from dataclasses import dataclass, field
@@ -14,7 +14,7 @@ from berth_server.objects.sensitive import PSEUDONYM
 
 _MESSAGE_BYTES: Final = 1024
 _PATH_BYTES: Final = 384
-"""A path contains keys that users choose. This limit leaves space for the value in the message."""
+"""The longest field path. Users choose the keys in a path, so it is cut to leave space for the rest of the message."""
 UNSUPPORTED_FIELD: Final = "UnsupportedField"
 """The reason for any unsupported value."""
 INVALID_AFFINITY: Final = "InvalidAffinity"
@@ -23,7 +23,10 @@ INVALID_AFFINITY: Final = "InvalidAffinity"
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """One error at one field path. `reason` is from the kind's closed list. `message` is at most 1 KiB of UTF-8."""
+    """One error at one field path.
+
+    `reason` is one of a fixed set of reasons for that kind of object. `message` is at most 1 KiB of UTF-8.
+    """
 
     reason: str
     path: str = field(metadata=PSEUDONYM)

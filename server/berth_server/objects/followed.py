@@ -1,6 +1,7 @@
-"""Declares which resources a kind watches, which structs they decode into, and the options of each watch.
+"""Declares which resources Berth watches, which structs they decode into, and the options of each watch.
 
-`kube` lists and watches these resources, and `placement` applies the events.
+The adapter for each kind of item (Pod or Run) declares the resources that it needs. `kube` lists and watches them, and
+`placement` applies the events.
 """
 
 from collections.abc import Callable, Iterable
@@ -54,7 +55,7 @@ class Role(Enum):
     CANDIDATE = "candidate"
     RELATED = "related"
     GROUP = "group"
-    """Groups belong to no kind: items of any kind may be members."""
+    """A PodGroup or CompositePodGroup. No adapter owns groups, because both Pods and Runs may be members."""
 
 
 class Absence(Enum):
@@ -83,13 +84,16 @@ class Followed:
     metadata_only: bool = False
     """Whether to request only the metadata, which saves transferring fields that Berth would skip."""
     moderation: float = 0.01
-    """The seconds between two reads of a busy watch: one that delivers more than one event in that time."""
+    """The seconds to pause between reads of a busy watch. A watch is busy if it has several events in that time."""
     heartbeat: Callable[[Any], str | None] = no_heartbeat
     """Returns the RFC 3339 timestamp of an object's last heartbeat."""
     addon: bool = False
     """Whether a cluster may lack this API. The resource then counts as empty."""
     limitation: str = ""
-    """What Berth cannot do without the right to list the resource. If empty, Berth needs that right to start."""
+    """A description of what Berth cannot do if it may not list the resource.
+
+    If this is empty, Berth does not start without the right to list the resource.
+    """
 
     @property
     def optional(self) -> bool:
@@ -103,7 +107,7 @@ class Followed:
 
 
 def merged(every: Iterable[Followed]) -> dict[str, Followed]:
-    """Merge the declarations into one for each resource, keyed by kind, that satisfies all of its watchers.
+    """Merge the declarations of each resource into one that satisfies them all. Return the results by `kind`.
 
     Raises TypeError if a resource is declared with two structs and neither is a subclass of the other.
     """

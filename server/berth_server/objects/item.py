@@ -1,7 +1,8 @@
 """The engine's model of an item: a Run, a Pod, or anything else that Berth places.
 
-Kind-specific data is in `spec` and `status`, which only that kind's code reads. Eligibility is not decided here,
-because it depends on the clock and on reservations.
+An item is placed on a candidate (a Node or a Runtime Pod). Data specific to Pods or Runs is in `spec` and `status`,
+which only the adapter for that kind reads. Whether an item is eligible for scheduling is not decided here, because that
+depends on the clock and on reservations.
 """
 
 from collections.abc import Hashable
@@ -36,7 +37,7 @@ class Item:
     name: str
     version: int
     pool: PoolKey
-    """The pool of candidates for this item."""
+    """Identifies the set of candidates that this item can be placed on."""
     requests: Requests
     labels: dict[str, str] = field(metadata=PSEUDONYM)
     """Read-only."""
@@ -60,9 +61,9 @@ class Item:
     group: str | None = None
     """The name of the item's PodGroup, or None."""
     terms: tuple[Hashable, ...] = ()
-    """Kind-specific terms, such as anti-affinity, by which the placed item affects other items."""
+    """The item's affinity terms, such as anti-affinity, that affect where other items go once this item is placed."""
     tally: Requests = ()
-    """Amounts that are summed on the item's candidate like requests, but that no capacity limits."""
+    """Amounts that are summed for each candidate, as requests are, but are never checked against a capacity."""
     nominated: str = ""
     """The name of the candidate that the item is nominated to, or empty."""
     message: str = field(default="", metadata=OMITTED)
@@ -88,7 +89,7 @@ class Item:
 
     @property
     def succeeded(self) -> bool:
-        """Whether the item ended in the phase Succeeded, which every kind spells as Pods do."""
+        """Whether the item ended in the phase Succeeded. That phase has the same name for every kind of item."""
         return self.stage is Stage.TERMINAL and self.phase == "Succeeded"
 
     @property

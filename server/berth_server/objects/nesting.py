@@ -1,8 +1,8 @@
 """Detects and truncates JSON that is nested too deeply to decode safely.
 
-An API server accepts 10,000 levels, and the limit of Python varies by version. One such object must not block the list
-of a whole resource, so its bytes are cut at a given level, without recursion, and the upper levels are decoded.
-Truncation loses data: never write the result back.
+An API server accepts 10,000 levels of nesting, while Python's limit varies by version. One deeply nested object must
+not make the list of a whole resource fail. Its bytes are therefore cut at a given level, without recursion, and only
+the outer levels are decoded. Truncation loses data: never write the result back.
 """
 
 import re

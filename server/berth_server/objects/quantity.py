@@ -10,7 +10,7 @@ from functools import lru_cache
 from typing import Final
 
 MAX_UNITS: Final = 2**62
-"""The upper clamp for sums of capacity or use, which keeps arithmetic on two of them within an int64."""
+"""Sums of capacity or usage are clamped to this value, so that arithmetic on two such sums stays within an int64."""
 
 MAX_REQUEST: Final = 2**63 - 1
 """The largest valid request. A request above MAX_UNITS fits on no candidate."""
@@ -76,7 +76,7 @@ def _scaled(mantissa: int, exponent: int) -> int | Fraction:
 
 
 def amount(value: int) -> str:
-    """Format an amount exactly, with a suffix from Mi up if one divides it: 16Gi, not 17179869184."""
+    """Format an amount exactly, using the largest suffix from Mi to Ei that divides it: 16Gi, not 17179869184."""
     for suffix, unit in _UNITS:
         if value and not value % unit:
             return f"{value // unit}{suffix}"

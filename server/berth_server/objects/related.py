@@ -1,7 +1,7 @@
-"""Objects that affect placement but are neither items nor candidates, such as workspaces, volumes and Namespaces.
+"""Related objects, such as workspaces, volumes and Namespaces, which affect placement indirectly.
 
-The state stores them by name and emits an event when one changes. Only the plugins of the kinds that watch an object
-interpret it.
+They are neither items (Pods and Runs) nor the candidates that items are placed on. The state stores them by name and
+emits an event when one changes. Only the plugins that depend on an object interpret it.
 """
 
 from dataclasses import dataclass
@@ -12,9 +12,10 @@ from berth_server.objects.candidate import PoolKey
 RelatedKey = tuple[str, str, str, str]
 """(kind of the affected items, the object's own kind, namespace, name)."""
 FORBIDDEN: Final = "ForbiddenResource"
-"""The kind of the marker for a resource that Berth may not list. Its name is that resource's kind.
+"""The `kind` of a marker object, which records that Berth may not list a resource.
 
-As a related object, the marker wakes waiting items and is part of dumps, replays and simulations.
+The marker's `name` is the kind of that resource. The marker is stored as a related object, so it wakes waiting items
+and is part of dumps, replays and simulations.
 """
 
 
@@ -23,14 +24,14 @@ class Related:
     """A related object as last observed."""
 
     near: PoolKey
-    """The pool that the object affects. Without a name, all pools of that kind in that namespace."""
+    """The affected pool (set of candidates). An empty pool name means all pools of that kind in that namespace."""
     kind: str
     namespace: str
     name: str
     uid: str
     version: int
     value: Any
-    """The object as the kind `near.kind` translated it."""
+    """The object's content, as translated by the adapter for items of the kind `near.kind`."""
 
     @property
     def key(self) -> RelatedKey:

@@ -1,8 +1,9 @@
 """The parts of Kubernetes objects that Berth reads, as structs that msgspec decodes straight from JSON.
 
 The structs are partial on purpose: the decoder skips undeclared fields at no cost. Any optional map or list may be
-null, as the API server writes it. This module has only the fields of built-in resources that every kind needs, and
-interprets none of them. A kind adds fields by subclassing, and declares its own resources.
+null, because the API server can write it that way. This module declares only the fields of built-in resources that
+every adapter (for Pods, for Runs) needs, and interprets none of them. An adapter adds fields by subclassing, and
+declares its own resources.
 """
 
 from typing import ClassVar, Final
@@ -67,13 +68,13 @@ class Condition(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class PodSpec(msgspec.Struct, frozen=True, rename="camel"):
-    """The fields of a Pod's `spec` that every kind reads."""
+    """The fields of a Pod's `spec` that every adapter reads."""
 
     node_name: str | None = None
 
 
 class PodStatus(msgspec.Struct, frozen=True, rename="camel"):
-    """The fields of a Pod's `status` that every kind reads."""
+    """The fields of a Pod's `status` that every adapter reads."""
 
     phase: str | None = None
     conditions: list[Condition] | None = None

@@ -1,8 +1,8 @@
 """Label selectors, compiled once from untyped JSON into values that can be compared, hashed and matched.
 
 Selectors with the same requirements are equal however they were written, so they can be part of a cache key. The
-compiler distinguishes unsupported values, for which a Run waits, from invalid ones, for which it fails. Namespaces and
-topology are handled elsewhere.
+compiler distinguishes two types of error: an unsupported value makes a Run wait, and an invalid value makes the Run
+fail. Namespaces and topology are handled elsewhere.
 """
 
 from collections.abc import Mapping

@@ -3,6 +3,9 @@
 from typing import Final
 
 PSEUDONYM: Final = {"redact": "pseudonym"}
-"""Every string in the field is replaced, equal strings by equal ones. Decisions may only test them for equality."""
+"""Every string in the field is replaced with a pseudonym, and equal strings get the same pseudonym.
+
+Scheduling decisions may therefore only compare these strings for equality.
+"""
 OMITTED: Final = {"redact": "omitted"}
 """The field is left out. It must have a default, and no decision may read it."""

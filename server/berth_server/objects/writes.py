@@ -1,4 +1,4 @@
-"""Writes to Kubernetes as plain values. A kind builds them, and `kube/writer.py` sends them.
+"""Writes to Kubernetes as plain values. The adapters for Pods and Runs build them; `kube/writer.py` sends them.
 
 A patch lists only Berth's own conditions. The writer merges them into the object's newest conditions when it sends the
 patch.

@@ -1,5 +1,8 @@
 """The keys that can be tried now: highest priority first, and round-robin among the pools of one priority.
 
+A key is a queue entry: a Pod, a Run or a tree of groups. Its pool is the set of Nodes or Runtime Pods that it can be
+placed on.
+
 Without round-robin, a namespace with 100,000 items would starve the others. Each round pops one key from every pool
 that had keys when the round began, starting with the pool that has the oldest key. A pool that gets keys later waits
 for the next round.

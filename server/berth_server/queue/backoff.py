@@ -9,14 +9,14 @@ Jitter = Callable[[], float]
 BASE: Final = 1.0
 LIMIT: Final = 10.0
 ALONE_LIMIT: Final = 300.0
-"""The longest backoff, in seconds, of an item whose writes the API server refuses while it accepts others."""
+"""The longest backoff, in seconds, when the API server refuses one item's writes but accepts those of other items."""
 _JITTER_SHARE: Final = 0.1
 _DOUBLINGS: Final = 9
 """Caps the exponent, because 2.0**1024 overflows. Nine doublings exceed ALONE_LIMIT."""
 
 
 def limit_of(size: int) -> float:
-    """Return the longest backoff for a key of `size` items. Large groups wait longer, as they cost more to try."""
+    """Return the longest backoff for an entry of `size` items. Large groups wait longer, as they cost more to try."""
     return LIMIT * sqrt(max(size, 1))
 
 

@@ -1,9 +1,11 @@
-"""Tries one key of a class at a time, as a probe for all keys with the same signature.
+"""Tries one key of a class at a time, so that one scheduling attempt stands in for the whole class.
+
+A key is a queue entry: a Pod, a Run or a tree of groups. A class is a set of keys with the same signature, which is all
+the fields that filters read.
 
 A class is blocked when the filters reject one of its members, and cleared by an event that matches its queueing hints.
-The members of a cleared class are then tried one by one, in queue order. A member's turn ends when it is reserved,
-finishes its attempt, is removed, changes, or times out. `PendingQueue` interprets the outcomes of attempts and calls
-this module.
+The members of a cleared class then take turns, in queue order. A member's turn ends when it is reserved, finishes its
+attempt, is removed, changes, or times out. `PendingQueue` interprets the outcomes of attempts and calls this module.
 """
 
 from collections import OrderedDict
@@ -46,9 +48,10 @@ class ClassProbe:
     # --- class membership -----------------------------------------------------------------------------------------
 
     def refresh_signature(self, entry: Entry, now: float) -> None:
-        """Recompute the signature of a key that is not in the unschedulable pool. If it changed, end the key's turn.
+        """Recompute the signature of a key that is not waiting as unschedulable. If it changed, end the key's turn.
 
-        Signatures are expensive. If no key of the same pool waits, the signature is left unset until `found` needs it.
+        Signatures are expensive to compute. If no unschedulable key has the same `pool` of candidates, the signature is
+        left unset until `found` needs it.
         """
         signature = self._signature(entry.key.uid) if self._places.waiting.has_pool(entry.key.pool) else None
         if signature != entry.signature or entry.alone:
@@ -80,7 +83,7 @@ class ClassProbe:
     def settle(self, entry: Entry, hints: frozenset[QueueingHint]) -> None:
         """Block the class of a newly unschedulable key until an event matches `hints`.
 
-        Other members that do not have this diagnosis yet are queued for a status update.
+        Other members whose status does not show these rejection reasons yet are queued for a status update.
         """
         known = self._places.waiting.class_of(entry.key.uid)
         assert known is not None
@@ -111,7 +114,7 @@ class ClassProbe:
         return True
 
     def begin(self, entry: Entry, now: float) -> None:
-        """Start the turn's timeout for a key that is now in flight, in case the caller that popped it is gone."""
+        """Start the timeout of a popped key's turn, so that its class moves on even if the caller never responds."""
         known = self._places.waiting.find(entry.class_id)
         if known is not None and known.trying == entry.key.uid:
             self._ends.push(entry.key.uid, now + TURN_SECONDS)
@@ -171,7 +174,7 @@ class ClassProbe:
         return bool(self._unreported)
 
     def take_unreported(self) -> tuple[str, str] | None:
-        """See PendingQueue."""
+        """See `PendingQueue.take_unreported`."""
         uid, _ = self._unreported.popitem(last=False)
         known = self._places.waiting.class_of(uid)
         if known is None:

@@ -1,4 +1,7 @@
-"""The queue's record of one key. Only `PendingQueue` changes it."""
+"""The queue's record of one key: a Pod, a Run or a tree of groups. Only `PendingQueue` changes the record.
+
+Keys with the same signature (all the fields that filters read) form a class, and share the result of one attempt.
+"""
 
 from dataclasses import dataclass
 from math import inf
@@ -20,7 +23,7 @@ class Entry:
     errors: int = 0
     """The number of consecutive errors. Any other outcome resets it to 0."""
     backoff_until: float = -inf
-    """Kept outside the state BACKOFF too, because a later activation must respect it."""
+    """When the backoff ends. It is kept in every state, because a later activation must still wait for it."""
     retry_at: float = -inf
     attempt: int = 0
     """The ID of the attempt in flight."""

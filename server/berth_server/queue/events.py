@@ -1,6 +1,7 @@
 """Cluster events, and the queueing hints that match them to rejection reasons.
 
-Events are coarse on purpose. Each names a kind of change and a pool, never an object, so the queue stores little.
+Events are coarse on purpose, so that the queue stores little. Each names a type of change and a pool, never an object.
+A pool is the set of candidates (Nodes or Runtime Pods) for an item (a Pod or a Run).
 """
 
 from collections.abc import Mapping
@@ -39,7 +40,7 @@ class ClusterEvent(Struct, frozen=True):
 
 
 Near = tuple[ChangeKind, str, str]
-"""An index key: (kind of change, kind of the affected items, namespace of their pools)."""
+"""An index key: (type of change, kind of the affected items, namespace of their pools)."""
 
 
 def near(change: ChangeKind, pool: PoolKey) -> Near:
@@ -48,6 +49,6 @@ def near(change: ChangeKind, pool: PoolKey) -> Near:
 
 
 ADDED: Final = QueueingHint(ChangeKind.CANDIDATE_ADDED, Scope.POOL)
-"""A hint for every reason, because no filter has rejected a new candidate yet."""
+"""A hint that applies to every rejection reason, because any item may fit on a new candidate."""
 QueueingHints = Mapping[str, frozenset[QueueingHint]]
-"""The hints of each rejection reason. With no hints, only a change of the item itself wakes it."""
+"""The hints of each rejection reason. If a reason has none, a rejected item waits until the item itself changes."""

@@ -1,6 +1,6 @@
-"""Looks up the queueing hints of rejection reasons, and records an attempt's outcome and backoff on its entry.
+"""Looks up the queueing hints of rejection reasons, and records the outcome of a scheduling attempt.
 
-Only `PendingQueue` moves the entry between sub-queues.
+The outcome and the backoff are stored in the queue entry. Only `PendingQueue` moves the entry between sub-queues.
 """
 
 from math import inf

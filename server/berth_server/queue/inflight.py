@@ -1,7 +1,8 @@
-"""Logs the events that happen during in-flight attempts, so that a requeued key does not miss its wake-up.
+"""Logs the events that happen during scheduling attempts, so that a requeued item does not miss its wake-up.
 
-The log keeps only events newer than the oldest in-flight snapshot, and equal events once. Its size is therefore bounded
-by the number of distinct changes and pools, and it is empty while no attempt is in flight.
+Each attempt decides on a snapshot of the cluster. The log keeps only the events that are newer than the oldest such
+snapshot, and stores equal events once. Its size is therefore bounded by the number of distinct events, and it is empty
+while no attempt is in flight.
 """
 
 from collections import OrderedDict
@@ -23,7 +24,7 @@ class InFlightLog:
         self._events: OrderedDict[ClusterEvent, int] = OrderedDict()
         """The latest position of each event, in ascending order."""
         self._newest: dict[Near, int] = {}
-        """The latest position for each kind of change, kind of item and namespace."""
+        """The latest position for each (type of change, kind of item, namespace)."""
 
     def __len__(self) -> int:
         return len(self._events)

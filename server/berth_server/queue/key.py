@@ -1,4 +1,8 @@
-"""Queue keys, each for an item or a whole tree of groups, and the values that the queue returns about them."""
+"""Queue keys, and the values that the queue returns about them.
+
+A key identifies what is scheduled in one attempt: an item (a Pod or a Run) or a whole tree of groups. Its pool is the
+set of Nodes or Runtime Pods that it can be placed on.
+"""
 
 from dataclasses import dataclass
 from enum import Enum, IntEnum
@@ -17,7 +21,7 @@ class Rank(IntEnum):
     DEGRADED = 1
     """A running group that fell below its minimum. It goes before new work of the same priority."""
     PARTLY_BOUND = 2
-    """A group that is bound below its minimum, with no member started. It goes before everything else."""
+    """A group with some members bound, but fewer than its minimum, and none started. It goes before all else."""
 
 
 class PendingState(Enum):
@@ -85,7 +89,10 @@ class PendingRow:
     """The number of consecutive unschedulable outcomes."""
     errors: int
     reasons: tuple[str, ...]
-    """From the last outcome, or from the last rejection of the key's class. So is `message`."""
+    """The rejection reasons of the last attempt. `message` has the same source.
+
+    If the key waits together with equivalent keys, these are the reasons of the latest rejection of any of them.
+    """
     message: str
     not_before: float | None
     """The end of the backoff or retry delay in monotonic seconds, or None in other states."""

@@ -1,4 +1,7 @@
-"""The outcomes of an attempt. The outcome determines where the queue moves the key."""
+"""The outcomes of a scheduling attempt, which determine where the queue moves the key.
+
+A key is a queue entry: an item (a Pod or a Run) or a tree of groups.
+"""
 
 from dataclasses import dataclass
 from math import inf
@@ -9,7 +12,7 @@ RESERVED_FOR_OTHER: Final = "ReservedForOther"
 
 @dataclass(frozen=True, slots=True)
 class Forget:
-    """Nothing is left to do: bound, already assigned, gone, or terminal and written so."""
+    """Nothing is left to do: the item was bound, is already assigned or gone, or its terminal status was written."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,7 +23,7 @@ class Unschedulable:
     """At least one reason. Each must be in the hint table."""
     message: str
     shared: bool = True
-    """Whether the filters rejected the item, so that the result applies to every key with the same signature."""
+    """Whether the filters rejected the item, so that the result applies to every key with equal filter inputs."""
     size: int = 1
     """The number of items, if the key is a group."""
 
@@ -31,7 +34,7 @@ class Unschedulable:
 
 @dataclass(frozen=True, slots=True)
 class Held:
-    """The item is unsupported or belongs to a group, so it waits until it or its group changes."""
+    """The item is unsupported or belongs to a group. It waits until the item or its group changes."""
 
     reason: str
     message: str
@@ -69,7 +72,7 @@ class Error:
     refused: bool = False
     """Whether the API server refused the write."""
     alone: bool = False
-    """Whether it refused only this item while accepting others. The backoff limit is then much longer."""
+    """Whether the API server refused this item but accepted others. The backoff limit is then much longer."""
     size: int = 1
     """The number of items, if the key is a group."""
 

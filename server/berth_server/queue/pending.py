@@ -1,12 +1,13 @@
-"""The queue of pending items. Each key has one entry, and only `done` moves it after an attempt.
+"""The queue of pending work. Each key (a Pod, a Run or a tree of groups) has one entry.
 
-Activating a key ends its wait for an event, but not its backoff. Otherwise a stream of events would retry every item at
-full speed.
+`pop` starts a scheduling attempt on a key, and only `done` requeues the key afterwards. Activating a key ends its wait
+for an event, but not its backoff. Otherwise a stream of events would retry every key at full speed.
 
-Keys with the same signature wait together as a class. A matching event activates one member, and the next follows as
-soon as that one is reserved, until the filters reject a member. A member that cannot be tried now is skipped.
+Keys with the same signature (all the fields that filters read) wait together as a class. A matching event clears the
+class, and its members then take turns: one is activated, and the next follows as soon as that one is reserved, until
+the filters reject a member. A member that cannot be tried now is skipped.
 
-`now` is always monotonic seconds from the caller, so a step of the wall clock neither delays nor releases a key.
+`now` is always monotonic seconds from the caller, so a jump of the wall clock neither delays nor releases a key.
 """
 
 from collections.abc import Callable, Collection, Container, Iterator
@@ -25,7 +26,7 @@ from berth_server.queue.subqueues import SubQueues
 from berth_server.queue.unschedulable import NO_HINTS, Signature
 
 _PASSED_A_CALL: Final = 500
-"""The most keys that one `pop` moves to their waiting class. This limits the call to a few milliseconds."""
+"""The most keys that one `pop` adds to their waiting classes. This limits the call to a few milliseconds."""
 
 
 class PendingQueue:
@@ -70,7 +71,7 @@ class PendingQueue:
     def hold(self, key: QueueKey, reason: str, message: str, now: float) -> None:
         """Add or move a key to the unschedulable pool, where it waits for a change of the item itself.
 
-        A key in flight is activated instead, so that its next attempt finds the reason.
+        A key in flight is activated instead, so that its next attempt finds out why the item must wait.
         """
         entry = self._places.entries.get(key.uid)
         if entry is None:
@@ -134,10 +135,10 @@ class PendingQueue:
         """Start attempts on the next keys, at most `limit`.
 
         Keys in `besides` are taken only if there are no others, and keys of the `paused` kinds are not taken. If no key
-        is active, the earliest key in backoff is taken early, unless it is a group or backs off after an error.
+        is active, the key whose backoff ends first is taken early, unless it is a group or backs off after an error.
 
-        A key whose class waits for an event joins that class instead. After many such keys the call returns early, even
-        if `ready` is still true.
+        If a key's class is waiting for an event, the key joins that class and is not returned. After many such keys the
+        call returns early, even if `ready` is still true.
         """
         self.pass_time(now)
         popped: list[Popped] = []
@@ -154,7 +155,8 @@ class PendingQueue:
             self._turns.begin(entry, now)
             popped.append(Popped(entry.attempt, entry.key))
             if self._turns.has_successor(entry):
-                # End the batch: the successor may outrank the other active keys, which would take its capacity.
+                # End the batch. The next key of this class may outrank the other active keys, and popping those first
+                # would let them take the capacity that it needs.
                 break
         return popped
 
@@ -260,7 +262,7 @@ class PendingQueue:
         return self._turns.take_unreported()
 
     def rows(self) -> Iterator[PendingRow]:
-        """Yield every key, next first: active, in flight, in backoff, in retry delay, unschedulable."""
+        """Yield a row for every key, ordered by state: active, in flight, backoff, retry delay, unschedulable."""
         return (self._places.row(*found) for found in self._places.listed() if found is not None)
 
     def row(self, entry: Entry, position: int, pool_position: int) -> PendingRow:

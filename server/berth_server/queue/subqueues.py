@@ -1,4 +1,8 @@
-"""The sub-queues, one for each `PendingState`. This module moves keys; `PendingQueue` decides where they go."""
+"""The sub-queues, one for each `PendingState`. This module moves keys; `PendingQueue` decides where they go.
+
+A key is a Pod, a Run or a tree of groups, and an `Entry` is the queue's record of one key. Unschedulable keys with
+equal filter inputs wait together as a class.
+"""
 
 from collections import Counter
 from collections.abc import Collection, Container, Iterator
@@ -21,7 +25,7 @@ if TYPE_CHECKING:
 _Timers = LazyHeap[str, tuple[float, int, int, str]]
 """Ordered by the end of the timer, then by queue order."""
 _STEP = 500
-"""The entries in one step of a listing, which takes a few milliseconds."""
+"""The number of entries that a listing handles between two pauses. They take a few milliseconds."""
 _ROWS_AFTER_ACTIVE = (
     PendingState.IN_FLIGHT,
     PendingState.BACKOFF,
@@ -33,8 +37,8 @@ _ROWS_AFTER_ACTIVE = (
 class SubQueues:
     """Holds every entry in exactly one container, chosen by its state. Only `PendingQueue` changes it.
 
-    The fields that determine an entry's position (key, hints, times) may change only while it is in no container, while
-    it is in flight, or just before `leave`.
+    An entry's position depends on its key, hints and times. Change these fields only while the entry is in flight or in
+    no container, or just before `leave`.
     """
 
     __slots__ = (
@@ -77,7 +81,8 @@ class SubQueues:
                 self._retry_delay.push(key.uid, entry.order)
                 self._schedule_wakeup(entry.retry_at)
             case PendingState.UNSCHEDULABLE:
-                # Groups of one class share the backoff of the first. Otherwise each event would try another group.
+                # Within a class, only the backoff of the first group applies. If the other groups could be tried
+                # meanwhile, each event would try another one.
                 self.waiting.add(key, entry.class_id, -inf if key.is_group else entry.backoff_until)
             case PendingState.IN_FLIGHT:
                 entry.attempt = next(self._attempt_ids)
@@ -158,10 +163,10 @@ class SubQueues:
         )
 
     def listed(self) -> Iterator[tuple[Entry, int, int] | None]:
-        """Yield (entry, position in its state, position in its pool) for every entry, next first.
+        """Yield (entry, position in its state, position in its pool) for every entry, starting with the next to pop.
 
-        A None follows each short step, so that the caller can yield to the event loop. An entry that changes meanwhile
-        may appear in its old or its new state. A full listing costs O(n log n), and the first entries cost less.
+        A None is yielded every few milliseconds, so that the caller can yield to the event loop. An entry that changes
+        meanwhile may appear in its old or its new state. A full listing costs O(n log n); stopping early costs less.
         """
         others = [entry for entry in self.entries.values() if entry.state is not PendingState.ACTIVE]
         in_pool: Counter[PoolKey] = Counter()

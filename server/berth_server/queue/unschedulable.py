@@ -1,8 +1,11 @@
 """The unschedulable keys, grouped into classes and indexed by the events that can wake them.
 
-Keys of one class are equal in every field that filters read, so they all get the same result. An event therefore clears
-a class without touching its members, and one member is tried for all. Freeing a slot costs the same whether ten items
-or a hundred thousand wait for it.
+A key is a queue entry: an item (a Pod or a Run) or a tree of groups. Its `pool` is the set of Nodes or Runtime Pods
+that it can be placed on, which is unrelated to the name `UnschedulablePool`.
+
+Keys of one class are equal in every field that filters read, so they all get the same result. An event therefore only
+marks a class as clear, without touching its members, and one member is tried for all. The event costs the same whether
+ten items or a hundred thousand wait for it.
 
 Classes with the same pools and the same hints share a bucket (`_Lot`), and only buckets are indexed. The cost of an
 event thus depends only on the classes that it wakes.
@@ -23,7 +26,7 @@ NO_HINTS: Final[frozenset[QueueingHint]] = frozenset()
 Signature = tuple[Hashable, ...] | None
 """All the fields of an item that filters read, or None if its result cannot be shared with other items."""
 ClassId = tuple[PoolKey, str | tuple[Hashable, ...]]
-"""The pool and the signature, or the pool and the UID for a key in a class of its own."""
+"""(pool, signature). A key in a class of its own has its UID in place of the signature."""
 _Pools = tuple[PoolKey, ...]
 _LotKey = tuple[_Pools, frozenset[QueueingHint]]
 
@@ -47,7 +50,7 @@ class KeyClass:
     rested: LazyHeap[str, tuple[int, int, str]] = field(default_factory=LazyHeap)
     """The members whose backoff has ended, in queue order."""
     resting: LazyHeap[str, tuple[float, tuple[int, int, str]]] = field(default_factory=LazyHeap)
-    """The members whose backoff may not have ended, by its end (monotonic seconds), then in queue order."""
+    """The members that may still be in backoff, sorted by backoff end (monotonic seconds), then by queue order."""
 
     @property
     def signature(self) -> Signature:
@@ -60,7 +63,10 @@ class KeyClass:
         return chain(self.rested, self.resting)
 
     def next(self, now: float) -> str | None:
-        """Return the first member in queue order whose backoff has ended, or else the one whose backoff ends first."""
+        """Return the first member in queue order whose backoff has ended.
+
+        If all members are in backoff, return the one whose backoff ends first.
+        """
         while (head := self.resting.head()) is not None and head[0][0] <= now:
             (_, order), uid = head
             self.resting.discard(uid)

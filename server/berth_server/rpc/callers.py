@@ -16,7 +16,11 @@ def caller_of(context: grpc.aio.ServicerContext[Any, Any]) -> str:
 
 
 def identity_of(context: grpc.aio.ServicerContext[Any, Any]) -> str:
-    """Return the identity of the connection: `cert:` and the name in the client certificate, or the kind of socket."""
+    """Return the identity of the connection.
+
+    This is `cert:` plus the name in the client certificate. Without a certificate, it is a fixed name for the type of
+    socket.
+    """
     if context.peer().startswith("unix:"):
         return UNIX_IDENTITY
     known = context.auth_context()
@@ -27,7 +31,7 @@ def identity_of(context: grpc.aio.ServicerContext[Any, Any]) -> str:
 
 
 def token_of(context: grpc.aio.ServicerContext[Any, Any]) -> str:
-    """Return the bearer token of the call, or the empty string unless it has exactly one."""
+    """Return the call's bearer token. Return the empty string if the call has no token or more than one."""
     given = [value for key, value in context.invocation_metadata() or () if key == "authorization"]
     if len(given) != 1 or not isinstance(given[0], str) or not given[0].lower().startswith(_SCHEME):
         return ""

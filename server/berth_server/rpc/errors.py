@@ -32,7 +32,8 @@ Detail = Any  # a google.rpc message; that package has no type stubs
 class _Rule:
     """The status code and details of one reason.
 
-    `retry_after` is the delay in seconds for errors that set none. If neither sets one, the status has no RetryInfo.
+    `retry_after` is the default retry delay in seconds, which an error can override. If there is no delay in either the
+    rule or the error, the status has no RetryInfo.
     """
 
     code: StatusCode
@@ -137,7 +138,7 @@ def message_of(error: PlacementError) -> Detail:
 
 
 def of_bug(error: Exception, **context: Any) -> PlacementError:
-    """Log an unexpected exception with `context`, and return an INTERNAL error with only the log line's ID."""
+    """Log an unexpected exception with `context`. Return an INTERNAL error that reveals only the log line's ID."""
     error_id = uuid.uuid4().hex[:12]
     _log.error("unexpected error in a call", error_id=error_id, exc_info=error, **context)
     message = f"Internal error {error_id}: report it with this id. The server's log has the details."

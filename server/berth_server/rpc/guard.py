@@ -1,8 +1,10 @@
 """Middleware for every call: authentication, admission, deadlines, error mapping, metrics and tracing.
 
-Handlers are wrapped once, because a gRPC interceptor would wrap them for every call, at a third of the cost of the call
-itself. Health and reflection are exempt from the concurrency limit and stay open while the server drains, so that
-probes always get a response. This module must not depend on any message type.
+Each handler is wrapped once, and the wrapper is reused. A gRPC interceptor would wrap the handler again for every call,
+which would add a third to the cost of a call.
+
+The health and reflection services are exempt from the concurrency limit and stay open while the server drains, so that
+probes always get a response. This module must not depend on any protobuf message type.
 """
 
 import asyncio
@@ -253,7 +255,10 @@ async def _write_all(messages: AsyncGenerator[Any, Any], context: Context) -> No
 
 
 def _decoded(handler: Handler, request: Any) -> Any:
-    """Decode a request. If gRPC decoded it, a malformed one would get UNKNOWN with the text of the exception."""
+    """Deserialize a request, or each request of a stream. A malformed request raises INVALID_FIELD.
+
+    This is not left to gRPC, which would report a malformed request as UNKNOWN, with the text of the exception.
+    """
     if handler.request_deserializer is None:
         return request
     if handler.request_streaming:

@@ -1,7 +1,7 @@
-"""Runs each caller's long calls one at a time, without reading their messages.
+"""Runs each caller's long calls one at a time. It does not inspect the request messages.
 
-A long call runs a 10 ms step in every iteration of the event loop, so a hundred at once would stretch each iteration to
-a second.
+A long call works for 10 ms in every iteration of the event loop. Without this limit, a hundred concurrent long calls
+would stretch each iteration to a second.
 """
 
 import asyncio
@@ -15,7 +15,7 @@ LONG_CALLS: Final = frozenset({"PlanBatch", "PlanGroup", "Explain", "Simulate", 
 
 
 def one_at_a_time(behaviour: Callable[[Any, Any], Awaitable[Any]]) -> Callable[[Any, Any], Awaitable[Any]]:
-    """Wrap one RPC's handler so that each authenticated caller's calls run in turn. Trusted callers do not wait."""
+    """Wrap a handler so that each caller's calls run in turn. Callers without quotas bypass this."""
     locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     async def in_order(request: Any, context: Any) -> Any:

@@ -34,7 +34,10 @@ RIGHTS: Final[Mapping[str, tuple[Right, ...]]] = {
     "/berth.v1.InspectionService/WatchDecisions": (rights.DECISIONS,),
     "/berth.v1.InspectionService/Dump": (rights.DUMPS,),
 }
-"""Empty: any authenticated caller may call. Where there are several, the request determines which are needed."""
+"""RPC path -> the rights that it can require.
+
+An empty tuple admits any authenticated caller. If there are several rights, the request determines which are needed.
+"""
 
 _READING: Final = frozenset({rights.READ, rights.ITEMS, rights.CANDIDATES, rights.RESERVATIONS, rights.PENDING})
 READS: Final = frozenset(

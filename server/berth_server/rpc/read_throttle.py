@@ -1,8 +1,8 @@
-"""Starts at most one read in each iteration of the event loop, so that a burst of reads cannot stall the driver.
+"""Starts at most one read-only call per iteration of the event loop, so that a burst cannot stall scheduling.
 
 Without the throttle, reads that arrive together would all run in one iteration and delay other work, such as a bind or
-a lease renewal. If iterations are slow anyway, reads that would have to wait are rejected with a retry delay. The
-throttle treats all callers alike, and writes bypass it.
+a lease renewal. If iterations are slow despite the throttle, a read that cannot start at once is rejected with a retry
+delay. The throttle treats all callers alike, and writes bypass it.
 """
 
 import asyncio

@@ -1,7 +1,8 @@
-"""Implements the driver's `Placing` port over gRPC, so that the same driver can run without access to the cluster.
+"""Implements the `Placing` interface over gRPC, so that the driver can run without access to the cluster.
 
-Results contain only the fields that the driver reads. While no server responds, `pop` waits and retries. The server
-requeues the items that this process had popped when their leases expire.
+The driver is the loop that pops, plans and binds items (Pods and Runs). Results contain only the fields that the driver
+reads. While no server responds, `pop` waits and retries. If this process does not finish an item that it popped, the
+server requeues the item when its lease expires.
 """
 
 import asyncio
@@ -50,7 +51,7 @@ class RemotePlacing:
     """Implements `ports.Placing` over an open client. Belongs to one event loop."""
 
     def __init__(self, client: berth.Client, clock: Clock, log: Log, *, lease: float) -> None:
-        """`lease` is the seconds after which the server requeues an unfinished attempt."""
+        """`lease` is the number of seconds after which the server requeues an item that was popped but not finished."""
         self._client = client
         self._clock = clock
         self._log = log
@@ -102,7 +103,10 @@ class RemotePlacing:
             raise _failure(error) from None
 
     async def bind_group(self, request: BindGroupRequest) -> object:
-        """See ports.Placing. Retries after a deadline, because Done would release the members not yet bound."""
+        """See ports.Placing. Retries if the deadline expires.
+
+        Giving up would lead the driver to call Done, which releases the members that are not yet bound.
+        """
         while True:
             try:
                 return await self._client.bind_group(

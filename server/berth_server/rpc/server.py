@@ -68,7 +68,8 @@ OPTIONS: Final = (
 class RpcServer:
     """The gRPC server of one process. It is started once and stopped once.
 
-    The health of the service "" is SERVING from start to stop. `set_synced` and `set_writer` set that of the others.
+    The overall health (the service name "") is SERVING from start to stop. `set_synced` and `set_writer` set the health
+    of the named services.
     """
 
     def __init__(
@@ -160,7 +161,8 @@ def build_server(
     `health_address`: a plaintext port for health checks; with it, health checks on other ports are authenticated.
     `access`: authenticates and authorizes calls; if None, every caller has every right.
     `audit`: gets a line for each write; by default the server's log.
-    Raises ListenError, if possible before a port is opened.
+
+    Raises ListenError. All addresses are probed first, so the error usually comes before any port is opened.
     """
     check_addresses(
         addresses, authenticated=certificates is not None and (certificates.authenticates or access is not None)

@@ -1,6 +1,8 @@
 """The state of one cluster: items, candidates, groups, related objects, and which items occupy which candidates.
 
-Only `placement` updates it, with watch events and reservations. Every method is synchronous and leaves the state
+An item is a Pod or a Run. A candidate is a Node or a Runtime Pod, and a pool is the set of candidates for an item.
+
+Only `placement` updates the state, with watch events and reservations. Every method is synchronous and leaves the state
 consistent. Objects are identified by UID, so a new UID under a known name is a deletion followed by an addition.
 """
 
@@ -48,7 +50,7 @@ class ClusterState:
         self.holds: dict[str, str] = {}
         """Item UID -> UID of the candidate that it is reserved on."""
         self._hold_names: dict[str, Named] = {}
-        """Item UID -> candidate name, for reservations that bind by name and so follow a recreated candidate."""
+        """Item UID -> candidate name, for reservations that move to a recreated candidate with the same name."""
         self.nominations = Nominations(self.groups.priority_of)
         self.occupancy = Occupancy(self.candidate_uids.get, self._occupied)
         self.overcommits = Overcommits()
@@ -72,7 +74,7 @@ class ClusterState:
         self._keep_room(item)
 
     def remove_item(self, uid: str) -> None:
-        """Remove an item and free its capacity. Release its reservation first."""
+        """Remove an item and free its capacity. The caller must release the item's reservation first."""
         item = self.items.pop(uid, None)
         if item is not None:
             self._changing(Table.ITEMS, uid, item)
@@ -82,7 +84,7 @@ class ClusterState:
             self._tell_of_room(self.nominations.forget(uid))
 
     def put_candidate(self, candidate: Candidate, *, monotonic: float, wall: int, pulse: Pulse | None = None) -> None:
-        """Add or update a candidate. `pulse` fixes the status of its heartbeat, when it is loaded from a dump."""
+        """Add or update a candidate. When loading a dump, pass `pulse` to set its heartbeat status permanently."""
         key = _name_of(candidate)
         known = self.candidate_uids.get(key)
         if known is not None and (known != candidate.uid or self.candidates[known].pool != candidate.pool):
@@ -114,7 +116,7 @@ class ClusterState:
             self._follow_name(key)
 
     def remove_candidate(self, uid: str) -> None:
-        """Remove a candidate that was deleted or no longer qualifies. The ledger keeps its use under its UID."""
+        """Remove a candidate that was deleted or no longer qualifies. Its resource usage stays in the ledger."""
         candidate = self.candidates.get(uid)
         if candidate is not None:
             self._withdraw(uid)
@@ -196,7 +198,7 @@ class ClusterState:
     # --- reads ----------------------------------------------------------------------------------------------------
 
     def view(self, item: Item, besides: AbstractSet[str] = frozenset()) -> View:
-        """Return the current view for a decision on `item`. See View for `besides`."""
+        """Return the cluster as a decision on `item` sees it now. See View for `besides`."""
         return View(self._around, self.pools.get(item.pool) or Pool(item.pool), item, self.generation, besides)
 
     def availability(self, candidate: Candidate) -> int:
@@ -219,7 +221,10 @@ class ClusterState:
     # --- internals ------------------------------------------------------------------------------------------------
 
     def _changing(self, table: Table, key: object, before: object) -> None:
-        """Journal a change and start a new generation. Replays need this for every change that a decision can see."""
+        """Journal a change and start a new generation.
+
+        Call this for every change that can affect a decision, because replays rebuild past states from the journal.
+        """
         self.journal.append((self.generation, table, key, before))
         self.generation += 1
 
@@ -255,7 +260,7 @@ class ClusterState:
         self._tell_of_room(freed)
 
     def _reprioritized(self, group: Group) -> None:
-        """Emit CAPACITY_RELEASED where the group's members are nominated, because their priority changed."""
+        """Emit CAPACITY_RELEASED for each candidate that a member is nominated to, after a group's priority changed."""
         for name in self.nominations.where(self.groups.linked(group)):
             self._tell_of_room(name)
 

@@ -1,6 +1,7 @@
-"""The events that the state emits. `placement` passes them to the queue, which activates waiting items.
+"""The events that the state emits. `placement` passes them to the queue, which activates waiting Pods and Runs.
 
-An update that cannot affect any decision emits no event.
+An event names the affected pool, which is a set of Nodes or Runtime Pods. An update that cannot affect any decision
+emits no event.
 """
 
 from msgspec import Struct

@@ -1,7 +1,8 @@
-"""A private copy of a part of the state, which a simulation may change in any way. It never writes to the original.
+"""A private copy of a part of the state, which a simulation may change in any way without affecting the original.
 
-A `Trial` can only add items, and reads the live state. A fork can also remove items and change candidates, and it
-stays at one moment: its heartbeats do not expire. It shares all immutable values with the original.
+A `Trial` reads the live state and can only add items (Pods and Runs). A fork can also remove items and change
+candidates (Nodes and Runtime Pods). Time stands still in a fork, so its heartbeats do not expire. It shares all
+immutable values with the original.
 """
 
 from collections.abc import Iterator
@@ -26,7 +27,7 @@ class Fork(ClusterState):
         self._serial = count()
 
     def copy_from(self, state: ClusterState, namespaces: AbstractSet[str]) -> Iterator[None]:
-        """Capture the pools of these namespaces now, and return an iterator that indexes them step by step.
+        """Capture the candidates and items of these namespaces now. Return an iterator that indexes them step by step.
 
         The fork is ready when the iterator is exhausted. Each step is short, and `state` may change between steps.
         """
@@ -42,7 +43,7 @@ class Fork(ClusterState):
 
         def index() -> Iterator[None]:
             uids = {candidate.uid for candidate, _ in candidates}
-            # Items come first, so that each row of a pool is written once.
+            # Add the items first, so that each candidate is written to its pool once, with its final usage.
             for item in items:
                 presences = where.pop(item.uid, {})
                 if item.pool.namespace in namespaces or not uids.isdisjoint(presences):

@@ -1,8 +1,9 @@
 """Decides whether a Runtime Pod's heartbeat is fresh, and when that result will change without an event.
 
-A heartbeat is trusted because Berth recently saw its timestamp change, not because of the timestamp's value, which
-comes from another machine's clock. That value is checked only for large skew, because the kruntimes reaper relies on
-it. A timestamp in the future never extends trust. Callers pass in the time.
+A heartbeat's timestamp comes from another machine's clock, so Berth does not rely on its value. A heartbeat is fresh if
+Berth recently saw the timestamp change. After such a change the value is checked only for large skew, because the
+kruntimes reaper does rely on the value. A timestamp in the future never keeps a heartbeat fresh for longer. Callers
+pass in the time.
 """
 
 import math

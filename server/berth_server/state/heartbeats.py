@@ -1,7 +1,8 @@
-"""Tracks the heartbeats of all candidates, and when each one's status changes without an event.
+"""Tracks each candidate's pulse (whether its heartbeat is fresh, stale or skewed), and when the pulse will change.
 
-A dead Pod sends no event when its heartbeat expires, so expiry needs a timer. A cluster loaded from files has a frozen
-clock: every timestamp is treated as a first observation, and nothing expires. Only `ClusterState` changes this.
+The candidates that send heartbeats are Runtime Pods. A dead Pod sends no event when its heartbeat expires, so expiry
+needs a timer. A cluster loaded from files has a frozen clock: every timestamp is treated as a first observation, and
+nothing expires. Only `ClusterState` changes this data.
 """
 
 import heapq
@@ -11,7 +12,7 @@ from berth_server.objects.clock import SECOND, ScheduleWakeup, ignored
 from berth_server.state.freshness import Heartbeat, Pulse, first_sight, judge, observe
 
 _CLOCK_STEP_SECONDS = 0.5
-"""A larger shift between the wall and monotonic clocks is a clock step, after which all heartbeats are re-evaluated."""
+"""If the offset between the wall and monotonic clocks shifts by more than this, all heartbeats are re-evaluated."""
 
 
 class Heartbeats:

@@ -9,7 +9,7 @@ from enum import Enum
 from typing import Any, Final
 
 CAPACITY: Final = 16_384
-"""Entries. An item causes about eight between its creation and its deletion."""
+"""The number of entries kept. A Pod or Run causes about eight between its creation and its deletion."""
 
 
 class Table(Enum):
@@ -24,7 +24,7 @@ class Table(Enum):
     ITEMS = "items"
     """UID -> `Item`."""
     HOLDS = "holds"
-    """Item UID -> (candidate UID, the candidate's name if the hold follows the name)."""
+    """Reservations: item UID -> (candidate UID, candidate name). The name is empty unless the item binds by name."""
 
 
 Undo = tuple[int, Table, Any, Any]

@@ -1,7 +1,10 @@
-"""The resource use of each candidate, by UID, in exact integers. Only `ClusterState` changes it.
+"""The resource usage ("use") of each candidate, by UID, in exact integers. Only `ClusterState` changes it.
 
-Use is kept for unknown UIDs too. A candidate that is observed after its items thus starts with the right use, and one
-that is recreated under the same name starts empty.
+A candidate is a Node or a Runtime Pod. Its usage is the sum of its charges, which are the requests of the items (Pods
+and Runs) on it.
+
+Usage is kept for unknown UIDs too. A candidate that is observed after its items thus starts with the right usage, and a
+candidate that is recreated under the same name starts empty.
 """
 
 from collections.abc import Iterator, Mapping
@@ -43,7 +46,7 @@ class Ledger:
             del self._charges[candidate], self._sums[candidate]
 
     def use(self, candidate: str) -> Mapping[str, int]:
-        """Return the use of `candidate` by resource. The mapping is live, so copy it to keep it."""
+        """Return the usage of `candidate` by resource. The mapping changes with the ledger, so copy it to keep it."""
         return self._sums.get(candidate, _EMPTY)
 
     def own(self, candidate: str, item: str) -> Requests:
@@ -51,7 +54,7 @@ class Ledger:
         return self._charges.get(candidate, {}).get(item, ())
 
     def use_without(self, candidate: str, item: str) -> Mapping[str, int]:
-        """Return the use of `candidate` without the charge of `item`."""
+        """Return the usage of `candidate` without the charge of `item`."""
         own = self.own(candidate, item)
         if not own:
             return self.use(candidate)

@@ -1,6 +1,8 @@
 """Holds capacity for pending items that are nominated to a candidate (`Item.nominated`), usually after preemption.
 
-As in kube-scheduler (RunFilterPluginsWithNominatedPods), that capacity counts as used for items of equal or lower
+An item is a Pod or a Run, and a candidate is a Node or a Runtime Pod.
+
+As in kube-scheduler (RunFilterPluginsWithNominatedPods), the held capacity counts as used for items of equal or lower
 priority, and as free for the nominated item and for higher priorities. Nominations are keyed by candidate name, so the
 candidate need not be known. Only `ClusterState` changes them.
 """
@@ -63,9 +65,10 @@ class Nominations:
         return name
 
     def room(self, pool: PoolKey, columns: Columns, item: Item, besides: AbstractSet[str]) -> Int64s | None:
-        """Return the nominated capacity that `item` may not use, as int64[R, N], or None if there is none.
+        """Return the capacity held for other nominated items that `item` may not use, or None if there is none.
 
-        `besides` has the UIDs of items that a trial has already placed, whose nominations are ignored.
+        The array is int64[resources, candidates]. `besides` has the UIDs of items that a what-if `Trial` has already
+        placed. Their nominations are ignored.
         """
         found: Int64s | None = None
         priority = self._priority(item)

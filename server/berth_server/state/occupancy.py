@@ -1,7 +1,8 @@
-"""Tracks which candidates each item occupies, and derives resource use and affinity targets from that.
+"""Tracks which candidates each item occupies, and derives resource usage and affinity targets from that.
 
-An item occupies the candidate that it is assigned to and the one that it is reserved on. If they are the same
-candidate, the item counts once. Only `ClusterState` changes this.
+An item (a Pod or a Run) occupies the candidate (a Node or a Runtime Pod) that it is assigned to and the one that it is
+reserved on. If they are the same candidate, the item counts once. A target is the labels and affinity terms of a placed
+item. Only `ClusterState` changes this data.
 """
 
 from collections.abc import Callable, Hashable, Iterator, Mapping
@@ -55,7 +56,7 @@ class Occupancy:
         self.bearing: dict[str, dict[str, Targets]] = {}
         """Kind -> namespace -> targets, only for the namespaces in which some item has affinity terms."""
         self.term_generation = 0
-        """Incremented when a distinct term appears in or disappears from a namespace."""
+        """Incremented when a distinct affinity term appears in or disappears from a namespace."""
         self.matched: dict[Hashable, tuple[int, list[tuple[str, Any]]]] = {}
         """A cache for `View.terms`: query -> (term generation, the matching (namespace, term) pairs)."""
         self._resolve = resolve
@@ -97,7 +98,7 @@ class Occupancy:
         return self._where.get(uid, _NOWHERE)
 
     def assigned_to(self, item: Item) -> str | None:
-        """Return the UID of the item's assigned candidate, or None. A bare name resolves to its current UID."""
+        """Return the UID of the item's assigned candidate, or None. If the item has only a name, look the UID up."""
         if not item.holds_capacity:
             return None
         return item.assigned_uid or self._resolve(_name_of(item))
@@ -161,5 +162,5 @@ def presence_of(item: Item) -> Presence:
 
 
 def _name_of(item: Item) -> Named:
-    """Return the name of the item's assigned candidate. The namespace is the pool's, so it is empty for Nodes."""
+    """Return the name of the item's assigned candidate, with the candidate's namespace, which is empty for Nodes."""
     return item.kind, item.pool.namespace, item.assigned_name

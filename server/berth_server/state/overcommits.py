@@ -1,7 +1,8 @@
-"""Tracks the candidates whose use exceeds their capacity, and counts how often that happens.
+"""Tracks the Nodes and Runtime Pods whose resource usage exceeds their capacity, and counts how often that happens.
 
-Berth never causes an overcommit. Capacity can shrink, another scheduler can assign, or a former leader's write can land
-late. An overcommit may last under a second, so polling would miss it. Only `ClusterState` changes this.
+Berth's own decisions never cause an overcommit. One can still occur if capacity shrinks, another scheduler assigns
+work, or a former leader's write lands late. An overcommit may last under a second, so polling would miss it. Only
+`ClusterState` changes this data.
 """
 
 from collections.abc import Iterator, Mapping
@@ -10,10 +11,10 @@ from berth_server.objects.candidate import Candidate
 
 
 class Overcommits:
-    """The UIDs of the overcommitted candidates.
+    """The UIDs of the overcommitted candidates (Nodes and Runtime Pods).
 
-    During a relist, finished items may not have been seen yet. A new overcommit is therefore counted only if it still
-    exists when `settle` is called.
+    During a relist, a candidate can look overcommitted because Berth has not yet seen that some of its work has
+    finished. A new overcommit is therefore counted only if it still exists when `settle` is called.
     """
 
     __slots__ = ("_counted", "_new", "_now")
@@ -25,7 +26,7 @@ class Overcommits:
         self._counted = 0
 
     def look(self, candidate: Candidate, use: Mapping[str, int]) -> None:
-        """Check a candidate whose use or capacity may have changed. Only advertised resources are checked."""
+        """Check a candidate whose usage or capacity may have changed. Only advertised resources are checked."""
         for resource, amount in (candidate.capacity or {}).items():
             if use.get(resource, 0) > amount:
                 if candidate.uid not in self._now:

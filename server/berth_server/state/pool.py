@@ -1,8 +1,12 @@
-"""The candidates of one pool as numpy columns, which mirror the ledger. Scheduling cycles compute on these.
+"""One pool as numpy arrays, which mirror the ledger of resource usage. Scheduling cycles compute on these arrays.
 
-Rows are in name order, so the first minimum breaks ties by name. Adding or removing rows rebuilds the layout once, at
-the next read, and a changed row is updated in place. Nothing is rebuilt for each cycle, and no cost depends on the
-number of items. Only `ClusterState` changes a pool. Readers get read-only arrays that are valid until the next await.
+A pool is the set of candidates (Nodes or Runtime Pods) for an item (a Pod or a Run). A row is one candidate, and a
+column is an array with a value for each row. The layout is the set and order of the rows and resources.
+
+Rows are sorted by name, so picking the first of several equal values breaks ties by name. Adding or removing rows
+rebuilds the layout once, at the next read, and a changed row is updated in place. Nothing is rebuilt for each cycle,
+and no cost depends on the number of items. Only `ClusterState` changes a pool. Readers get read-only arrays that are
+valid until the next await.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -99,7 +103,7 @@ class Pool:
             self._columns = None
 
     def show_use(self, name: str, use: Mapping[str, int]) -> None:
-        """Update a candidate's use."""
+        """Update a candidate's resource usage."""
         self._rows[name].use = dict(use)
         if self._columns is not None:
             self._write_use(self._columns.row_of_name[name], use, self._columns.resources)
@@ -175,7 +179,8 @@ class Pool:
         names = tuple(sorted(self._rows))
         rows = [self._rows[name] for name in names]
         self._candidates = [row.candidate for row in rows]
-        # Only advertised or tallied resources get a column. A request for any other resource fits nowhere.
+        # A resource gets a column only if a candidate advertises it or lists it in `tallied`. A request for any other
+        # resource fits nowhere.
         tallied = {name for row in rows for name in row.candidate.tallied}
         advertised = sorted({resource for row in rows for resource in row.candidate.capacity or ()} | tallied)
         shape = (len(advertised), len(names))

@@ -9,6 +9,9 @@
 HELD means that no write is in flight, and it is the only state that expires. From BINDING on, a reservation ends only
 when the write's outcome is known, because with a lagging watch a timeout would free the capacity too early. Nothing is
 persisted. Only `placement` calls this module, synchronously, and the `ended` callback reports every end.
+
+An item is a Pod or a Run, and a candidate is a Node or a Runtime Pod. A tree is a root group with all its descendant
+groups. The write is the request that binds an item.
 """
 
 import secrets
@@ -79,7 +82,7 @@ class Reservation:
     """The UID of the root of its tree of groups, or empty if the item was reserved alone."""
     decision_id: str = ""
     waived: tuple[int, ...] = ()
-    """Rejection codes that rechecks ignore, because later members of the same tree cause them."""
+    """Filter rejection codes to ignore in a recheck, because members of the tree that were placed later cause them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,7 +118,7 @@ class Reservations:
         schedule_wakeup: ScheduleWakeup = ignored,
         flush_events: Callable[[], None] = lambda: None,
     ) -> None:
-        """`ended` is called after a reservation left the ledger, and `flush_events` after each change of the state."""
+        """`ended` is called after a reservation's capacity is freed, and `flush_events` after each state change."""
         self._flush_events = flush_events
         self._state = state
         self._ended = ended
@@ -125,7 +128,7 @@ class Reservations:
         self._by_id: dict[str, Reservation] = {}
         self._by_item: dict[str, Reservation] = {}
         self._by_group: dict[str, dict[str, Reservation]] = {}
-        """Root UID -> the members' reservations by ID, until `commit`. They can only end together."""
+        """Root UID -> the members' reservations by ID. Until `commit` removes them here, they all end together."""
 
     # --- reads ----------------------------------------------------------------------------------------------------
 
@@ -216,7 +219,8 @@ class Reservations:
         Until `commit`, ending one of these reservations ends all of them.
         """
         held = [*earlier, *self.hold_some(assignments, terms)]
-        # Each reservation adds one generation. If nothing else changed, the filter results are still valid.
+        # Each reservation advances the state's generation by one. If nothing else advanced it, the filter results are
+        # still valid.
         if self._state.generation - held[0].checked_generation < len(held):
             for reservation in held:
                 reservation.checked_generation = self._state.generation
@@ -323,14 +327,14 @@ class Reservations:
         self._apply_newest(reservation)
 
     def rewound(self) -> None:
-        """Handle a restore of etcd, which moves versions back: trust each item's next update, whatever its version."""
+        """Handle an etcd restore, which lowers resourceVersions: accept each item's next update at any version."""
         for reservation in self._by_id.values():
             reservation.newest = None
             if reservation.state is State.BOUND:
                 reservation.version = 0
 
     def item_gone(self, uid: str) -> None:
-        """Drop the reservation of a deleted item. A write in flight will fail, because its version is gone."""
+        """Drop the reservation of a deleted item. This is safe during a bind, because that write will now fail."""
         reservation = self._by_item.get(uid)
         if reservation is not None:
             self.drop(reservation, End.ITEM_GONE)
@@ -341,11 +345,15 @@ class Reservations:
         self.drop_all(lost, End.CANDIDATE_GONE)
 
     def _apply_newest(self, reservation: Reservation) -> None:
-        """End the reservation if the newest update shows the write's outcome. BINDING waits for the response."""
+        """End the reservation if the item's newest update shows the outcome of the write.
+
+        In BINDING this does nothing, because the API server's response is still to come.
+        """
         seen = reservation.newest
         if seen is None or reservation.state is State.BINDING:
             return
-        # BOUND knows the version that the write created. For UNCONFIRMED, only a later version shows the outcome.
+        # In BOUND, `version` is the result of the write, so that version already shows the outcome. In UNCONFIRMED,
+        # `version` is the write's precondition, so only a later version does.
         telling = reservation.version if reservation.state is State.BOUND else reservation.version + 1
         if seen.version >= telling:
             there = self._state.occupancy.assigned_to(seen) == reservation.candidate.uid

@@ -1,7 +1,10 @@
 """Counts the matching items on each row of a pool, for affinity and topology spread.
 
+A pool is a set of N candidates (Nodes or Runtime Pods), and a row is one candidate's index in it. `Targets` indexes the
+items (Pods and Runs) that are placed on them.
+
 Counting from scratch visits every match, and all Pods of a Deployment run the same query. So the latest counts are
-cached and updated from the targets' log of changes. The cache is bounded, and dropping it changes no result.
+cached, and updated from the log of changes in `Targets`. The cache is bounded, and dropping it changes no result.
 """
 
 from collections import OrderedDict
@@ -66,8 +69,8 @@ class _Cached:
 def row_counts(pool: Pool, targets: Targets, query: Query, slot: Hashable) -> Int64s:
     """Return the query's count for each row as int64[N]. The caller must neither change nor keep the array.
 
-    `slot` identifies `targets` in the cache. Different targets in the same slot, such as those of the next trial,
-    replace the cached entry.
+    The counts are cached under `slot` and `query`. If the slot was last used with another `Targets` object, such as
+    that of an earlier what-if `Trial`, the counts are recomputed.
     """
     columns = pool.columns()  # first: a new layout empties `derived`
     cache: OrderedDict[Hashable, _Cached] = pool.derived.setdefault("row counts", OrderedDict())

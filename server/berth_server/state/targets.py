@@ -1,5 +1,7 @@
 """Indexes the placed items of one namespace by label, as the targets of affinity and anti-affinity.
 
+An item is a Pod or a Run, and a candidate is the Node or Runtime Pod that it is placed on. A term is an affinity term.
+
 Items with equal labels on one candidate share an entry with a count, and a selector is evaluated once for each distinct
 label set. The cost of a query thus depends on the variety of labels, not on the number of items. Results may include
 unknown candidates, which the caller must filter out. Only `ClusterState` changes the state's targets.
@@ -157,7 +159,10 @@ class Targets:
         return bool(self._by_labels)
 
     def _label_sets(self, selector: Selector) -> Iterable[LabelSet]:
-        """Return the label sets that could match: those of the most selective In requirement, or else all."""
+        """Return the label sets that could match `selector`.
+
+        These are the sets that satisfy its most selective In requirement. If it has none, they are all label sets.
+        """
         if selector.requirements is None:
             return ()
         sources = [

@@ -1,7 +1,10 @@
-"""A what-if overlay on the state. It reads the live state, never changes it, and stores only its own placements.
+"""A trial: a what-if overlay that reads the live state, never changes it, and stores only its own placements.
 
-A trial may be kept across an await, but its views may not. Code that decides on several items together (a batch of dry
-runs, a group, a simulation) places each item in a trial, so that the next item sees its use, labels and affinity terms.
+Some decisions cover several items (Pods or Runs): a batch of dry runs, a group, a simulation. They place each item in a
+trial, so that the next item sees the resource usage, labels and affinity terms of the earlier ones.
+
+A `View` is the cluster as one item sees it, with one row for each candidate (a Node or a Runtime Pod) in the item's
+pool. A trial may be kept across an await, but its views may not.
 """
 
 from collections.abc import Iterable
@@ -31,7 +34,7 @@ class _Placed:
 
 @dataclass(slots=True)
 class _Use:
-    """The cached use of one pool including the trial's placements. It is valid for one layout and one generation."""
+    """One pool's cached usage, including the trial's placements. It is valid while the pool and state are unchanged."""
 
     columns: Columns
     generation: int
@@ -66,7 +69,10 @@ class Trial:
             self._remove([placed])
 
     def mark(self) -> int:
-        """Return a checkpoint for `undo`, which does not restore a placement that a later `place` replaced."""
+        """Return a checkpoint for `undo`.
+
+        If `place` later replaces a placement from before the checkpoint, `undo` does not bring the old one back.
+        """
         return len(self._placed)
 
     def undo(self, mark: int) -> None:
@@ -89,7 +95,7 @@ class Trial:
         return view.with_overlay(Overlay(used, self._targets.get(place), besides, self._targets))
 
     def _with_all(self, view: View) -> Int64s:
-        """Return each row's use including all placements. The array is cached and updated in place."""
+        """Return each row's usage including all placements. The array is cached and updated in place."""
         columns = view.columns
         known = self._use.get(columns.key)
         if known is None or known.columns is not columns or known.generation != self._state.generation:
@@ -101,7 +107,7 @@ class Trial:
         return shown
 
     def _without(self, view: View, uid: str) -> Int64s:
-        """Return each row's use including all placements except that of the item `uid`."""
+        """Return each row's usage including all placements, but leaving out the item `uid`."""
         used = view.used.copy()
         for candidate, placed in self._on.items():
             row = view.columns.row_of_uid.get(candidate)

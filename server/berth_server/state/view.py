@@ -1,7 +1,11 @@
-"""The input of one decision: a pool and everything that affects it, at one generation.
+"""A view: the cluster as one scheduling decision sees it, at one generation of the state.
 
-A view leaves out the item that is being placed: its own use, its reservation, and its role as an affinity target. A
-view is read-only and valid only until the next await.
+A view is made for one item (a Pod or a Run) and covers its pool: the candidates (Nodes or Runtime Pods) that it can be
+placed on. A row is one candidate's index in the pool. A target is a placed item that affinity terms can match, and a
+trial is a set of what-if placements.
+
+A view leaves out the item that is being placed: its resource usage, its reservation, and its role as a target. A view
+is read-only and valid only until the next await.
 """
 
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
@@ -59,7 +63,7 @@ class Overlay:
     """What a trial adds to a view."""
 
     used: Int64s
-    """The use of each row, including the trial's placements."""
+    """The resource usage of each row, including the trial's placements."""
     targets: Targets | None
     """The trial's targets with the item's kind and namespace."""
     besides: Mapping[str, Target]
@@ -69,10 +73,10 @@ class Overlay:
 
 
 class View:
-    """One pool, as seen by one item.
+    """One pool, as seen by one item. Arrays are int64[R, N], for R resources and N rows, as in `Columns`.
 
-    `used` is int64[R, N] as in `Columns`, without the item's own use.
-    `nominated` is the int64[R, N] capacity held for other, nominated items, or None if there is none. Scores ignore it.
+    `used` is the resource usage, without the item's own.
+    `nominated` is the capacity held for other, nominated items, or None if there is none. Scores ignore it.
     """
 
     __slots__ = (
@@ -91,7 +95,7 @@ class View:
     def __init__(
         self, around: SharedState, pool: Pool, item: Item, generation: int, besides: AbstractSet[str] = frozenset()
     ) -> None:
-        """`besides` has the UIDs of items that a trial has already placed, whose nominations are ignored."""
+        """`besides` has the UIDs of items that a trial has already placed. Their nominations are ignored."""
         self.pool = pool
         self.columns = columns = pool.columns()
         self.generation = generation
@@ -112,7 +116,10 @@ class View:
 
     @property
     def shared(self) -> bool:
-        """Whether `used` is the pool's own array and no nomination applies, so that results can be shared by items."""
+        """Whether other items can share results computed on this view.
+
+        They can if `used` is the pool's own, unmodified array and no nomination applies.
+        """
         return self.used is self.columns.used and self.nominated is None
 
     def free(self) -> Int64s:
@@ -129,7 +136,7 @@ class View:
         return self._found(found)
 
     def bearing(self, bears: Callable[[Any], bool]) -> Found:
-        """Find the items in the item's namespace that have a term that satisfies `bears`."""
+        """Find the items in this item's namespace with an affinity term for which `bears` returns true."""
         found = self._targets.bearing(bears, self._besides)
         overlay = self._overlay
         if overlay is not None and overlay.targets is not None:
@@ -152,7 +159,7 @@ class View:
         return sorted({*found, *(namespace for of, namespace in self._overlay.everywhere if of == kind)})
 
     def terms(self, bears: Callable[[Any], bool], asker: Hashable) -> list[tuple[Any, Int64s]]:
-        """Return each term, from any namespace, that satisfies `bears`, with its count on each row.
+        """Return each affinity term, from any namespace, that satisfies `bears`, with its count on each row.
 
         `asker` is the cache key, and must include every input of `bears` other than the term. The matches are cached
         until a term appears or disappears.
@@ -177,7 +184,7 @@ class View:
         return self.facet(("label", key), lambda candidates: domains_of(candidates, key))
 
     def topology(self, key: str) -> Domains:
-        """Return the topology domains of a label key, by the label of each candidate's Node, else by its own."""
+        """Return the topology domains of a label key. The label of a candidate's Node takes precedence over its own."""
         return self.facet(
             ("topology", key), lambda candidates: domains_by([self._domain(one, key) for one in candidates])
         )
@@ -275,7 +282,8 @@ class View:
         return counts
 
     def _found(self, uids: set[str]) -> Found:
-        # Ignore targets on unknown candidates: the item cannot join them, and they must not stop it from going first.
+        # Ignore targets on unknown candidates. The item cannot be placed next to them, and counting them would deny it
+        # the affinity exception for the first of a set of matching items.
         here = [uid for uid in uids if self._is_near(uid)]
         row_of = self.columns.row_of_uid
         rows = np.array(sorted(row_of[uid] for uid in here if uid in row_of), np.intp)

@@ -1,8 +1,8 @@
 """Decodes the requests of PlacementService, and reports all invalid fields of a request together.
 
-This module does not read the cluster: the service checks whether a named object exists. Every function raises
-PlacementError INVALID_FIELD with all violations. Those for mutating calls also raise UID_REQUIRED and
-INLINE_NOT_ALLOWED.
+This module does not read the cluster: the service checks whether a named object exists. For an invalid request, every
+function raises PlacementError INVALID_FIELD with all violations. The decoders of mutating calls can also raise
+UID_REQUIRED and INLINE_NOT_ALLOWED.
 """
 
 from collections.abc import Sequence
@@ -87,7 +87,7 @@ def plan_batch(
 
 
 def reserve_question(request: pb.ReserveRequest, *, identity: str, deadline: float | None) -> ReserveRequest:
-    """Decode a Reserve of the caller `identity`."""
+    """Decode a Reserve from the caller `identity`."""
     check = Violations()
     item = parts.item_ref(request.item, "item", check, uid_required=True)
     candidate = parts.candidate_ref(request.candidate, "candidate", check)
@@ -99,7 +99,7 @@ def reserve_question(request: pb.ReserveRequest, *, identity: str, deadline: flo
 
 
 def release_question(request: pb.ReleaseRequest, *, identity: str) -> ReleaseRequest:
-    """Decode a Release of the caller `identity`."""
+    """Decode a Release from the caller `identity`."""
     check = Violations()
     question = ReleaseRequest(
         reservation_id=fields.required(request.reservation_id, "reservation_id", check),
@@ -109,7 +109,7 @@ def release_question(request: pb.ReleaseRequest, *, identity: str) -> ReleaseReq
 
 
 def bind_question(request: pb.BindRequest, *, identity: str, deadline: float | None) -> BindRequest:
-    """Decode a Bind of the caller `identity`, by reservation or by item and candidate."""
+    """Decode a Bind from the caller `identity`. It names either a reservation, or an item and a candidate."""
     check = Violations()
     owner = parts.owner_of(identity, request.owner_token, check)
     attempt_id = fields.bounded(request.attempt_id, "attempt_id", check)

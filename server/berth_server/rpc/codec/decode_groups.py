@@ -29,7 +29,7 @@ def plan_group_question(request: pb.PlanGroupRequest, *, deadline: float | None)
 def reserve_group_question(
     request: pb.ReserveGroupRequest, *, identity: str, deadline: float | None
 ) -> ReserveGroupRequest:
-    """Decode a ReserveGroup of the caller `identity`."""
+    """Decode a ReserveGroup from the caller `identity`."""
     check = Violations()
     question = ReserveGroupRequest(
         what=_what(request, check),
@@ -43,7 +43,7 @@ def reserve_group_question(
 
 
 def bind_group_question(request: pb.BindGroupRequest, *, identity: str, deadline: float | None) -> BindGroupRequest:
-    """Decode a BindGroup of the caller `identity`."""
+    """Decode a BindGroup from the caller `identity`."""
     check = Violations()
     question = BindGroupRequest(
         what=_what(request, check),
@@ -57,7 +57,7 @@ def bind_group_question(request: pb.BindGroupRequest, *, identity: str, deadline
 def release_group_question(
     request: pb.ReleaseGroupRequest, *, identity: str, deadline: float | None
 ) -> ReleaseGroupRequest:
-    """Decode a ReleaseGroup of the caller `identity`."""
+    """Decode a ReleaseGroup from the caller `identity`."""
     check = Violations()
     question = ReleaseGroupRequest(
         what=_what(request, check),

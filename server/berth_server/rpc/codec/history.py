@@ -23,7 +23,10 @@ def decisions_question(request: pb.WatchDecisionsRequest) -> DecisionsRequest:
 
 
 def decisions_responses(answer: DecisionsResult) -> Iterator[pb.WatchDecisionsResponse]:
-    """Yield the gap if there is one, then the decisions in batches; a heartbeat if there is neither."""
+    """Yield a gap message if decisions were missed, then the decisions in batches.
+
+    If there is no gap and no decision, yield a heartbeat.
+    """
     if answer.gap is not None:
         yield pb.WatchDecisionsResponse(
             type=pb.WATCH_EVENT_TYPE_GAP, resume_id=answer.gap.resume_id, missed=answer.gap.missed

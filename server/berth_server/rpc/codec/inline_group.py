@@ -1,7 +1,7 @@
-"""Decodes a group that is given as manifests into the groups and members that applying them would create.
+"""Decodes the manifests of an inline group into the groups and members that applying the manifests would create.
 
-Templates are expanded as their controllers would expand them. This module does not read the cluster. Whether the
-objects form one tree is checked later, together with the existing groups.
+Pod templates are expanded as their controllers would expand them. This module does not read the cluster. Whether the
+objects form one tree of groups is checked later, together with the existing groups.
 """
 
 from dataclasses import replace
@@ -69,7 +69,7 @@ def _objects(given: pb.InlineObject, path: str, check: Violations) -> list[Inlin
 
 
 def of_template(owner: JSON, count: int, field: str, check: Violations) -> list[InlineObject]:
-    """Return the Pods that a controller would create; for a Job with `spec.scheduling`, its PodGroup too."""
+    """Return the Pods that a controller would create. For a Job with `spec.scheduling`, also return its PodGroup."""
     *to_spec, _ = TEMPLATES[owner["kind"]][1]
     spec, path = _at(owner, *to_spec), ".".join((field, *to_spec))
     if owner["kind"] not in _JOBS:
@@ -88,7 +88,7 @@ def of_template(owner: JSON, count: int, field: str, check: Violations) -> list[
 
 
 def _with_policy(scheduling: JSON, parallelism: int) -> JSON:
-    """Apply the defaults of the Job controller: the basic policy, and all Pods for a gang without minCount."""
+    """Apply the Job controller's defaults: the policy is basic, and a gang's minCount is the parallelism."""
     policy = scheduling.get("schedulingPolicy") or {"basic": {}}
     if isinstance(policy, dict) and isinstance(policy.get("gang"), dict):
         policy = {"gang": {"minCount": max(parallelism, 1), **policy["gang"]}}
@@ -110,7 +110,7 @@ def _number(spec: JSON, key: str, default: int, path: str, check: Violations) ->
 
 
 def _at(value: Any, *path: str) -> JSON:
-    """Return the object at a path, or an empty one: `as_item` reports a template that is malformed."""
+    """Return the object at a path, or an empty one if there is none. `as_item` reports malformed templates."""
     for step in path:
         value = value.get(step) if isinstance(value, dict) else None
     return value if isinstance(value, dict) else {}

@@ -1,8 +1,8 @@
 """Converts an inline manifest from google.protobuf.Struct to the JSON bytes that kubectl would have sent.
 
 A Struct stores all numbers as doubles. Whole numbers become integers again, and those of 2^53 or more are rejected
-because they may have lost digits. This module validates the kind and the metadata. The item's kind validates the spec
-later.
+because they may have lost digits. This module validates `kind` and `metadata`. The adapter for Pods or Runs validates
+the spec later.
 """
 
 import math

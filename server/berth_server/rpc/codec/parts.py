@@ -1,6 +1,7 @@
-"""Decodes the parts that several requests share: items, candidates, read options, holds, owners and names.
+"""Decodes the parts that several requests share, such as items, candidates, read options and owners.
 
-Each function records violations in `check` instead of raising, and returns a value of the right type.
+An item is a Pod or a Run, and a candidate is a Node or a Runtime Pod. Each function records violations in `check`
+instead of raising, and returns a value of the right type.
 """
 
 from collections.abc import Sequence

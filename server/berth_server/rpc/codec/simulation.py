@@ -32,7 +32,7 @@ MAX_ENTRIES: Final = 100
 """The most steps, and the most changes, in one request."""
 MAX_ADDED: Final = 5000
 MAX_RESOURCES: Final = 16
-"""The most distinct resource names in all changes. Each name adds a column to a whole pool."""
+"""The most distinct resource names in all changes. Each name costs memory for every candidate in the changed pool."""
 _GROUPS: Final = {"pod_group": POD_GROUP, "composite_pod_group": COMPOSITE_POD_GROUP}
 
 

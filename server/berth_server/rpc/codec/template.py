@@ -1,7 +1,7 @@
 """Builds the Pod that a controller would create from its template, as plain JSON values.
 
 Users rarely submit bare Pods. Controllers and admission add fields that affect placement, so this module adds them too.
-It does not validate the spec: a value of the wrong type is left unchanged, and the Pod kind reports it later.
+It does not validate the spec: a value of the wrong type is left unchanged, and the Pod adapter reports it later.
 """
 
 from typing import Any, Final
@@ -114,7 +114,7 @@ def _on_every_node(spec: JSON) -> JSON:
 
 
 def _with_claims(spec: JSON, owner: JSON) -> JSON:
-    """Add a volume for each claim template of a StatefulSet, replacing any template volume with the same name."""
+    """Add a volume for each claim template of a StatefulSet. It replaces any Pod volume with the same name."""
     outer = owner.get("spec")
     templates = (outer.get("volumeClaimTemplates") or []) if isinstance(outer, dict) else []
     volumes = spec.get("volumes") or []

@@ -24,7 +24,7 @@ class Violations:
     def add(self, field: str, description: str) -> None:
         """Record that `field` (a proto field path) is invalid. `description` states the requirement.
 
-        At MAX_VIOLATIONS this raises the error of `passed`.
+        Once there are MAX_VIOLATIONS violations, this raises PlacementError, as `passed` does.
         """
         self._found.append(FieldViolation(field, description))
         self._reason = Reason.INVALID_FIELD

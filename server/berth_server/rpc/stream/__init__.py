@@ -1,1 +1,1 @@
-"""The Drive RPC, which multiplexes a driver's calls on one bidirectional stream."""
+"""The Drive RPC, which multiplexes a scheduling client's calls (pop, plan, bind and others) on one stream."""

@@ -1,7 +1,8 @@
-"""Orders the calls of one stream: calls for the same item run one at a time, in stream order.
+"""Orders the calls of one stream: calls for the same item (a Pod or a Run) run one at a time, in stream order.
 
-An item is identified by both its UID and its name. An attempt ID resolves to its item if this stream popped the
-attempt, and a reservation ID does if the service knows the reservation.
+A call's subjects are the identifiers of its item, and calls that share a subject are ordered. Both the UID and the name
+of an item are subjects. An attempt ID resolves to its item if the attempt was popped on this stream. A reservation ID
+resolves to its item if the service knows the reservation.
 """
 
 import asyncio
@@ -17,7 +18,7 @@ from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN
 from berth_server.rpc.codec.queue import MAX_LEASE
 
 QUEUE_ORDER: Final = "queue order"
-"""A subject shared by all plans that have an attempt ID. A driver sends them in queue order, which must be kept."""
+"""A subject shared by all plans with an attempt ID, so that they run in the order in which the client popped them."""
 
 
 @dataclass(frozen=True, slots=True)

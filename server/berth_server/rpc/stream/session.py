@@ -1,8 +1,8 @@
 """Serves one Drive stream: reads calls, runs them, writes the answers and cleans up. `verbs` defines the calls.
 
 A call is in progress from when it is read until its answer is sent. At MAX_CALLS the session stops reading, which
-applies backpressure to a client that does not read its answers. Answers that are ready are sent in one message, because
-a message costs more than an answer.
+applies backpressure to a client that does not read its answers. All answers that are ready go into one message, because
+sending a message costs more than adding an answer to it.
 """
 
 import asyncio
@@ -27,9 +27,12 @@ from berth_server.rpc.stream.verbs import PLAN, method_of, verbs_of
 MAX_CALLS: Final = 256
 """The most calls in progress on one stream, and the most in one message."""
 MAX_REFUSED: Final = 1024
-"""A message of up to this many calls gets an error for each. A larger one (two million fit) ends the stream."""
+"""If a message has more than MAX_CALLS calls but at most this many, each call is answered with an error.
+
+A message with more calls ends the stream, because one message can hold two million calls.
+"""
 PACE_SHARE: Final = 1 / 3
-"""The share of a unary call's quota that a call on a stream uses, in proportion to its cost to the server."""
+"""How much of a caller's rate limit a streamed call uses, relative to a unary call. This reflects its lower cost."""
 _READS: Final = frozenset({"filter", "score"})
 
 
@@ -77,7 +80,7 @@ class StreamSession:
     async def hold(self, requests: AsyncIterator[pb.DriveRequest]) -> AsyncGenerator[pb.DriveResponse, None]:
         """Yield responses until the client has closed its side and every call is answered.
 
-        However the stream ends, its open attempts are abandoned.
+        When the stream ends for any reason, the scheduling attempts that it popped and did not finish are abandoned.
         """
         reading = asyncio.create_task(self._read(requests), name="read a stream of calls")
         reading.add_done_callback(lambda _: self._news.set())

@@ -1,4 +1,4 @@
-"""Defines each call on a Drive stream: its decoder, its service method and its encoder.
+"""Defines the verbs (types of call) of a Drive stream. Each has a decoder, a service method and an encoder.
 
 Each verb has the same validation and results as the unary RPC with the same name. This module keeps no state.
 """
@@ -19,7 +19,10 @@ Result = TypeVar("Result")
 
 PLAN: Final = "plan"
 ANSWER_SECONDS: Final = 0.2
-"""Pop returns this long before its deadline. If its response were lost, the items would wait out their leases."""
+"""Pop stops waiting this long before its deadline, so that the response arrives in time.
+
+If the response came too late, the popped items would not be scheduled until their leases expired.
+"""
 
 
 @dataclass(frozen=True, slots=True)
