@@ -2,6 +2,8 @@
 
 Every cycle creates a record, so records are msgspec structs, which are ten times cheaper to build than frozen
 dataclasses.
+
+An item is a Pod or Run, and a candidate is the Node or Runtime Pod that it can be placed on.
 """
 
 from collections.abc import Sequence
@@ -35,7 +37,10 @@ class Placement(msgspec.Struct, frozen=True, gc=False):
 
 
 class Result(msgspec.Struct, frozen=True, gc=False):
-    """What a replay must reproduce. It has no placements if unschedulable. A group's diagnosis has only a message."""
+    """The part of a decision that a replay must reproduce.
+
+    `placements` is empty if the item or group is unschedulable. For a group, `diagnosis` has only a message.
+    """
 
     placements: tuple[Placement, ...]
     diagnosis: Diagnosis
@@ -72,7 +77,10 @@ class Decision(msgspec.Struct, frozen=True, gc=False):
 
 @dataclass(frozen=True, slots=True)
 class DecisionsRequest:
-    """Asks for the decisions after `since_id`, or all if it is empty. Waits up to `wait` seconds for a new one."""
+    """Asks for the decisions after `since_id`, or for all stored decisions if `since_id` is empty.
+
+    If there are none, the call waits up to `wait` seconds for a new decision.
+    """
 
     since_id: str = ""
     namespace: str = ""
@@ -84,7 +92,7 @@ class Gap:
     """Marks decisions that the reader has missed."""
 
     missed: int
-    """Their number across all namespaces, or 0 if it is unknown because the id came from another process."""
+    """How many decisions were missed in all namespaces. 0 means unknown: `since_id` came from another process."""
     resume_id: str
 
 

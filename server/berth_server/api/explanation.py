@@ -1,4 +1,7 @@
-"""The request and result of Explain, as plain values without protobuf."""
+"""The request and result of Explain, as plain values without protobuf.
+
+An item is a Pod or Run, a candidate is a Node or Runtime Pod, and a pool is the set of an item's candidates.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -10,7 +13,10 @@ from berth_server.api.results import PendingItem, PlanResult, Rejection, ScoredC
 
 @dataclass(frozen=True, slots=True)
 class ExplainRequest:
-    """Asks why an item is pending or where it is placed. `matrix_rows` limits the matrix; 0 omits it."""
+    """Asks why an item is pending or where it is placed.
+
+    `matrix_rows` is the maximum number of candidates in the table of plugin results. 0 omits the table.
+    """
 
     item: ItemRef
     read: ReadOptions = field(default_factory=ReadOptions)
@@ -39,7 +45,7 @@ class ExpectedStart:
 
 @dataclass(frozen=True, slots=True)
 class MatrixRow:
-    """One candidate with the rejections of all filters or, if it is feasible, with all its scores."""
+    """One candidate with the rejections of all filters. A feasible candidate has all its scores instead."""
 
     scored: ScoredCandidate
     rejections: Sequence[Rejection] = ()
@@ -62,11 +68,11 @@ class ExplainResult:
     reason: str
     """The verdict as one word."""
     message: str
-    """The verdict as one sentence. It names no objects other than the item's own."""
+    """The verdict as one sentence. It names only the item and the item's own candidate or group."""
     plan: PlanResult
     now: datetime
     phase: str = ""
-    """Like `created_at`, set only for an item that exists in the cluster."""
+    """The item's phase. It and `created_at` are set only for an item that exists in the cluster."""
     created_at: datetime | None = None
     queue: QueuePlace | None = None
     would_fit_if: Sequence[str] = ()

@@ -1,4 +1,8 @@
-"""The responses of GroupService as plain values, without protobuf."""
+"""The responses of GroupService as plain values, without protobuf.
+
+A tree is a PodGroup, or a CompositePodGroup with its descendants. Its members are Pods or Runs, which are placed on
+candidates (Nodes or Runtime Pods). A domain is one value of a group's topology key, such as one rack.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -42,7 +46,10 @@ class MemberResult:
     scheduled: bool = False
     message: str = ""
     diagnosis: Diagnosis | None = None
-    """The rejections in the group's chosen or first domain. Only the first rejected member has nearest misses."""
+    """The rejections in the domain chosen for the group, or in the first domain if none was chosen.
+
+    Nearest misses are included only for the first rejected member.
+    """
     caveats: Sequence[str] = ()
     """See `Diagnosis.caveats`."""
 
@@ -53,7 +60,7 @@ class NearestMiss:
 
     pod_group: str
     members: int
-    """The number of members by which the PodGroup misses its minimum."""
+    """How many more members would have to fit for the PodGroup to reach its minimum."""
     message: str
     domain: str = ""
     lacks: Sequence[Lack] = ()
@@ -122,7 +129,7 @@ class PlanGroupResult:
     snapshot: SnapshotInfo
     outcome: GroupOutcome
     reason: str = ""
-    """A word from a closed list. Empty if the tree fits."""
+    """Why the tree does not fit, as one word from a fixed list. Empty if the tree fits."""
     message: str = ""
     root: GroupResult | None = None
     """The details for each group. None if the tree was not evaluated or details were not requested."""
@@ -138,9 +145,9 @@ class ReserveGroupResult:
     held: int = 0
     """The number of members that the owner has reserved. 0 unless the tree fits."""
     reservations: Sequence[ReservationInfo] = ()
-    """Like `plan.root`, set only if the request had `explained`."""
+    """The members' reservations. They and `plan.root` are set only if the request set `explained`."""
     renewed: bool = False
-    """Whether the owner already had this hold."""
+    """Whether the owner had already reserved the tree, so that this call only renewed the reservations."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,7 +181,7 @@ class GroupState(Enum):
 
 @dataclass(frozen=True, slots=True)
 class GroupSummary:
-    """One row in a list of groups. The counts are members of the whole subtree."""
+    """One row in a list of groups. The counts include the members of all descendant groups."""
 
     group: Group
     state: GroupState

@@ -47,7 +47,7 @@ def decode(token: str, scope: str) -> str:
 
 
 def offset(token: str, scope: str) -> int:
-    """Decode a token whose key is the number of rows before the page. Raises as `decode` does."""
+    """Return the number of rows before the page, for a token that stores an offset. Raises like `decode`."""
     after = decode(token, scope)
     if not re.fullmatch(r"[0-9]{0,18}", after):
         raise _no_token()
@@ -80,7 +80,7 @@ async def smallest(
 
 
 def page(keys: Sequence[str], size: int, token: str, scope: str) -> tuple[range, str]:
-    """Return the indexes of one page of the sorted `keys`, and the next page's token, or "" on the last page."""
+    """Return the indexes of one page of the sorted `keys`, and the next page's token ("" on the last page)."""
     after = decode(token, scope)
     start = bisect_right(keys, after) if after else 0
     end = min(start + size, len(keys))

@@ -1,4 +1,8 @@
-"""The requests of the gRPC API as plain values, without protobuf. They are validated when they are decoded."""
+"""The requests of the gRPC API as plain values, without protobuf. They are validated when they are decoded.
+
+An item is a Pod or Run, and a candidate is a Node or Runtime Pod. An inline group is given as manifests, and need not
+exist in the cluster.
+"""
 
 from dataclasses import dataclass
 from enum import Enum
@@ -25,7 +29,7 @@ class ExistingItem(Struct, frozen=True):
     name: str
     uid: str = ""
     min_version: int = 0
-    """The resourceVersion that the view must reach first. 0 accepts any."""
+    """The call waits until the server's watch has reached this resourceVersion. 0 means no wait."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,7 +112,7 @@ class InlineObject:
     """The manifest's path in the request."""
     what: HypotheticalItem
     copies: int | None = None
-    """The number of copies, or None for one object with the manifest's name."""
+    """How many copies to create. None means a single object, which keeps the manifest's name."""
     job: str = ""
     """The name of the Job that would create the object, if any."""
 
@@ -161,7 +165,7 @@ class BindGroupRequest:
 
 @dataclass(frozen=True, slots=True)
 class ReleaseGroupRequest:
-    """Asks to release the hold of a tree. With `of_others`, the hold may belong to any owner."""
+    """Asks to release a tree's reservations. With `of_others`, they may belong to any owner."""
 
     what: GroupRef | ExistingItem
     owner: str
@@ -196,7 +200,7 @@ class BindRequest:
     """Asks to bind an item."""
 
     what: "str | tuple[ExistingItem, CandidateRef]"
-    """A reservation id, or an item and a candidate to reserve first."""
+    """Either a reservation id, or an (item, candidate) pair, which is reserved before it is bound."""
     owner: str
     attempt_id: str = ""
     deadline: float | None = None

@@ -1,4 +1,8 @@
-"""The responses of the gRPC API as plain values, without protobuf."""
+"""The responses of the gRPC API as plain values, without protobuf.
+
+An item is a Pod or Run, a candidate is a Node or Runtime Pod, and a pool is the set of an item's candidates. A key is a
+queue entry: an item or a tree of groups. The view is the server's cached copy of the cluster.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -41,7 +45,7 @@ class Rejection:
 
 @dataclass(frozen=True, slots=True)
 class ReasonCount:
-    """A rejection reason, and the number of candidates that it rejects."""
+    """A rejection reason, and the number of candidates that were rejected for it."""
 
     plugin: str
     reason: str
@@ -156,7 +160,10 @@ class Reserved(Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Fits:
-    """A dry run found a candidate. `reservation` and `group` are set if the item is reserved or in a group."""
+    """A dry run found a candidate.
+
+    `reservation` is set if the item is already reserved, and `group` is set if the item belongs to a group.
+    """
 
     candidate: CandidateRef
     reservation: ReservationInfo | None = None
@@ -183,7 +190,7 @@ PlanOutcome = Reserved | Fits | Unschedulable | Ineligible | AlreadyReserved | A
 
 @dataclass(frozen=True, slots=True)
 class PlanResult:
-    """A decision, with the best candidates where there are any."""
+    """The result of Plan. `best` lists the top-scoring candidates, and may be empty."""
 
     snapshot: SnapshotInfo
     pool: PoolKey
@@ -199,7 +206,7 @@ class PlanResult:
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """The error of one entry in a batch, which a single call would have raised."""
+    """The error of one entry in a batch. Outside a batch, the same request would have raised this error."""
 
     reason: Reason
     message: str
@@ -223,7 +230,7 @@ class BindOutcome(Enum):
 
 @dataclass(frozen=True, slots=True)
 class BindResult:
-    """A completed assignment. `version` is a resourceVersion of the item that includes it."""
+    """A completed assignment. `version` is a resourceVersion at which the item is assigned."""
 
     outcome: BindOutcome
     candidate: CandidateRef
@@ -232,7 +239,10 @@ class BindResult:
 
 @dataclass(frozen=True, slots=True)
 class PoppedItem:
-    """A popped queue key. It is in flight until Done, or until `lease_until` in monotonic seconds."""
+    """An item or group tree that a driver has popped from the queue.
+
+    The attempt lasts until the driver calls Done, or until `lease_until` (monotonic seconds) at the latest.
+    """
 
     attempt_id: str
     item: ExistingItem
@@ -360,7 +370,7 @@ class ViewInfo:
     undecodable: int
     """The number of objects that currently cannot be decoded."""
     absent: Absence | None = None
-    """Why the kind is treated as empty, if it is."""
+    """Why the kind could not be listed and is treated as empty. None if it could be listed."""
     limitation: str = ""
     """What Berth cannot do because it has no permission to list the kind."""
 

@@ -1,4 +1,9 @@
-"""The request and result of Simulate, as plain values. Each `field` attribute is a path in the request."""
+"""The request and result of Simulate, as plain values.
+
+Each `field` attribute is the object's path in the request, for use in error messages.
+
+An item is a Pod or Run, a candidate is a Node or Runtime Pod, and a pool is the set of an item's candidates.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -51,7 +56,7 @@ class Add:
 
     field: str
     what: CandidateKey
-    """The candidate to copy. An empty name selects a typical candidate of the steps' pool."""
+    """The candidate to copy. If the name is empty, a typical candidate is taken from the pool that the steps use."""
     count: int
     capacity: Mapping[str, str]
     """Quantities that override the capacity of the copies, by resource."""
@@ -113,7 +118,7 @@ class StepResult:
 
     @property
     def fits(self) -> bool:
-        """Whether all requested copies were placed or, with `fill`, at least one."""
+        """Whether the step succeeded. A `fill` step must place one copy; other steps must place all of them."""
         return self.placed > 0 if self.step.fill else self.placed == self.step.requested
 
 

@@ -1,1 +1,1 @@
-"""The scheduling loop, which pops keys from the queue and places them. It uses the server only through `ports`."""
+"""The scheduling loop, which pops items and groups from the queue and places them. It calls only `api.ports`."""

@@ -2,6 +2,8 @@
 
 Items are planned in queue order, so each decision sees the earlier reservations, while binds run concurrently. The
 driver keeps no results, because the server records them. If an item fails, the driver still calls Done and continues.
+
+A key is a queue entry: an item (a Pod or Run) or a tree of groups. An attempt is the work on one key, from Pop to Done.
 """
 
 import asyncio
@@ -20,14 +22,20 @@ BATCH: Final = 32
 MAX_BINDS: Final = 64
 WAIT_SECONDS: Final = 20.0
 PIPELINED_TURN: Final = 8
-"""The number of plans sent in one message. In process, one plan starts per loop iteration, to spread the writes."""
+"""How many Plan calls a pipelined driver sends in one message.
+
+The in-process driver instead starts one Plan per iteration of the event loop, which spreads out the writes.
+"""
 
 
 class Driver:
     """Schedules the keys of one queue. Start it only once."""
 
     def __init__(self, service: Placing, log: Log, *, owner: str = OWNER, pipelined: bool = False) -> None:
-        """Set `pipelined` if `service` handles calls in sending order, so independent items can share a round trip."""
+        """Set `pipelined` if `service` handles calls in the order in which they are sent.
+
+        Items that do not depend on each other can then share one round trip.
+        """
         self._service = service
         self._log = log
         self._owner = owner
@@ -39,7 +47,7 @@ class Driver:
         """Schedule until cancelled. The server completes any binds that are still in flight."""
         while True:
             await self.step(wait=WAIT_SECONDS)
-            # Each bind in flight holds an attempt, and more of them would only wait for the writer.
+            # Stop popping at the limit. Further binds would only wait for the writer while keeping their attempts open.
             while len(self._placing) >= MAX_BINDS:
                 await asyncio.wait(self._placing, return_when=asyncio.FIRST_COMPLETED)
 
@@ -69,8 +77,9 @@ class Driver:
     async def _place_item(self, popped: PoppedItem) -> None:
         async with self._order.turn(overlapping=self._pipelined and popped.is_independent):
             reservation_id = await self._plan(popped)
-        # Unless turns overlap, this bind is sent before the next item is planned. Otherwise that plan could invalidate
-        # this reservation, for example by taking its role as the first item of an affinity term.
+        # Unless plans overlap, this bind is sent before the next item is planned. Otherwise the next plan could
+        # invalidate this reservation: for example, only the first Pod that matches its own affinity term may go
+        # anywhere.
         if reservation_id is not None:
             await self._bind(popped, reservation_id)
 
@@ -115,7 +124,8 @@ class Driver:
             self._log_error(popped, error)
 
     def _log_error(self, popped: PoppedItem, error: PlacementError) -> None:
-        # Do not log expected errors: a lost race, a group member or a deleted item. The attempt has recorded them.
+        # Do not log expected errors: another owner reserved the item, the item is a group member, or it was deleted.
+        # The server has already recorded them on the attempt.
         if error.reason not in {Reason.MEMBER_OF_GROUP, Reason.RESERVED_BY_OTHER, Reason.UNKNOWN_ITEM}:
             self._log.warning(
                 error.message,

@@ -23,7 +23,7 @@ _NO_CONDITION: Final = OwnCondition("", "", "")
 
 
 async def summaries(reader: Reader, groups: Sequence[Group]) -> list[GroupSummary]:
-    """Describe the groups in short steps. One that is deleted meanwhile is left out."""
+    """Describe the groups, yielding to the event loop at intervals. A group that is deleted meanwhile is left out."""
     pause, rows = ShortSteps(reader.clock), []
     faults: dict[str, str] = {}  # cached by root UID, and valid until the next pause
     for each in groups:
@@ -79,7 +79,7 @@ def _of_members(reader: Reader, group: Group, first: OwnCondition) -> tuple[Grou
 
 
 def _since(group: Group, state: GroupState, first: OwnCondition) -> int | None:
-    """Return when the condition that records a state was set, in wall microseconds."""
+    """Return when the group entered `state`, in wall microseconds, or None if no condition records that."""
     match state:
         case GroupState.PARTIALLY_BOUND | GroupState.DEGRADED:
             return transition_time(group.conditions, MIN_COUNT_SATISFIED, FALSE)

@@ -99,7 +99,8 @@ class Inspector:
         named = frozenset(names)
         groups, following = await paging.smallest(
             list(self._service.state.groups),
-            # The two kinds may share a name. A space sorts before every character of a name.
+            # Sort by kind too, because a PodGroup and a CompositePodGroup may share a name. The separator is a space,
+            # which sorts before every character of a name.
             lambda each: f"{each.namespace}/{each.name} {each.kind}",
             lambda each: (
                 namespace in ("", each.namespace)

@@ -1,4 +1,4 @@
-"""Turns reads of the decision ring into a stream with heartbeats. It keeps a cursor and no decisions."""
+"""Streams scheduling decisions, with heartbeats, by polling `Inspection.decisions`. It buffers no decisions."""
 
 from collections.abc import AsyncGenerator
 from dataclasses import replace

@@ -118,7 +118,7 @@ class PlacementService:
         ingest.subscribe(self.handlers.updated)
         ingest.subscribe_rewound(self.handlers.rewound)
         self.group_reporter = GroupReporter(reader, api, telemetry, wakeup, ingest)
-        # Groups come before their members, whose messages would use up the write budget.
+        # Timers run in this order. Group conditions go first, because members' messages would use up the write budget.
         for source in (ingest, self.group_reporter, self.work):
             self.timers.add(source)
 
@@ -160,7 +160,7 @@ class PlacementService:
         await self.partial_groups.drain()
 
     async def follow(self) -> None:
-        """Wait for the watch tasks. Raises the bug that ended one of them."""
+        """Wait for the watch tasks. If one crashes, raise its exception."""
         await self.ingest.follow()
 
     async def stop(self) -> None:
@@ -241,13 +241,13 @@ class PlacementService:
         self.work.abandon(attempt_ids)
 
     def _begin(self, *, writes: bool = True) -> None:
-        """Require leadership. If the call may write, run due timers first, so that it sees no expired deadline."""
+        """Require leadership. If the call may write, run due timers first, so that it relies on nothing expired."""
         self.reader.require_leader()
         if writes:
             self.run_due_timers()
 
     def _signature(self, uid: str) -> Signature:
-        """Return the signature of a queue key, or None if the key cannot share a verdict with others."""
+        """Return the values that determine whether a queued item or tree fits, or None if it must be tried alone."""
         item = self.state.items.get(uid)
         try:
             if item is None:
@@ -270,7 +270,7 @@ class PlacementService:
 def _hints(kinds: Kinds, engines: Engines) -> QueueingHints:
     """Return the queueing hints for each rejection reason."""
     hints = {kind.MESSAGES.none: frozenset({ADDED}) for kind in kinds}
-    # A caveat comes from the item itself, or from a related object such as an unbound claim.
+    # An unsupported constraint can come from a related object, such as an unbound claim, so retry if one changes.
     hints[IneligibleReason.NOT_JUDGED.value] = frozenset({QueueingHint(ChangeKind.RELATED_CHANGED, Scope.NAMESPACE)})
     profiles = [engine.profile for each in engines.values() for engine in each.values()]
     return {reason: hint for profile in profiles for reason, hint in profile.hints.items()} | hints | {**HINTS}

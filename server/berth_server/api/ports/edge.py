@@ -1,4 +1,7 @@
-"""The interfaces through which the scheduler uses Kubernetes: `Store`, `Writer`, `Recorder` and their errors."""
+"""The interfaces through which the scheduler uses Kubernetes: `Store`, `Writer`, `Recorder` and their errors.
+
+An item is a Pod or Run, and a version is a resourceVersion.
+"""
 
 from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -55,9 +58,9 @@ class ThrottledError(KubeError):
 
 
 class OutcomeUnknownError(KubeError):
-    """A 5xx response, timeout or lost connection. The write may have been applied, or may still be.
+    """A 5xx response, a timeout or a lost connection. The write may have been applied, or may be applied later.
 
-    `version` is the version that the write carried, which can be newer than the one that the caller passed.
+    `version` is the resourceVersion sent with the write. It can be newer than the version that the caller passed.
     """
 
     def __init__(self, message: str, *, version: int = 0) -> None:
@@ -139,8 +142,10 @@ class Store(Protocol):
     async def patch_status(self, ref: ObjectRef, status: Mapping[str, Any], *, version: int) -> Resource:
         """Apply a JSON merge patch (RFC 7386) to the status subresource, if `version` is still current.
 
-        If the API merges conditions, those in the patch replace the ones of the same type, and the rest are kept.
-        Returns the stored object. Raises a KubeError; only after OutcomeUnknownError can the write have landed.
+        If the API merges conditions, a condition in the patch replaces the stored condition of the same type, and other
+        conditions are kept. Returns the stored object.
+
+        Raises a KubeError. After OutcomeUnknownError the write may have been applied; after any other error it was not.
         """
         ...
 
@@ -151,8 +156,9 @@ class Store(Protocol):
     async def bind(self, ref: ObjectRef, target: str, *, version: int) -> None:
         """Bind an object to `target` through its binding subresource, if `version` is still current.
 
-        The API server neither checks that the target exists nor returns the new version. Raises a KubeError, which is
-        ConflictError also if the UID differs or the object is already bound, gated or terminating.
+        The API server neither checks that the target exists nor returns the new version. Raises a KubeError.
+        ConflictError means that `version` is outdated, that the UID differs, or that the object is already bound, gated
+        or terminating.
         """
         ...
 
@@ -177,15 +183,16 @@ class Writer(Protocol):
     async def write(self, item: Outgoing, what: Write) -> int:
         """Write an assignment or a terminal status. This supersedes any queued status message.
 
-        A binding returns no version, so the result is then the sent version plus one. No other write of this item can
-        have produced that version.
+        The binding subresource returns no version, so after a binding this returns the sent version plus one. No other
+        write of this item can have produced that version.
         """
         ...
 
     async def invalidate(self, item: Outgoing, sent: int, what: StatusPatch) -> int:
-        """Change one byte of the item at version `sent`, so that no other write with that version can land.
+        """Change one byte of the item at version `sent`, so that any other write based on that version conflicts.
 
-        Raises ConflictError or NotFoundError if another write landed first. Read the item to find out which.
+        Raises ConflictError or NotFoundError if another write was applied first. Read the item to find out which write
+        that was.
         """
         ...
 
@@ -198,7 +205,10 @@ class Writer(Protocol):
         ...
 
     def seen(self, uid: str, version: int) -> None:
-        """Record that the view has reached `version`, to free older write state. Pass 2**63 for a deleted item."""
+        """Record that the watch has delivered `version` of an item, so the writer can forget earlier writes.
+
+        Pass 2**63 for a deleted item.
+        """
         ...
 
 

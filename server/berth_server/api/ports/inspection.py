@@ -1,4 +1,7 @@
-"""The read-only interface for inspecting the scheduler."""
+"""The read-only interface for inspecting the scheduler.
+
+An item is a Pod or Run, a candidate is a Node or Runtime Pod, and a pool is the set of an item's candidates.
+"""
 
 from collections.abc import AsyncGenerator, Sequence
 from typing import TYPE_CHECKING, Protocol
@@ -64,17 +67,17 @@ class Inspection(Protocol):
     async def list_reservations(
         self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
     ) -> "results.Page[results.ReservationInfo]":
-        """List the reservations whose assignment the watch has not shown yet, oldest first."""
+        """List the reservations, oldest first. A reservation exists until the watch shows its item as assigned."""
         ...
 
     async def list_pending(
         self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
     ) -> "results.Page[results.PendingItem]":
-        """List the keys in the queue, starting with the next to be scheduled."""
+        """List the items and group trees in the queue, starting with the next to be scheduled."""
         ...
 
     async def queue_stats(self) -> "results.QueueStats":
-        """Return the number of keys in each state, and the number of attempts."""
+        """Return the number of queue entries in each state, and the number of scheduling attempts."""
         ...
 
     async def server_info(self) -> "results.ServerInfo":
@@ -82,7 +85,10 @@ class Inspection(Protocol):
         ...
 
     async def decisions(self, request: "DecisionsRequest") -> "DecisionsResult":
-        """Return the decisions after an id. A decision in any namespace ends the wait, so the result may be empty."""
+        """Return the decisions after `request.since_id`, waiting for a new decision if there is none.
+
+        A decision in another namespace also ends the wait, so the result may be empty.
+        """
         ...
 
     async def dump(self, *, redact: bool) -> AsyncGenerator[str, None]:

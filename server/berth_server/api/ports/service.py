@@ -1,4 +1,9 @@
-"""The interface of the scheduler for RPC handlers and drivers."""
+"""The interface of the scheduler for RPC handlers and drivers.
+
+An item is a Pod or Run, a candidate is a Node or Runtime Pod, and a pool is the set of an item's candidates. A key is a
+queue entry: an item or a tree of groups. An attempt is a driver's work on one key, from Pop to Done. A hold is the
+reservation of an item, or all reservations of a tree, before it is bound.
+"""
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, Protocol
@@ -8,7 +13,7 @@ if TYPE_CHECKING:
 
 
 LEASE_SECONDS: Final = 60.0
-"""The default lease of an attempt."""
+"""How long a driver may take, by default, between popping a key and calling Done."""
 
 
 class Service(Protocol):
@@ -51,7 +56,7 @@ class Service(Protocol):
         ...
 
     async def release_group(self, request: "requests.ReleaseGroupRequest") -> int:
-        """Release the hold of a tree, and return its number of members."""
+        """Release the reservations of a group tree, and return how many there were."""
         ...
 
     async def reserve(self, request: "requests.ReserveRequest") -> "results.ReserveResult":
@@ -63,7 +68,10 @@ class Service(Protocol):
         ...
 
     async def bind(self, request: "requests.BindRequest") -> "results.BindResult":
-        """Recheck the reservation, write the assignment, and wait for the outcome. A repeated call waits too."""
+        """Recheck the reservation, write the assignment, and wait for the outcome.
+
+        A repeated call waits for the same write.
+        """
         ...
 
     def reservation(self, reservation_id: str) -> "results.ReservationInfo | None":

@@ -1,9 +1,9 @@
-"""Estimates when an item that waits for capacity will start, using only declared maximum run times.
+"""Estimates when an item (a Pod or Run) that waits for capacity will start, using only declared maximum run times.
 
-The range begins when running items, at their limits, have freed enough capacity on one candidate. After that, the item
-waits only while rivals (the other waiting items) fill every such candidate. This consumes the rivals' run time, so the
-range ends when their total run time is spent. That end is an upper bound for any order of the rivals, so the queue need
-not be simulated.
+The estimate is a range. It begins when the running items, each ending at its maximum run time, have freed enough
+capacity on one candidate (a Node or Runtime Pod). From then on, the item waits only while rivals (other waiting items)
+fill every candidate with enough capacity. The rivals' total run time is finite, and the range ends when it is used up.
+This upper bound holds in whatever order the rivals start, so the queue need not be simulated.
 """
 
 from collections.abc import Iterator, Sequence
@@ -28,8 +28,8 @@ HORIZON_SECONDS: Final = 366 * 86400.0
 async def expected_start(reader: Reader, cycle: Cycle, now: int, *, queued: bool) -> ExpectedStart | None:
     """Return the expected start of an item that does not fit, or None if declared limits do not bound its wait.
 
-    `now` is wall time in microseconds. An item that is not `queued` is treated as the last to arrive. The cycle is read
-    before the first await.
+    `now` is wall time in microseconds. An item that is not `queued` is treated as the last to arrive. `cycle` is valid
+    only until the next await, so this function reads it first.
     """
     item = cycle.item
     # No estimate for group members, which need capacity for the whole group, or for items whose affinity can break when
@@ -89,9 +89,9 @@ class _Forecast:
             self._ends.setdefault(candidate, []).append((max(other.max_run_time - ran, 0.0), self._amounts(other)))
 
     def add_waiting(self, other: Item) -> None:
-        """Count a waiting item as a rival, unless it has the same class and is later in the queue.
+        """Count a waiting item as a rival, unless it is later in the queue and the filters treat both items alike.
 
-        An item of another class can fit first, whatever its position.
+        An item that the filters treat differently may fit first, whatever its position in the queue.
         """
         amounts = self._amounts(other)
         follows = other.group is None and _turn(other) > self._turn and self._is_alike(other)
@@ -101,7 +101,10 @@ class _Forecast:
             self._rivals_repel |= bool(other.terms)
 
     def openings(self) -> Iterator[tuple[float, int]]:
-        """Yield (seconds from now, slots that open then). Each slot needs one more rival to keep the item waiting."""
+        """Yield (seconds from now, number of new slots) for each time at which the item would fit on a candidate.
+
+        A slot is free capacity that one rival must occupy to keep the item waiting.
+        """
         for uid, ends in self._ends.items():
             free, before = self._free[uid], 0
             for end, amounts in sorted(ends):
@@ -126,7 +129,7 @@ class _Forecast:
 
 
 async def _spent(seconds: float, openings: list[tuple[float, int]], pause: ShortSteps) -> float:
-    """Return the time at which the opening slots have run `seconds` of work in total. Consumes the heap."""
+    """Return the time by which the slots in `openings` can have run `seconds` of work. Pops from that heap."""
     at, slots = openings[0][0], 0
     while openings and (openings[0][0] - at) * slots <= seconds:
         then, more = heappop(openings)
@@ -137,7 +140,10 @@ async def _spent(seconds: float, openings: list[tuple[float, int]], pause: Short
 
 
 def _short_of_room_only(cycle: Cycle) -> Rows | None:
-    """Return the rows that are rejected only for capacity, or None if no candidate has a requested resource."""
+    """Return the indexes of the candidates that are rejected only for lack of capacity.
+
+    Return None if the item requests a resource that no candidate has.
+    """
     if any(resource not in cycle.view.columns.resources for resource, _ in cycle.item.requests):
         return None
     verdicts = cycle.verdicts()

@@ -101,7 +101,7 @@ class Explainer:
         return QueuePlace(shown_row(self._reader, self._queue.row(*mine)), of, pool_of)
 
     def _key(self, item: Item) -> str:
-        """Return the item's queue key: the UID of its tree's root if it waits as a member, else its own UID."""
+        """Return the UID under which the item is queued. A waiting group member is queued under its tree's root."""
         group = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
         waits = isinstance(self._reader.ineligibility(item), Member) and item.uid not in self._reader.state.holds
         root = root_of(self._reader.state, group) if group is not None and waits else None

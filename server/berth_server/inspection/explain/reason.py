@@ -1,7 +1,8 @@
-"""Chooses the one reason that Explain reports for an item, as a word and as a sentence. Pure.
+"""Chooses the one reason that Explain reports for an item, as a word and as a sentence. It has no side effects.
 
-The order of precedence is: why the item is ineligible; why it does not fit (the most frequent rejection); what it waits
-for although it fits. The sentence names only the item's own candidate, because others may belong to another tenant.
+The first reason that applies wins: the item is ineligible; it does not fit (the most frequent rejection is reported);
+or it fits and is waiting for something else. The sentence names only the item's own candidate, because other candidates
+may belong to another tenant.
 """
 
 from enum import Enum
@@ -47,11 +48,11 @@ def reason_of(
     """Return the reason word and its sentence.
 
     Args:
-        kind: The item's kind.
+        kind: The adapter for Pods or Runs that handles the item.
         item: The item to explain.
-        plan: Its dry run.
-        ineligibility: Why the kind does not schedule it now, if so.
-        place: Its queue position, if it is queued.
+        plan: The result of a dry run of Plan for the item.
+        ineligibility: Why the item cannot be scheduled now, or None if it can.
+        place: The item's queue position, if it is queued.
         brake: Why the queue is paused. Empty if it is not paused; None for a hypothetical item.
         blocked: Whether the item has an unsupported constraint that keeps Berth from placing it.
     """

@@ -2,6 +2,9 @@
 
 Remedies come from the candidates that are rejected for exactly one reason, if there are any. They are worded to follow
 "It would fit with". They never name other items, which may belong to another tenant.
+
+A row is the index of a candidate (a Node or Runtime Pod) in the item's pool, and a code is the number of a rejection
+reason.
 """
 
 from collections.abc import Iterator, Sequence
@@ -54,7 +57,10 @@ def _for_reason(state: ClusterState, kind: Kind, cycle: Cycle, rows: Rows, code:
 
 
 def _with_capacity(cycle: Cycle, rows: Rows) -> Rows:
-    """Drop unavailable rows that also lack capacity. The filters report only that they are unavailable."""
+    """Drop the rows that are unavailable and also lack capacity, because making them available would not help.
+
+    The filters report such a row only as unavailable, so capacity is checked here.
+    """
     view = cycle.view
     lacks = np.zeros(len(rows), np.bool_)
     for resource, amount in cycle.item.requests:

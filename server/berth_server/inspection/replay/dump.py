@@ -1,6 +1,7 @@
-"""Captures, writes and reads dumps: the state at one generation, the recent decisions, and an undo log.
+"""Captures, writes and reads dumps. A dump has the cluster state, the recent decisions, and an undo log.
 
-Capturing copies references in a single step. Encoding takes seconds on a large cluster, so it runs in short steps.
+Capturing copies object references without an await, so the state is consistent. Encoding takes seconds on a large
+cluster, so it yields to the event loop between chunks.
 """
 
 import asyncio
@@ -35,7 +36,7 @@ FORMAT_KEY: Final = "berthDump"
 SECTIONS: Final = ("related", "candidates", "groups", "items", "reservations", "queue", "journal", "decisions")
 """The keys of the document that hold lists of records. Each is also an attribute of `Dump`."""
 CHUNK_BYTES: Final = 32 * 1024
-"""About two milliseconds of encoding."""
+"""The size of one chunk of output, which takes about two milliseconds to encode."""
 _RELEASE: Final = re.compile(r"([0-9]{1,9})\.([0-9]{1,9})\.([0-9]{1,9})")
 
 
@@ -109,7 +110,7 @@ async def take(service: PlacementService, config: Config, as_of: int | None, *, 
         candidates=[(each, state.availability(each)) for each in state.candidates.values()],
         groups=list(state.groups),
         items=list(state.items.values()),
-        # Omit the attempt id, with which a reader of the dump could end the attempt.
+        # Omit the attempt id, because anyone who reads the dump could use it to end the attempt.
         reservations=[replace(each, attempt_id="") for each in service.reservations],
         queue=queue,
         journal=list(state.journal),
@@ -183,9 +184,10 @@ def _parts(dump: Dump, registry: Registry) -> Iterator[bytes]:
 
 
 class _Redacting(Encoder):
-    """Also redacts the labels of Namespaces and namespaced candidates, which share their fields with Node labels.
+    """An encoder that also redacts the labels of Namespaces and of namespaced candidates (Runtime Pods).
 
-    Node labels are kept, because selectors compare them as numbers and topology domains are tried in name order.
+    These labels are stored in the same record fields as Node labels, so the fields cannot be marked as sensitive. Node
+    labels must be kept, because selectors compare them as numbers and topology domains are tried in name order.
     """
 
     def __init__(self, dump: Dump, registry: Registry) -> None:

@@ -27,13 +27,17 @@ class UnknownNameError(ValueError):
 
 
 class Encoder:
-    """Encodes the values of one dump. `shared` collects the targets of `{"$ref": n}`; the caller writes them last."""
+    """Encodes the values of one dump.
+
+    A value that many records share is appended to `shared` and encoded as `{"$ref": index}`. The caller must write
+    `shared` after all other values.
+    """
 
     def __init__(self, registry: Registry, *, redact: bool) -> None:
         self._records = registry.by_class
         self.shared: list[object] = []
         self._numbers: dict[int, int] = {}
-        # A new key for each dump: pseudonyms cannot be reversed by hashing guesses.
+        # Each dump gets a random key, so that a reader cannot reverse a pseudonym by hashing guesses.
         self._key = secrets.token_bytes(32) if redact else b""
 
     def encode(self, value: Any) -> Any:
@@ -93,7 +97,7 @@ class Encoder:
 
 
 def decode(raw: Any, registry: Registry, shared: Sequence[object] = ()) -> Any:
-    """Reverse `Encoder.encode`. Raises LookupError, TypeError or ValueError for input that it did not write."""
+    """Reverse `Encoder.encode`. Raises LookupError, TypeError or ValueError for input that no Encoder wrote."""
     if type(raw) is list:
         return tuple(decode(each, registry, shared) for each in raw)
     if type(raw) is not dict:

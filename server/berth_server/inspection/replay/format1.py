@@ -4,7 +4,7 @@ from typing import Any, Final
 
 from berth_server.inspection.replay.encoding import TYPE_KEY, UnknownNameError
 
-# The keys are the strings in stored dumps. They look like module paths, but must not follow a module that moves.
+# The keys are the strings in stored dumps. They look like module paths, but must not be changed when a module moves.
 RECORD_NAMES: Final = {
     "config.file.Config": "Config",
     "config.file.PluginConfig": "PluginConfig",

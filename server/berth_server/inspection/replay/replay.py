@@ -1,7 +1,8 @@
-"""Repeats each decision of a dump on the state of its time, and compares the results.
+"""Repeats each decision of a dump on the state in which it was made, and compares the results.
 
-Items run through every plugin without the class cache, so a replay also tests that cache. Nothing is reserved: each
-state comes from the undo log, so one difference cannot cause others.
+Live scheduling caches results for items with equal scheduling inputs. A replay runs every plugin instead, so it also
+tests that cache. Each state is restored from the undo log and nothing is reserved, so a decision that comes out
+differently does not affect the other decisions.
 """
 
 from collections import defaultdict
@@ -36,7 +37,7 @@ class Comparison(Enum):
     IDENTICAL = "identical"
     DIFFERENT = "different"
     FEASIBLE = "feasible"
-    """The choice cannot be repeated (see Basis), but the filters accept it again."""
+    """The choice cannot be repeated (see Basis), but the filters still accept the recorded placements."""
     SKIPPED = "skipped"
     """The undo log does not reach back to the decision's state."""
 
@@ -75,9 +76,11 @@ async def replay(
 
 
 def _steps(dump: Dump) -> Iterator[tuple[int, Decision, Placement | None]]:
-    """Yield the replay steps with their generations. A step repeats a decision, or filters one of its placements.
+    """Yield (generation, decision, placement) for each check that the replay must make.
 
-    A placement is filtered on the state just before its own reservation, because a large group is reserved in steps.
+    If `placement` is None, the whole decision is repeated. Otherwise only that placement is run through the filters.
+    This uses the state just before the placement was reserved, because the state can change between the reservations of
+    a large group.
     """
     reserved_at = defaultdict(list)
     for generation, table, uid, before in dump.journal:

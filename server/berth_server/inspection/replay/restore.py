@@ -9,13 +9,16 @@ from berth_server.state.journal import Table
 
 
 class Restored:
-    """The state of a dump inside `service`. The plugins read it as they read the original."""
+    """A dump's state, loaded into `service`. Plugins read it just as they read a live state."""
 
     def __init__(self, service: PlacementService, dump: Dump) -> None:
         self._service = service
         self._undo = list(dump.journal)
         self._orphaned: dict[str, tuple[str, str]] = {}
-        """Holds whose item is not restored yet. A deletion removes the item first, so its undo restores it last."""
+        """Reservations whose item has not been restored yet, by item UID.
+
+        A deletion removes the item before its reservation, so undoing it yields the reservation first.
+        """
         for related in dump.related:
             service.state.put_related(related)
         for candidate in dump.candidates:
@@ -35,7 +38,7 @@ class Restored:
         service.state.generation = dump.header.generation
 
     def rewind(self, generation: int) -> None:
-        """Undo every change since `generation`, which must not be before the horizon. The queue is left as it is."""
+        """Undo every change since `generation`, which the undo log must still cover. The queue is not rewound."""
         while self._undo and self._undo[-1][0] >= generation:
             _, table, key, value = self._undo.pop()
             if value is None:

@@ -1,1 +1,1 @@
-"""Simulate: places items on a fork of the state."""
+"""Simulate: places items on a private copy (a fork) of the cluster state."""

@@ -1,4 +1,8 @@
-"""Applies hypothetical changes to a fork. Each `Kind` defines how to copy, cordon and resize its candidates."""
+"""Applies a simulation's hypothetical changes to a fork, which is a private copy of the cluster state.
+
+Each `Kind` (the adapter for Pods or Runs) defines how to copy, cordon and resize its candidates (Nodes or Runtime
+Pods).
+"""
 
 from collections import Counter
 from collections.abc import Set as AbstractSet
@@ -89,7 +93,7 @@ class Editor:
         return found
 
     def _typical(self, change: Add) -> Candidate:
-        """Return the first candidate with the most common capacity in the one pool that the steps use."""
+        """Return the first candidate with the pool's most common capacity. The steps must use exactly one pool."""
         key, field = change.what, f"{change.field}.like.name"
         candidates = self._kinds[key.kind].MESSAGES.candidates
         pools = [pool for pool in self._pools if pool[:2] == (key.kind, key.namespace)]

@@ -1,4 +1,7 @@
-"""Runs the steps of a simulation on a fork, with the same engine and group evaluation as real scheduling."""
+"""Runs the steps of a simulation on a fork, with the same engine and group evaluation as real scheduling.
+
+A step is one item (a Pod or Run) or one group tree to place. A fork is a private copy of the cluster state.
+"""
 
 from collections import Counter
 from dataclasses import replace
@@ -55,7 +58,8 @@ class Placer:
         self._read = read
         self._pause = pause
         self._until = until
-        # The server's own engines would trace these cycles, and evict the driver's cached classes for them.
+        # Use new engines. The server's engines would trace these cycles, and simulated items would evict the results
+        # that they have cached for real items.
         self._engines = {kind: Engine(each.profile) for kind, each in reader.engines_of(read.profile).items()}
         self._trees = Trees(self._reader)
         self._planner = GroupPlanner(self._reader, self._trees)
@@ -164,7 +168,7 @@ class Placer:
         return replace(result, reason=LIMIT_REACHED, message=limit) if limit else result
 
     async def _keep(self, ready: ReadyTree, outcome: Outcome, *, as_copy: bool) -> None:
-        """Apply a decision to the fork. Unless the tree is a copy, later steps can add members to it."""
+        """Apply a decision to the fork. Unless `as_copy` is set, add the groups too, so later steps can join them."""
         for group in () if as_copy else ready.objects.values():
             self._fork.put_group(group)
         async for each in self._pause.each(outcome.placed):

@@ -1,6 +1,7 @@
-"""Simulate: looks up what a request names, forks the state, applies the changes, and runs the steps.
+"""Simulate: looks up what a request names, forks (copies) the state, applies the changes, and runs the steps.
 
-Only this module reads the live state. It must not count a metric, record a decision, or touch the queue.
+A step is one item or group to place. No other module of this package reads the live state. A simulation must not update
+a metric, record a decision, or touch the queue.
 """
 
 import asyncio
@@ -32,14 +33,14 @@ from berth_server.placement.groups.trees import Trees
 from berth_server.state.fork import Fork
 
 AT_ONCE: Final = 2
-"""The limit on concurrent simulations. Each holds a fork and takes one step per iteration of the event loop."""
+"""The limit on concurrent simulations. Each keeps a copy of the state and takes time from the event loop."""
 MAX_SECONDS: Final = 30.0
 SHARE_OF_DEADLINE: Final = 0.8
-"""The rest of the deadline is kept for the response, so a long simulation returns a partial result in time."""
+"""A simulation stops after this share of the caller's remaining time, so that a partial result arrives in time."""
 
 
 class Simulator:
-    """Runs simulations on the event loop, in short steps. Not thread-safe."""
+    """Runs simulations on the event loop, yielding to other tasks at intervals. Not thread-safe."""
 
     def __init__(self, reader: Reader) -> None:
         self._reader = reader

@@ -9,14 +9,15 @@ from berth_server.state.reservations import Reservation
 
 
 async def assign(api: ApiClient, kind: Kind, reservation: Reservation, item: Item) -> int:
-    """Write the assignment, and return a version of the item that includes it.
+    """Write the assignment, and return a resourceVersion at which the item is assigned.
 
-    Raises OutcomeUnknownError, or another KubeError if the item was definitely not assigned to the candidate.
+    Raises OutcomeUnknownError if the write may have been applied. Any other KubeError means that the item was
+    definitely not assigned to the candidate.
     """
     try:
         return await api.write(item, kind.assignment(reservation.candidate))
     except ConflictError as conflict:
-        # If a proxy retried the write, the conflict may be with our own successful first copy.
+        # A proxy may have sent the write twice. Then the first copy succeeded, and only the second one conflicted.
         try:
             version = await assigned_at(api, kind, reservation)
         except Exception as error:

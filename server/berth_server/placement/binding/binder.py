@@ -1,7 +1,11 @@
 """Bind: rechecks a reservation, sends one write, and returns when the outcome is known.
 
-The write runs in its own task, so it is still settled if the call is cancelled or times out. A repeated call waits for
-the same task. A reservation goes from HELD to BINDING once, in one synchronous step.
+The write runs in its own task, so its outcome is recorded even if the call is cancelled or times out. A repeated call
+waits for the same task. A reservation goes from HELD to BINDING only once, with no await between the check and the
+change.
+
+A reservation sets aside capacity for an item (a Pod or Run) on a candidate (a Node or Runtime Pod). An attempt is a
+driver's work on one queue entry, from Pop to Done.
 """
 
 import asyncio
@@ -72,7 +76,7 @@ class Binder:
         if found.state is State.HELD:
             self._begin(found)
         if found.state is State.BINDING:
-            # Shielded, because the write must be settled even if the caller goes away.
+            # Shield the task, because the write's outcome must be recorded even if the caller disconnects.
             outcome, result = results.BindOutcome.BOUND, await asyncio.shield(self._writes[found.id])
         else:
             result = (
@@ -157,7 +161,10 @@ class Binder:
         return None
 
     def _abort(self, reservation: Reservation, end: End, result: CycleResult[int]) -> CycleResult[int]:
-        """Record a failure, then drop the reservation. The drop's handler needs that result on the attempt."""
+        """Record a failure on the attempt, then drop the reservation.
+
+        The order matters, because the callback for a dropped reservation reads the attempt's result.
+        """
         self._attempts.record(reservation.attempt_id, result)
         self._reservations.drop(reservation, end)
         return result
@@ -184,7 +191,7 @@ class Binder:
                     tracer.failed(error)
                     return self._abort(reservation, End.REFUSED, self._refused(reservation, error))
                 except Exception as bug:
-                    # Nothing was sent: the writer reports every later failure as an unknown outcome.
+                    # Nothing was sent. Once a request is sent, the writer raises OutcomeUnknownError even for a bug.
                     tracer.failed(bug)
                     self._telemetry.log.exception("internal error during a bind", **ids, namespace=item.namespace)
                     return self._abort(reservation, End.REFUSED, _internal(item, bug))
@@ -211,7 +218,8 @@ class Binder:
 
     def _unknown(self, reservation: Reservation, error: OutcomeUnknownError) -> CycleResult[int]:
         result = self._attempts.record(reservation.attempt_id, _unconfirmed(reservation.item))
-        # The writer may have sent a newer version than the view has. Only later versions can show this write.
+        # The writer may have sent a newer resourceVersion than the watch has delivered. Only versions after the sent
+        # one can show whether the write was applied.
         self._reservations.unknown(reservation, max(reservation.version, error.version))
         self._unsettled(reservation)
         return result

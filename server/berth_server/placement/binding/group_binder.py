@@ -1,7 +1,7 @@
-"""BindGroup: rechecks a group's hold, then binds each member separately. A failed write undoes no other.
+"""BindGroup: rechecks a group tree's hold (its members' reservations), then binds each member separately.
 
-The work runs in its own task, so that a caller that disconnects does not leave a gang half bound. A repeated call waits
-for the same task.
+If one member's write fails, the other members stay bound. The work runs in its own task, so that a caller that
+disconnects does not leave a gang half bound. A repeated call waits for the same task.
 """
 
 import asyncio
@@ -81,7 +81,8 @@ class GroupBinder:
 
     def _begin(self, root: Group, held: Sequence[Reservation]) -> _Binding:
         if held[0].checked_generation == self._reader.state.generation:
-            # Nothing has changed since the decision. Commit now: once the task starts, a costly recheck may be needed.
+            # Nothing has changed since the decision, so commit without a recheck. By the time a task starts, the state
+            # may have changed, and the hold would need a costly recheck.
             self._commit(root)
             binding = _Binding(held[0], asyncio.create_task(self._all(held), name=f"bind {root.title}"))
         else:

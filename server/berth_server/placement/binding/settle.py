@@ -1,9 +1,10 @@
 """Resolves binds whose outcome is unknown, using a conditional write.
 
-A read is not enough: it can show the item as unassigned while the bind is still in flight. So the settler changes one
-byte of the status, conditional on the version that the bind carried. If that succeeds, the bind can never land and the
-reservation is released. If it conflicts, another write has landed, and a read shows whether it was the bind. The
-capacity stays reserved until one of the two happens, with no timeout.
+A read is not enough, because it can show the item as unassigned while the bind is still in flight. So the settler
+changes one byte of the item's status, conditional on the resourceVersion that was sent with the bind. If this write
+succeeds, the bind can never be applied, and the reservation is released. If this write conflicts, something else
+changed the item first, and a read shows whether that was the bind. The capacity stays reserved, with no timeout, until
+the outcome is known.
 """
 
 import asyncio
@@ -25,7 +26,7 @@ Sleep = Callable[[float], Awaitable[None]]
 
 
 class Settler:
-    """Settles the reservations passed to `take`, in the task `run`. Calls `landed` for each bind that succeeded."""
+    """Settles the reservations passed to `take` while `run` is running. Calls `landed` if a bind had succeeded."""
 
     def __init__(
         self,
@@ -52,7 +53,7 @@ class Settler:
         self._taken.put_nowait(reservation)
 
     async def run(self) -> None:
-        """Settle reservations until cancelled. Any that are still unsettled then are abandoned."""
+        """Settle reservations until cancelled. Cancellation abandons those that are still unsettled."""
         async with asyncio.TaskGroup() as tasks:
             while True:
                 reservation = await self._taken.get()

@@ -1,7 +1,8 @@
-"""Tracks attempts: the queue keys that drivers have popped, each with the result of its latest cycle.
+"""Tracks scheduling attempts, and the result of the latest scheduling or binding cycle of each.
 
-The Done call carries no result, because the server has already recorded it. A call that arrives after the attempt's
-lease has expired fails with ATTEMPT_OVER and changes nothing.
+An attempt starts when a driver pops a key (a queue entry: a Pod, a Run or a tree of groups). It ends when the driver
+calls Done or when its lease (its time limit) expires. Done carries no result, because the server has already recorded
+the result. A call that arrives after the lease has expired fails with ATTEMPT_OVER and changes nothing.
 """
 
 import secrets
@@ -40,7 +41,7 @@ class Attempt:
     is_group: bool = False
     lease: float = 0.0
     parts: "dict[str, Attempt]" = field(default_factory=dict)
-    """For a group tree: a child attempt for each reserved member, by UID. It records that member's bind."""
+    """For a group tree: a child attempt for each reserved member, by UID, with the result of that member's bind."""
 
 
 class Attempts:
@@ -56,7 +57,10 @@ class Attempts:
         self._leases: LazyHeap[str, float] = LazyHeap()
 
     def planning(self, attempt_id: str, uid: str | None, trace: object = None) -> Attempt | None:
-        """Record the start of a cycle, so that only later events can wake the key. Returns and raises like `of`."""
+        """Tell the queue that a cycle is starting, so that only later cluster events can reactivate the key.
+
+        Returns the attempt and raises errors in the same way as `of`.
+        """
         attempt = self.of(attempt_id, uid)
         if attempt is not None:
             attempt.trace = trace
@@ -69,7 +73,7 @@ class Attempts:
         if attempt is not None and result.status is not CycleStatus.NOTHING:
             attempt.result = result
             if result.status is CycleStatus.RESERVED:
-                # Other keys of the same equivalence class may fit too.
+                # Other keys with the same scheduling inputs may fit too, so tell the queue and wake the drivers.
                 self._queue.reserved(attempt.number, self._clock.monotonic())
                 self._notifier.notify()
         return result
@@ -124,7 +128,7 @@ class Attempts:
         return self._attempts.get(attempt_id) or self._parts.get(attempt_id)
 
     def overdue(self, now: float) -> Iterator[Attempt]:
-        """Yield the attempts whose lease has expired. The caller must end each one before it takes the next."""
+        """Yield the attempts whose lease has expired. The caller must end each before it asks for the next."""
         while (head := self._leases.head()) is not None and head[0] <= now:
             yield self._attempts[head[1]]
 

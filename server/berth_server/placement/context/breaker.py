@@ -1,8 +1,11 @@
 """Pauses scheduling when too many writes have an unknown outcome, or the API server keeps refusing binds.
 
-Further attempts would only add load. Each kind has its own brake, because each needs its own RBAC permission. An
-engaged brake is logged once, with the remedy, and then lets one item through at a time as a probe until a bind
-succeeds. Only binds of queue attempts count as refusals; direct Bind calls do not.
+Further attempts would only add load. Repeated refusals engage a brake, which stops the queue from handing out keys
+(items or group trees). Each kind of item (Pod or Run) has its own brake, because binding each kind needs its own RBAC
+permission.
+
+An engaged brake is logged once, with the remedy. It then lets one key through at a time, as a probe, until a bind
+succeeds. Only refused binds of keys popped from the queue can engage a brake; direct Bind calls cannot.
 """
 
 from collections import defaultdict
@@ -23,7 +26,7 @@ PROBE_SECONDS: Final = 5.0
 
 @dataclass(slots=True)
 class _Refusals:
-    """The refusals of one kind. `cause`, `in_a_row` and `items` describe those since its last successful bind."""
+    """The refused binds of one kind. `cause`, `in_a_row` and `items` cover the time since a bind last succeeded."""
 
     cause: str = ""
     in_a_row: int = 0
@@ -40,7 +43,7 @@ class _Brake:
     reason: str
     probe_at: float = 0.0
     probe: str = ""
-    """The UID of the probe in flight, until its write is refused."""
+    """The UID of the probe in flight. It is cleared when the probe's bind is refused."""
     probed: set[str] = field(default_factory=set)
     """The UIDs of the keys that have already served as probes."""
 
@@ -86,7 +89,7 @@ class CircuitBreaker:
         remedy = (
             f"the rights on {rights} and the admission webhooks" if error.code else "the connection to the API server"
         )
-        # Any caller can read this reason. The error text names a tenant's item, so it goes to the log only.
+        # The error text names a tenant's item, and any caller can read this reason. So only the log gets that text.
         self._on[item.kind] = brake = _Brake(
             f"the API server refused {refusals.in_a_row} binds of {len(refusals.items)} items in a row"
             f" ({cause}): check {remedy}; one bind is tried every few seconds"
@@ -115,7 +118,7 @@ class CircuitBreaker:
         return "; ".join(brake.reason for name, brake in self._on.items() if kind in {"", name}) or self.unsettled()
 
     def unsettled(self) -> str:
-        """Return a reason to pause all keys, even probes, if too many writes are unconfirmed; otherwise ""."""
+        """Return why all keys, even probes, are paused, or "". This happens if too many writes are unconfirmed."""
         if len(self._reservations) < MAX_UNCONFIRMED:
             return ""
         unconfirmed = sum(each.state is State.UNCONFIRMED for each in self._reservations)

@@ -1,7 +1,8 @@
 """Rate-limits status messages, so that they never delay assignments at the API server.
 
 An API server handles a few hundred status writes per second. Assignments and terminal statuses are counted but never
-delayed. Messages are limited to 50 per second and, while other writes are being sent, to a tenth of their rate.
+delayed. At most 50 messages are written per second. While other writes are being sent, there is also at most one
+message for every ten of those writes.
 """
 
 from math import inf

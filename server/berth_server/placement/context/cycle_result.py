@@ -1,6 +1,7 @@
-"""The result of a scheduling or binding cycle, for an item or a tree of groups.
+"""The result of a scheduling or binding cycle, for an item (a Pod or Run) or a tree of groups.
 
-A cycle returns a `CycleResult`, `Attempts.record` keeps it, and `queueing.requeuer` decides from it where the key goes.
+A cycle returns a `CycleResult`, and `Attempts.record` stores it. When the attempt ends, `queueing.requeuer` uses the
+result to decide how to requeue the key, which is the queue entry of the item or tree.
 """
 
 from enum import Enum, auto
@@ -18,10 +19,10 @@ class CycleStatus(Enum):
     """No cycle ran, or the call must not change the attempt's result."""
     RESERVED = auto()
     RESERVED_BY_OTHER = auto()
-    """The item is reserved by another owner, or by a write whose outcome is unknown."""
+    """Another owner has reserved the item, or the item's last bind has an unknown outcome."""
     BOUND = auto()
     SETTLED = auto()
-    """Nothing to schedule: the item is assigned, deleted, terminal, terminating, gated or another scheduler's."""
+    """The item needs no scheduling: it is assigned, deleted, terminal, terminating, gated or uses another scheduler."""
     UNSCHEDULABLE = auto()
     NOT_JUDGED = auto()
     """The item has a constraint that Berth cannot evaluate."""

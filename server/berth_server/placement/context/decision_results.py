@@ -1,4 +1,4 @@
-"""Builds the `Result` of a decision. The live path and the replay share it, so that their results are comparable."""
+"""Builds the `Result` of a decision. Live scheduling and replay share this module, so their results are comparable."""
 
 from berth_server.api.decisions import Placement, Result
 from berth_server.api.results import Diagnosis
@@ -8,7 +8,7 @@ from berth_server.state.cluster import ClusterState
 
 
 def of_cycle(cycle: Cycle, row: int, diagnosis: Diagnosis) -> Result:
-    """Return the result for an item placed on `row`. A negative row means that it is unschedulable."""
+    """Return the result for an item placed on the candidate at index `row`. A negative index means unschedulable."""
     if row < 0:
         return Result((), diagnosis)
     item, columns = cycle.item, cycle.view.columns

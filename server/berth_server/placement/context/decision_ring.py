@@ -54,8 +54,10 @@ class DecisionRing:
     ) -> str:
         """Store a decision, add its id to the current span, and return the id.
 
-        Call this before reserving capacity, or after the last reservation for Basis.INTERLEAVED. `began` is the wall
-        and monotonic time at which the evaluation started; the default is now.
+        Call this before reserving capacity, because a replay repeats the decision on the state as it is now. The
+        exception is Basis.INTERLEAVED: a replay only checks each reservation, so call this after the last one is made.
+
+        `began` is the (wall, monotonic) time at which the evaluation started. The default is now.
         """
         self._newest += 1
         wall, monotonic = began or (self._clock.wall(), self._clock.monotonic())

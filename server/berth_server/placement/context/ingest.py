@@ -1,8 +1,11 @@
 """Applies lists and watch events to the state. This is the only path from the cluster into the state.
 
-A list replaces all objects of a kind, and a watch event changes one. An object older than the stored one is ignored. If
-an object cannot be decoded, its last good version is kept for as long as its UID exists. Subscribers receive each item
-before and after a change, and the state's events. One task watches each kind, and applies events synchronously.
+The view of a kind is the set of its objects that has been applied so far, with the resourceVersion reached. A list
+replaces all objects of a kind, and a watch event changes one object. An update that is older than the stored object is
+ignored. If an object cannot be decoded, its last good version is kept for as long as its UID exists.
+
+Subscribers receive each changed item (a Pod or Run) in its old and new form, together with the state's events. One task
+watches each kind, and applies events synchronously.
 """
 
 import asyncio
@@ -77,7 +80,7 @@ class Ingest:
             self._tasks.append(asyncio.create_task(self._follow(kind), name=f"ingest {kind}"))
 
     async def follow(self) -> None:
-        """Wait for the watch tasks. Raises the bug that ended one of them, after which the state is unreliable."""
+        """Wait for the watch tasks. If one crashes, raise its exception: the state is then no longer reliable."""
         await asyncio.gather(*self._tasks)
 
     async def stop(self) -> None:
@@ -102,7 +105,7 @@ class Ingest:
     async def catch_up(self, kind: str, version: int, patience: float) -> None:
         """Wait until the view of `kind` reaches `version`. Relist if that takes more than `patience` seconds.
 
-        A healthy watch can be silent, and is then indistinguishable from one that lags.
+        Waiting alone might never end, because a healthy watch with no events looks the same as a watch that lags.
         """
         while not await self.wait_for(kind, version, self._clock.monotonic() + patience):
             watch = self._watches.pop(kind, None)  # None while the kind is being listed
@@ -168,9 +171,9 @@ class Ingest:
         return True
 
     def _rewind(self, kind: str) -> None:
-        """Reset the versions of all views and relist every kind, because one restore affects them all.
+        """Reset the versions of all views and relist every kind, because a restore of etcd affects all kinds.
 
-        Objects stay in the view until the new list arrives. A write that is based on a stale one gets a conflict.
+        Objects stay in the view until the new list arrives. A write that is based on a stale object gets a conflict.
         """
         self._log.warning(
             "the API server's resource versions went backwards, as after a restore of etcd: relisting everything",
@@ -189,7 +192,7 @@ class Ingest:
     # --- time -----------------------------------------------------------------------------------------------------
 
     def next_due(self) -> float:
-        """See Timed: heartbeats expire without an event."""
+        """See Timed. Heartbeats need a timer, because no watch event reports that one has expired."""
         return self.state.heartbeats.next_change()
 
     def pass_time(self, now: float) -> None:
@@ -205,7 +208,7 @@ class Ingest:
         if page.absent:
             self._set_absence(page.kind, page.absent)
         elif view.listed and page.version < view.version:
-            # A lagging API server must not free capacity.
+            # Ignore a list from a lagging API server. It may lack recent assignments, whose capacity would look free.
             return False
         if page.first:
             self._listing.add(page.kind)
@@ -224,7 +227,8 @@ class Ingest:
     def _conclude(self, page: Listing) -> None:
         view = self.views[page.kind]
         if not view.nameless:
-            # An object with unreadable metadata could be any of the unlisted ones, so it prevents all removals.
+            # Remove the objects that the list did not contain. This is skipped if an object's metadata was unreadable,
+            # because that object could be any of them.
             for key in view.unlisted:
                 self._drop(page.kind, key)
         view.unlisted = {}
@@ -271,8 +275,8 @@ class Ingest:
         key = key_of(metadata)
         uid, version = view.held.get(key, ("", 0))
         if metadata.version < version:
-            # The versions of a kind form one sequence, so this is older than the stored object even if the UID differs.
-            # The view never goes back, even if the stored version could not be decoded.
+            # All objects of a kind share one version sequence, so this update is outdated even if its UID differs. It
+            # is ignored even if the newer version could not be decoded.
             return
         if uid and uid != metadata.uid:
             # The object was deleted and recreated. A watch may report that as a single modification.
@@ -326,7 +330,7 @@ class Ingest:
     def _delete(self, kind: str, metadata: Identity) -> None:
         key = key_of(metadata)
         known = self.views[kind].held.get(key)
-        # If a newer object of this name was deleted, the stored one must have been deleted earlier.
+        # If the deleted object is a newer one with the same name, the stored object must have been deleted before it.
         if known is not None and (known[0] == metadata.uid or known[1] < metadata.version):
             self._drop(kind, key)
 

@@ -1,4 +1,4 @@
-"""What Ingest knows about the list and watch of one resource, and the order in which it applies a list."""
+"""The progress of the list and watch of one resource, and the order in which `Ingest` applies a list."""
 
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field, replace
@@ -29,7 +29,7 @@ class KindView:
     nameless: int = 0
     """The number of objects with unreadable metadata, counted from the start of the last list."""
     absent: Absence | None = None
-    """Why the kind is treated as empty, if it is."""
+    """Why the kind could not be listed and is treated as empty. None if it could be listed."""
 
     def shows(self, found: Resource | Undecodable) -> bool:
         """Whether the state already has this exact version, as is true for most objects in a relist."""
@@ -52,8 +52,8 @@ def key_of(metadata: Identity) -> Named:
 async def assigned_first(pages: AsyncIterator[Listing], kind: Kind) -> AsyncIterator[Listing]:
     """Reorder a list so that pending items come last.
 
-    An API that is installed later is listed while the driver is running. No item may be placed until all used capacity
-    is known.
+    If an API is installed after the server has started, its first list is applied while the driver is running. Assigned
+    items must come first, so that no item is placed before all used capacity is known.
     """
     pending: list[Listing] = []
     async for page in pages:

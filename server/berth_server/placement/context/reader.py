@@ -1,6 +1,8 @@
-"""Read access to the cluster: finds items, checks that the view is usable, and starts cycles.
+"""Read access to the cluster: finds items (Pods or Runs), checks that the view is usable, and starts cycles.
 
-The driver and every outside caller start their cycles with `Reader.new_cycle`, so their results cannot differ.
+The view is this server's copy of the cluster, which watches keep up to date. A cycle is one evaluation of an item
+against its pool (its candidate Nodes or Runtime Pods). The driver and all other callers start cycles with
+`Reader.new_cycle`, so they get the same results.
 """
 
 from collections.abc import Hashable, Mapping
@@ -81,7 +83,7 @@ class Reader:
             return
         now = self.clock.monotonic()
         left = DEFAULT_WAIT_SECONDS if read.deadline is None else read.deadline - now
-        # Stop shortly before the deadline, so that the error reaches the caller before it times out.
+        # Stop shortly before the deadline, so that the caller receives this error instead of a timeout.
         if not await self._ingest.wait_for(kind, version, now + left - min(ANSWER_SECONDS, left / 4)):
             raise PlacementError(
                 Reason.VIEW_BEHIND,
@@ -114,7 +116,7 @@ class Reader:
         item = self.kinds[ref.kind].translate(self.decode(ref, field), monotonic=self.clock.monotonic(), before=None)
         assert isinstance(item, Item)
         if self.state.items.get(item.uid, item).namespace != item.namespace:
-            # Access was checked for the manifest's namespace, so the UID must not refer to an item in another one.
+            # Access was checked only for the manifest's namespace, so drop a UID that belongs to an item elsewhere.
             item = replace(item, uid="")
         # The manifest's resourceVersion did not come from this view, so ignore it.
         return replace(item, version=0)
@@ -157,7 +159,10 @@ class Reader:
         return self.engine("", item.kind).signature(item, self.state.view(item))
 
     def new_cycle(self, item: Item, profile: str = "", trial: Trial | None = None) -> Cycle:
-        """Start a cycle for `item` on the current state or a trial, valid until the next await. PreFilter is lazy."""
+        """Start a cycle for `item`. The cycle is valid until the next await, and runs PreFilter on first use.
+
+        With a `trial`, the cycle also sees the tentative placements in that trial.
+        """
         view = self.state.view(item) if trial is None else trial.view(item)
         return self.engine(profile, item.kind).cycle(item, view)
 
@@ -170,7 +175,7 @@ class Reader:
     # --- eligibility ----------------------------------------------------------------------------------------------
 
     def kind(self, item: Item) -> Kind:
-        """Return the kind of an item."""
+        """Return the adapter (for Pods or for Runs) that handles this item."""
         return self.kinds.of(item)
 
     def ineligibility(self, item: Item) -> Ineligibility | None:

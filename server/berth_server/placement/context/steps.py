@@ -29,7 +29,10 @@ class ShortSteps:
         return True
 
     async def each(self, values: Iterable[T]) -> AsyncIterator[T]:
-        """Iterate over values that take microseconds each, with pauses. `values` must not change meanwhile."""
+        """Iterate over `values`, yielding to the event loop at intervals.
+
+        Each value must take only microseconds to process, and `values` must not change during the iteration.
+        """
         for number, value in enumerate(values):
             if not number % 64:
                 await self()

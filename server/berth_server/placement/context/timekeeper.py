@@ -1,7 +1,9 @@
-"""Runs every timer of the scheduler: holds, leases, heartbeats, backoffs, retry delays, messages and probes.
+"""Runs every timer of the scheduler.
 
-Code that sets a deadline calls `schedule_wakeup`, and one task runs the timers when they are due. The service also runs
-them before each call that can reserve or bind, so that a late task cannot cause a decision on an expired heartbeat.
+Timers expire reservations, attempt leases and heartbeats, end backoffs and retry delays, and trigger status messages
+and the circuit breaker's probes. Code that sets a deadline calls `schedule_wakeup`, and one task runs the timers when
+they are due. That task can be late, so the service also runs the timers before each call that can reserve or bind.
+Otherwise a decision could rely on a heartbeat that has already expired.
 """
 
 import asyncio

@@ -2,6 +2,9 @@
 
 The message contains only reasons and counts. So its length does not depend on users' data, and it reveals nothing about
 other tenants. Names and amounts are in separate fields.
+
+A row is the index of a candidate (a Node or Runtime Pod) in the item's pool, and a code is the number of a rejection
+reason. A nearest miss says how close the best rejected candidate comes to fitting.
 """
 
 from collections.abc import Sequence
@@ -20,9 +23,10 @@ EMPTY_DIAGNOSIS = Diagnosis(0, 0, (), "")
 
 
 def diagnose(cycle: Cycle, codes: Codes, kind: Kind, now: int | None = None) -> Diagnosis:
-    """Count the rejections of the whole pool, with their nearest misses and the item's caveats.
+    """Count the rejections of the whole pool, with their nearest misses and the item's unevaluated constraints.
 
-    With `now`, in wall microseconds, nearest misses also count ties and give the age of stale heartbeats.
+    If `now` (wall microseconds) is given, a nearest miss also says how many candidates come equally close, or how old a
+    stale heartbeat is.
     """
     diagnosis = diagnose_rows(cycle, np.arange(len(codes)), codes, kind, now)
     return replace(diagnosis, caveats=tuple(kind.caveats(cycle.item, cycle.view)))

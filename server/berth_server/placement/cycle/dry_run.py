@@ -1,7 +1,7 @@
 """Computes the result of Plan without reserving anything, for dry runs and Explain.
 
-A dry run evaluates an item even if it is reserved or belongs to a group, and reports both in the result. It changes
-only the trial that it is given.
+A dry run evaluates an item even if the item is reserved or belongs to a group, and the result names the reservation and
+the group. It changes nothing except the optional `Trial`, which collects the tentative placements of a batch.
 """
 
 from collections.abc import Sequence

@@ -1,4 +1,7 @@
-"""Computes and words nearest misses: how close the best rejected candidate comes to fitting."""
+"""Describes nearest misses: how close the best rejected candidate (a Node or Runtime Pod) comes to fitting.
+
+A row is a candidate's index in the pool, and a code is the number of a rejection reason.
+"""
 
 from collections.abc import Sequence
 
@@ -62,7 +65,7 @@ def _ties(cycle: Cycle, rows: Rows, lacks: Sequence[Lack]) -> int:
 
 
 def _longest_silent(view: View, rows: Rows) -> Candidate | None:
-    """Return the candidate with the oldest heartbeat, if stale heartbeats are why the rows are unavailable."""
+    """If the rows are unavailable because of stale heartbeats, return the candidate with the oldest heartbeat."""
     candidates = [each for row in rows if (each := view.candidate_named(view.columns.names[row]))]
     first, code = candidates[0], view.columns.availability[rows[0]]
     if first.silent is None or code != first.silent[0] or code == first.unavailable:

@@ -1,4 +1,7 @@
-"""The scheduling cycle of one item. It has no await, so the decision and its reservation are atomic."""
+"""The scheduling cycle of one item (a Pod or Run), which chooses a candidate (a Node or Runtime Pod) and reserves it.
+
+The cycle has no await, so the decision and its reservation are atomic.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -135,7 +138,7 @@ class Planner:
         return CycleResult(CycleStatus.RESERVED, answered(self._reader, cycle, EMPTY_DIAGNOSIS, outcome))
 
     def _filter_and_score(self, cycle: Cycle, profile: str) -> tuple[int, results.Diagnosis]:
-        """Return the chosen row, or -1 if none is feasible, and the counts of rejections."""
+        """Return the chosen candidate's index (-1 if none is feasible) and a diagnosis that counts the rejections."""
         reader, metrics = self._reader, self._telemetry.metrics
         kind, began = reader.kind(cycle.item), reader.clock.monotonic()
         choice = reader.engine(profile, cycle.item.kind).decide(cycle)

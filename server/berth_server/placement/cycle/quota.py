@@ -1,7 +1,8 @@
-"""Limits the capacity that one caller may reserve without binding it, so that it cannot starve others.
+"""Limits the capacity that one caller may reserve without binding it, so that the caller cannot starve others.
 
-The quota applies to the caller's identity, across all its owner tokens. The in-process driver and unauthenticated
-listeners (a Unix socket or a port) have no quota, because all callers of such a listener share one identity.
+A hold is a reservation that is not being bound yet, and a pool is the set of Nodes or Runtime Pods that an item can
+use. The quota applies to the caller's identity, across all its owner tokens. The in-process driver has no quota.
+Neither has an unauthenticated listener (a Unix socket or a port), because all its callers share one identity.
 """
 
 from collections import Counter
@@ -56,7 +57,7 @@ def identity_of(owner: str) -> str:
 
 
 def _counts(held: Reservation) -> bool:
-    # Exempt groups that a driver popped: the queue chose them, and the attempt's lease bounds their hold.
+    # Exempt groups that a driver popped. The queue chose them, and their holds end when the attempt's lease does.
     return held.state is State.HELD and not (held.group and held.attempt_id)
 
 

@@ -1,4 +1,7 @@
-"""Reserve and Release on a candidate that the caller names. There is no await between check and reservation."""
+"""Reserve and Release, for a candidate (a Node or Runtime Pod) that the caller names.
+
+There is no await between the check and the reservation. A row is a candidate's index in the item's pool.
+"""
 
 from dataclasses import dataclass
 
@@ -32,7 +35,7 @@ from berth_server.state.reservations import End, Reservation, Reservations, Stat
 
 @dataclass(eq=False)
 class Reserver:
-    """Creates and releases reservations. Calls are idempotent: repeating a Reserve renews the same hold."""
+    """Creates and releases reservations. Calls are idempotent: repeating a Reserve renews the same reservation."""
 
     _reader: Reader
     _reservations: Reservations
@@ -146,7 +149,7 @@ def row_of(cycle: Cycle, candidate: CandidateRef, kind: Kind) -> int:
 
 
 def stale_target(item: Item, candidate: CandidateRef, uid: str, kind: Kind) -> PlacementError:
-    """Return the error for a candidate that was recreated with `uid`, or that left the pool if `uid` is empty."""
+    """Return the STALE_TARGET error. `uid` is the recreated candidate's UID, or "" if the candidate left the pool."""
     now = f"has uid {uid} now" if uid else f"is not {kind.describe_member(item.pool)} any more"
     return PlacementError(
         Reason.STALE_TARGET,

@@ -1,4 +1,8 @@
-"""Turns rows of a cycle into the candidates, scores and rejections of an API result."""
+"""Turns the arrays of a scheduling cycle into the candidates, scores and rejections of an API result.
+
+A row is the index of a candidate (a Node or Runtime Pod) in those arrays. A code is the number of a rejection reason,
+and code 0 means that the candidate is feasible.
+"""
 
 from berth_server.api import results
 from berth_server.framework.contracts import Codes
@@ -31,7 +35,7 @@ def best_rows(cycle: Cycle, ranked: Ranked, limit: int) -> list[results.ScoredCa
 
 
 def filter_row(cycle: Cycle, codes: Codes, row: int, *, all_plugins: bool) -> results.FilterRow:
-    """Return a row with its first rejection or, with `all_plugins`, the rejections of all plugins."""
+    """Return a row with its first rejection. With `all_plugins`, include the rejections of all plugins."""
     code = int(codes[row])
     found = cycle.filter_all(row) if all_plugins and code else [code] if code else []
     return results.FilterRow(candidate_at(cycle, row), [rejection_at(cycle, row, code) for code in found])

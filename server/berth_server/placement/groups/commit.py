@@ -42,7 +42,7 @@ class GroupDecision:
 
 @dataclass(eq=False)
 class GroupCommitter:
-    """Commits one tree at a time, so that two trees never each hold a part of the capacity they need."""
+    """Commits one tree at a time. Otherwise two trees could each reserve part of the capacity that both need."""
 
     _reader: Reader
     _reservations: Reservations
@@ -71,8 +71,9 @@ class GroupCommitter:
                 check_quota(
                     self._reader, self._reservations, [each.item for each in decision.outcome.placed], request.owner
                 )
-            # A replay needs the state before the reservations, so record now. If the state has already changed, the
-            # decision cannot be replayed, and is recorded after the commit succeeds.
+            # A replay needs the state from before the reservations, so record the decision now. If the state has
+            # changed since the evaluation started, a replay cannot repeat the decision, so record it after a successful
+            # commit.
             decision_id = "" if self._reader.state.journal.changed_since(decision.generation) else self.record(decision)
             try:
                 if await self._take(decision, held):

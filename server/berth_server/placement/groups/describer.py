@@ -30,7 +30,10 @@ if TYPE_CHECKING:
     from berth_server.state.view import View
 
 MAX_DOMAINS: Final = 5000
-"""Once a response has this many domains, later groups list none, because it is built and encoded in one step."""
+"""After a response has listed this many topology domains, the remaining groups list none.
+
+The response is built and encoded without yielding to the event loop, so its size must be bounded.
+"""
 _OUTCOME: Final = {
     Verdict.FITS: GroupOutcome.FITS,
     Verdict.UNSCHEDULABLE: GroupOutcome.UNSCHEDULABLE,
@@ -96,7 +99,7 @@ class GroupDescriber:
         )
 
     def _children(self, tree: Composite, outcome: Outcome) -> list[GroupResult]:
-        """Describe the children. Only the first ones have an outcome if the evaluation stopped early."""
+        """Describe the children. If the evaluation stopped early, the later children have no outcome."""
         return [self._group(child, found) for child, found in zip_longest(tree.children, outcome.children)]
 
     # --- members --------------------------------------------------------------------------------------------------

@@ -1,4 +1,4 @@
-"""Finds the existing Pods of the Jobs in an inline group. It must not change the state.
+"""Finds the existing Pods of the Jobs in an inline group (a group given as manifests). It must not change the state.
 
 A Job's Pods and PodGroup have generated names, so they cannot be matched to a manifest by name.
 """
@@ -24,7 +24,10 @@ async def pods_of_jobs(state: ClusterState, inline: InlineGroup, steps: ShortSte
 
 
 def names_of_copies(template: Item, copies: int, existing: Sequence[Item]) -> list[str]:
-    """Return names for the copies of a member: first those of `existing` members of its group, then numbered ones."""
+    """Return `copies` names for copies of a member.
+
+    The names of the `existing` members of the same group are used first, followed by numbered names.
+    """
     taken = {each.name for each in existing if each.group == template.group}
     numbered = (name for number in count() if (name := f"{template.name}-{number}") not in taken)
     return list(islice(chain(sorted(taken), numbered), copies))

@@ -42,9 +42,10 @@ class GroupHolds:
         return [state.items[uid] for group in self._trees.below(root) for uid in state.groups.members(group)]
 
     def own(self, root: Group, owner: str | None) -> list[Reservation]:
-        """Return the tree's hold, which is empty if it has none. It must belong to `owner`, unless that is None.
+        """Return the tree's reservations, if any. Unless `owner` is None, they must belong to `owner`.
 
-        Raises PlacementError RESERVED_BY_OTHER, or BIND_IN_PROGRESS while members are waiting to be bound.
+        Raises PlacementError: RESERVED_BY_OTHER if they do not, or BIND_IN_PROGRESS while members are waiting to be
+        bound.
         """
         hold = self._reservations.of_group(root.uid)
         some = hold or filter(None, map(self._reservations.of_item, members_below(self._reader.state, root)))
@@ -64,9 +65,10 @@ class GroupHolds:
         return len(held)
 
     async def confirm(self, root: Group, held: Sequence[Reservation], stage: str) -> None:
-        """Check in short steps that a hold is still valid. On return, every reservation in it is HELD.
+        """Check that a hold is still valid, yielding to the event loop at intervals.
 
-        Otherwise release the whole hold, count a conflict for `stage`, and raise PlacementError RESERVATION_CONFLICT.
+        If this returns, every reservation in the hold is HELD. If the hold is not valid, release all of it, count a
+        conflict in the metric for `stage`, and raise PlacementError RESERVATION_CONFLICT.
         """
         if held[0].checked_generation == self._reader.state.generation:
             return
@@ -106,7 +108,10 @@ class GroupHolds:
             raise _OutdatedError("one of its PodGroups is gone")
 
     def _check_groups(self, context: PlacementContext, ready: ReadyTree, tree: Tree, names: AbstractSet[str]) -> int:
-        """Check the minimum and domain of the named PodGroups and their ancestors. Return how many are in `tree`."""
+        """Check that the named PodGroups and their ancestors each reach their minimum within one topology domain.
+
+        Return how many of the named PodGroups are in `tree`.
+        """
         if isinstance(tree, Leaf):
             found = int(tree.name in names)
         else:

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from berth_server.groups.model.outcome import Region
 
 MAX_TRIES: Final = 100_000
-"""The limit on (group, topology domain) pairs, because an evaluation keeps a record of each."""
+"""The limit on (group, topology domain) pairs, because an evaluation keeps a record of each pair."""
 _MADE_UP: Final = "inline:"
 """The prefix of the synthetic UIDs that identify inline objects during an evaluation."""
 _Name = tuple[str, str]
@@ -41,7 +41,7 @@ class Draft:
     """The result of overlaying manifests on the cluster."""
 
     state: ClusterState
-    """Read-only. It has only this tree's groups and items, and shares everything else with the real state."""
+    """A read-only state with only this tree's groups and items. Everything else is shared with the real state."""
     root: Group | IncompleteTree | InvalidTree
 
 
@@ -141,7 +141,8 @@ def _groups(real: Groups, namespace: str, given: Mapping[_Name, Group], names: l
             group, priority = replace(group, uid=there.uid, arrival=there.arrival), there.priority
         found.put(group)
         names += [(COMPOSITE_POD_GROUP, group.parent), *((each.kind, each.name) for each in real.children(group))]
-    # Admission fills in spec.priority, so a manifest without it must not contradict the tree that it joins.
+    # Admission fills in spec.priority on real groups. If a manifest omits it, use the priority of the existing tree, so
+    # that the priorities match.
     for group in [each for each in found if (each.kind, each.name) in given and not each.priority]:
         found.put(replace(group, priority=priority))
     return found
@@ -158,7 +159,8 @@ def _items(real: ClusterState, groups: Groups, given: Mapping[_Name, Item]) -> d
             else:
                 found[there.kind, there.name] = replace(new, uid=uid, arrival=there.arrival)
     if real.nominations:
-        # Nominations are compared with the priority of a real group, or else of the item. So copy it to the items.
+        # To decide whether a nominated Pod outranks a member, the state uses the priority of the member's group, or the
+        # member's own priority if that group is not in the cluster. So copy the group's priority to each member.
         return {item.uid: replace(item, priority=groups.priority_of(item)) for item in found.values()}
     return {item.uid: item for item in found.values()}
 

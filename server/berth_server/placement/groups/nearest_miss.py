@@ -1,6 +1,6 @@
-"""Computes how close a group came to fitting in a domain: `rack r7 lacks 2 members: gpu 14 of 16 free`.
+"""Computes how close a group came to fitting in a topology domain: `rack r7 lacks 2 members: gpu 14 of 16 free`.
 
-It only reads what the evaluation recorded. A second evaluation could disagree with the verdict.
+It uses only what the evaluation recorded, because a second evaluation could reach a different verdict.
 """
 
 from collections.abc import Mapping, Sequence
@@ -32,7 +32,10 @@ class Refusal:
 
 
 def refusal_of(kind: Kind, cycle: Cycle, rows: Rows, codes: Codes, *, first: bool) -> Refusal:
-    """Record why all `rows` reject a member. Amounts are costly, so only the `first` refusal in a domain has them."""
+    """Record why all the candidates in `rows` reject a member.
+
+    Resource amounts are costly to compute, so they are included only for the `first` refusal in a domain.
+    """
     diagnosis = (
         diagnose_rows(cycle, rows, codes, kind) if first else summarize(cycle, np.bincount(codes).tolist(), kind)
     )
@@ -102,7 +105,8 @@ class NearestMisses:
         ]
         totals = [(each, dict(first.item.requests).get(each.resource, 0)) for each in amounts]
         others, members = [each for each in refusal.diagnosis.reasons if not each.lacks], needed - found
-        # The evaluation stops once the minimum is unreachable, so untried members with another spec might fit.
+        # The evaluation stops once the minimum is unreachable. Untried members with a different spec might have fitted,
+        # and the count is then only an upper bound.
         message = group_miss_text(kind, members, totals, others, exact=before >= self._last_shape(leaf))
         return NearestMiss(leaf.name, members, message, lacks=[each for each in amounts if each.free < each.needs])
 

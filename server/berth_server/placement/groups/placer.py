@@ -1,7 +1,8 @@
-"""The scheduling cycle of a group tree: evaluates it on a trial, then reserves all placed members or none.
+"""The scheduling cycle of a group tree: places the members tentatively, then reserves all placed members or none.
 
-The cluster can change while a large tree is evaluated in short steps, so the decision is checked again when it is
-reserved. If it is no longer valid, the tree is evaluated again, up to TRIES times in total.
+The tentative placements are called a trial, and the reservations of a tree are called its hold. A large evaluation
+yields to the event loop, so the cluster can change meanwhile, and the decision is checked again when it is reserved. If
+the decision is no longer valid, the tree is evaluated again, up to TRIES times in total.
 """
 
 import asyncio
@@ -126,7 +127,10 @@ class GroupPlacer:
         return CycleResult(CycleStatus.RESERVED, answer, decision_id=held[0].decision_id, size=_size(ready))
 
     async def _commit(self, decision: GroupDecision, pause: Pause) -> list[Reservation] | None:
-        """Commit the decision, and record on each reservation which rejections its pre-bind check must ignore."""
+        """Commit the decision, and record on each reservation which rejections the check before its bind must ignore.
+
+        Those are the rejections that are caused only by members placed later in the same decision.
+        """
         context = self._trees.context(decision.request.read.profile, pause)
         try:
             waived = await caused_by_later(context, decision.outcome.placed)
@@ -155,7 +159,8 @@ class GroupPlacer:
         try:
             held = self._holds.own(root, request.owner)
         except PlacementError as error:
-            # An attempt that is binding its own hold keeps its result.
+            # If this attempt is already binding its own hold, return NOTHING, which leaves its recorded result as it
+            # is.
             return CycleResult(
                 CycleStatus.NOTHING if attempt and attempt.parts else CycleStatus.RESERVED_BY_OTHER, error
             )
@@ -205,7 +210,7 @@ class GroupPlacer:
                 rejections.with_first_rejection(message),
             )
         elif outcome.verdict is Verdict.UNRESOLVABLE:
-            # Only a change of the members can help, and every such change activates the key.
+            # Only a change of the members can help, and every such change reactivates the tree in the queue.
             status, reasons = CycleStatus.HELD, (GroupOutcome.UNRESOLVABLE.value,)
         return CycleResult(
             status, ReserveGroupResult(plan), reasons, message, decision_id=decision_id, size=_size(ready)

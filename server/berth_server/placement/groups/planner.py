@@ -59,9 +59,9 @@ class GroupPlanner:
         return PlanGroupResult(snapshot, GroupOutcome.HELD, why.why.value, why.message)
 
     def evaluated(self, ready: ReadyTree, outcome: Outcome, state: ClusterState | None = None) -> PlanGroupResult:
-        """Return the full result of an evaluation that used `explain`. There must be no await since it ended.
+        """Return the full result of an evaluation that used `explain`. Do not await between the two.
 
-        For an inline group, `state` is the state of its draft.
+        For an inline group, pass the state that `Trees.drafted` returned.
         """
         root = GroupDescriber(self._reader, ready, state or self._reader.state).describe(outcome)
         pools = sorted({item.pool for leaf in leaves(ready.tree) for item in leaf.pending})

@@ -1,4 +1,7 @@
-"""Collects the reasons why a group was rejected, which select the queueing hints that can wake it."""
+"""Collects the reasons why a group was rejected.
+
+Each reason has queueing hints, which define the cluster events that make the queue retry the group.
+"""
 
 from typing import Final
 
@@ -48,7 +51,7 @@ class Rejections:
         return None if self._explain is None else self._explain(cycle, rows, codes, first)
 
     def reasons(self, ready: ReadyTree) -> tuple[str, ...]:
-        """Return all rejection reasons, or the reasons for an empty pool if there are none."""
+        """Return all rejection reasons. If there are none, return the reasons that mean "there are no candidates"."""
         found = list(self._reasons)
         if any(group.key for group in ready.objects.values()):
             found.append(TOPOLOGY)

@@ -67,7 +67,10 @@ class Trees:
     async def assembled_in_steps(
         self, found: Group | IncompleteTree, pause: Pause
     ) -> ReadyTree | IncompleteTree | InvalidTree:
-        """Like `assembled`, but with pauses. Members added meanwhile are left out, and others may be outdated."""
+        """Like `assembled`, but yields to the event loop at intervals.
+
+        Members that are added meanwhile are left out, and the returned members may be outdated.
+        """
         state, root = self._reader.state, self._root_now(found)
         roster = Roster(state, takes_part=self._takes_part, is_gated=self._is_gated)
         for some in chunks(members_below(state, root) if isinstance(root, Group) else ()):
@@ -91,7 +94,7 @@ class Trees:
         return assemble(state, root, takes_part=self._takes_part, is_gated=self._is_gated)
 
     def context(self, profile: str, pause: Pause = never) -> PlacementContext:
-        """Return a context in which to evaluate a tree, on a new trial of the current state."""
+        """Return a context in which to evaluate a tree. Its tentative placements do not change the real state."""
         reader = self._reader
         return PlacementContext(reader.state, reader.engines_of(profile), reader.kinds, Trial(reader.state), pause)
 

@@ -1,1 +1,1 @@
-"""Feeds the queue from cluster events, hands out attempts, and requeues them."""
+"""Feeds the queue from cluster events, hands its entries to drivers, and requeues them after each attempt."""

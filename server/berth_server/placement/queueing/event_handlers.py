@@ -1,6 +1,7 @@
-"""Turns changes of items, groups and the cluster state into queue operations.
+"""Turns changes of items (Pods or Runs), groups and the cluster state into queue operations.
 
-The queue itself decides whether an item waits, and in which sub-queue.
+A key is a queue entry: one item or one tree of groups. An attempt is a driver's work on a key, from Pop to Done. The
+queue itself decides whether a key waits, and in which sub-queue.
 """
 
 from collections.abc import Iterable
@@ -28,12 +29,15 @@ from berth_server.state.reservations import End, Reservation, Reservations
 
 MANY_EVENTS: Final = 16
 _GIVEN_BACK: Final = {End.HANDED_OVER, End.RELEASED, End.LEASE_ENDED}
-"""Ways for a reservation to end that do not count as a conflict for its attempt."""
+"""If a reservation ends in one of these ways, its attempt does not count as a conflict."""
 
 
 @dataclass(eq=False)
 class EventHandlers:
-    """The service subscribes `updated` and `rewound` to Ingest, and `reservation_ended` to Reservations."""
+    """Callbacks that update the queue.
+
+    `Ingest` calls `updated` and `rewound`, and `Reservations` calls `reservation_ended`.
+    """
 
     _reader: Reader
     _reservations: Reservations
@@ -63,7 +67,7 @@ class EventHandlers:
             self._metrics.queue_activations["reservation_ended"].inc()
 
     def _is_requeued_by(self, attempt: Attempt, item: Item) -> bool:
-        """Whether Done will requeue the item. It will not if the item has moved to another key since the Pop."""
+        """Whether Done will requeue the item. That needs a failed attempt whose key is still the item's key."""
         has_failed = attempt.result.status in {CycleStatus.CONFLICT, CycleStatus.ERROR, CycleStatus.REFUSED}
         return has_failed and self._queue.key_of(attempt.number) == self._groups.key_of(item)
 
@@ -121,7 +125,7 @@ class EventHandlers:
                 self._metrics.queue_activations[words.causes[event.change]].inc(woken)
 
     def _wake(self, item: Item) -> None:
-        """Activate the item's key, or its group's key if it is a member."""
+        """Activate the item's key. For a group member, that is the key of its tree."""
         if self._groups.has(item):
             self._groups.freed(item)
         else:

@@ -1,8 +1,8 @@
-"""Keeps one queue key for each group tree that has pending members. The members get no keys of their own.
+"""Keeps one key (queue entry) for each group tree that has pending members. The members get no keys of their own.
 
-The key is the root's UID, or that of the topmost existing group while a parent is missing. A change of any member or
-group activates the key. Changes are batched until the timers run next, so a thousand members that arrive together cause
-one update.
+A key is identified by the UID of the tree's root. While a parent group is missing, the topmost existing group serves as
+the root. A change of any member or group activates the key. Changes are batched until the timers run next, so a
+thousand members that arrive together cause one update.
 """
 
 from collections.abc import Collection
@@ -58,9 +58,12 @@ class GroupKeys:
         self._delays: LazyHeap[str, float] = LazyHeap()
         """When each member's retry delay ends, by UID."""
         self._latest_ends: LazyHeap[str, float] = LazyHeap()
-        """Monotonic ends of delays that the wall clock has already ended. A backward jump can revive such a delay."""
+        """For each retry delay that is over by the wall clock: when it ends by the monotonic clock.
+
+        Until then, a backward jump of the wall clock can put the member back into its delay.
+        """
         self._incomplete: dict[str, QueueKey] = {}
-        """Keys that wait for more members, cached so that they are not recomputed for each new member."""
+        """The keys of trees that lack members. They are cached to avoid recomputing them for each new member."""
         self.news: set[str] = set()
         """The UIDs of trees that have changed. `PartialGroups` reads and clears this periodically."""
 
@@ -73,12 +76,12 @@ class GroupKeys:
         return self._reader.state.groups.named(POD_GROUP, item.namespace, item.group) is not None
 
     def key_of(self, item: Item) -> str:
-        """Return the UID of the item's queue key: its tree's, or its own."""
+        """Return the UID of the item's queue key. For a pending group member, that is the key of its tree."""
         leaf = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
         return self._top_of(leaf).uid if leaf is not None and self.has(item) else item.uid
 
     def member_changed(self, before: Item | None, after: Item | None, held: str | None) -> None:
-        """Handle an added, updated or deleted item. `held` is the UID of the candidate it was reserved on."""
+        """Handle an added, updated or deleted item. `held` is the UID of the item's reserved candidate, if any."""
         was_delayed = before is not None and (before.uid in self._delays or before.uid in self._latest_ends)
         for item in (before, after):
             if item is not None and item.group:
@@ -103,13 +106,13 @@ class GroupKeys:
         if after is not None:
             self._seen[uid] = after
         else:
-            # The key can outlive the group's leaves if an attempt was in flight when they were deleted.
+            # The group may still have a key, if an attempt was in flight when its PodGroups were deleted.
             self._update_key(uid, self._reader.clock.monotonic())
         if before is not None and after is not None and _without_version(before) == _without_version(after):
             return []
         moved: list[Item] = []
         for group in filter(None, (before, after)):
-            # A composite without leaves can make its tree invalid, so then update the rest of the tree.
+            # A composite with no PodGroups below it can make its whole tree invalid, so update the tree's PodGroups.
             for leaf in self._leaves(group) or self._leaves(self._top_of(group)):
                 self._touch(leaf)
             if group.kind == POD_GROUP and (before is None or after is None):
@@ -198,9 +201,9 @@ class GroupKeys:
         return QueueKey(uid, first, top.priority, top.arrival, is_group=True, others=tuple(others), rank=rank)
 
     def signature(self, uid: str) -> Signature:
-        """Return the signature of a tree, or None if it has none. See `signature.signature`.
+        """Return the values that determine whether a tree fits, or None if it must be tried separately.
 
-        Raises PluginError.
+        See `signature.signature`. Raises PluginError.
         """
         top, waiting = self._reader.state.groups.get(uid), self.waiting(uid)
         if top is None or fault_of(self._reader.state, top) or any(item.uid in self._delays for item in waiting):
@@ -232,13 +235,13 @@ class GroupKeys:
         if why is None or key is None or not any(self._waiting_by_leaf(uid)):
             key = self.key(uid)
         if key is None:
-            # An attempt in flight may have reserved all members. In that case Done decides about the key.
+            # An attempt in flight may have reserved all members. In that case, Done removes or requeues the key.
             if queue.state_of(uid) is not PendingState.IN_FLIGHT or top is None:
                 queue.remove(uid, now)
             return
         if why is None:
             queue.add(key, now)
-            # Give the tree its own attempt even if equivalent trees are waiting, because that sets its conditions.
+            # Only an attempt sets a tree's conditions, so try this tree even if equivalent trees are already waiting.
             queue.activate(uid, now)
         else:
             self._incomplete[uid] = key

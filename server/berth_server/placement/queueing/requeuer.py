@@ -1,6 +1,7 @@
-"""Decides how a key is requeued after its attempt, for items and for group trees.
+"""Decides how a key (a queue entry: a Pod, a Run or a tree of groups) is requeued after its attempt.
 
-Group members that were bound stay bound and count towards the minimum. The other members are retried.
+An attempt is a driver's work on one key, from Pop to Done. Group members that the attempt bound stay bound and count
+towards the minimum. The other members are retried.
 """
 
 from collections.abc import Sequence
@@ -74,12 +75,18 @@ class Requeuer:
             self._reporter.schedule_messages()
 
     def lose(self, attempt: Attempt) -> None:
-        """Requeue an attempt whose driver is gone. A write in flight continues, and activates the key when it ends."""
+        """Requeue the key of an attempt whose driver is gone.
+
+        A write that is already in flight continues, and its end activates the key if necessary.
+        """
         self._release(attempt)
         self._queue.done(attempt.number, Error("the lease of the attempt ended"), self._reader.clock.monotonic())
 
     def _status(self, attempt: Attempt) -> tuple[CycleStatus, Sequence[Attempt]]:
-        """Return the status to requeue by, and the attempts that have it. A reserved tree takes its worst member's."""
+        """Return the status that determines how the key is requeued, and the attempts that have this status.
+
+        For a tree that was reserved, this is the worst status among the child attempts of its members.
+        """
         key = self._groups.key(attempt.uid) if attempt.is_group else None
         if key is not None:
             # The tree's rank depends on which members are bound.
@@ -105,7 +112,8 @@ class Requeuer:
             case CycleStatus.HELD:
                 return Held(result.reasons[0], result.message)
             case CycleStatus.RESERVED_BY_OTHER if attempt.is_group:
-                # Binding the other owner's hold does not change the key, so no event would wake the remaining members.
+                # Retry on a timer. When the other owner binds its reservations, the key does not change, so no event
+                # would wake the remaining members.
                 return RetryAt(self._reader.clock.monotonic() + RESERVED_RETRY_SECONDS)
             case CycleStatus.RESERVED_BY_OTHER:
                 return ReservedForOther()
@@ -134,7 +142,7 @@ class Requeuer:
         return Conflict() if pending and self._reservations.of_item(uid) is None else Forget()
 
     def _conflict(self, attempts: Sequence[Attempt]) -> Requeue:
-        """Retry at once, unless the view of an item is known to be stale, which would cause another conflict."""
+        """Retry at once, unless our cached copy of an item is known to be stale and would conflict again."""
         times = 0
         for each in attempts:
             item = self._reader.state.items.get(each.uid)
@@ -158,7 +166,7 @@ class Requeuer:
         return Forget()
 
     def _release(self, attempt: Attempt) -> None:
-        """Drop the reservations of an attempt whose writes were not sent."""
+        """Drop the attempt's reservations for which no write has been sent."""
         ids = {each.uid: each.id for each in (attempt.parts.values() if attempt.is_group else (attempt,))}
         held = filter(None, map(self._reservations.of_item, ids))
         unsent = [each for each in held if each.state is State.HELD and each.attempt_id == ids[each.item.uid]]

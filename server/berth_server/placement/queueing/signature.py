@@ -1,4 +1,7 @@
-"""Computes signatures of group trees, so that the queue can try one tree on behalf of all equivalent ones."""
+"""Computes the signature of a group tree: the values that determine whether the tree fits.
+
+Trees with equal signatures get the same verdict, so the queue tries one of them on behalf of all.
+"""
 
 from collections.abc import Hashable, Sequence
 from typing import Final
@@ -13,22 +16,27 @@ MOST_MEMBERS: Final = 256
 
 
 def signature(reader: Reader, top: Group, waiting: Sequence[Item]) -> Signature:
-    """Return the values that determine whether a tree with no placed members fits, or None if it has no signature.
+    """Return the signature of a tree, or None if the tree must be tried separately.
 
-    A tree has none if the members of one PodGroup differ, because their order then matters. Raises PluginError.
+    Only a tree with no placed members has a signature. The members of each PodGroup must also be alike, because
+    otherwise their order affects the result. Raises PluginError.
     """
     if not 0 < len(waiting) <= MOST_MEMBERS or any(reader.kind(item).nominated(item) for item in waiting):
         return None
     if len(waiting) < _size(reader, top):
         return None  # some members are placed or have finished
-    # Filters ignore labels that no placed item selects, but a member may select those of its siblings.
+    # An item's signature omits labels that no placed item selects. But a member may select the labels of other members,
+    # and then all labels must be compared.
     selects = any(item.terms or not reader.kind(item).is_independent(item) for item in waiting)
     found = _of(reader, top, labelled=selects)
     return None if None in found else (top.priority, *found)
 
 
 def _of(reader: Reader, group: Group, *, labelled: bool) -> tuple[Hashable, ...]:
-    """Return the signature of a subtree, which contains None if members differ. `labelled` includes their labels."""
+    """Return the signature of a subtree. It contains None if the members of a PodGroup differ.
+
+    If `labelled` is set, the signature includes the members' labels.
+    """
     rules = (group.minimum, group.key)
     if group.kind != POD_GROUP:
         parts = [_of(reader, child, labelled=labelled) for child in reader.state.groups.children(group)]

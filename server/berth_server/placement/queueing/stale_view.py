@@ -1,4 +1,4 @@
-"""Tracks items whose writes conflicted because the view lags behind the API server.
+"""Tracks items whose writes conflicted because the view (our cached copy of the cluster) lags behind the API server.
 
 A retry on the same view would conflict again, so these items wait for their next update.
 """

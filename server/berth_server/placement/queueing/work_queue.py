@@ -1,4 +1,8 @@
-"""Pop and Done: hands out keys as attempts with a lease, and runs the timers of the queue."""
+"""Implements Pop and Done, and runs the timers of the queue.
+
+A key is a queue entry: a Pod, a Run or a tree of groups. Pop hands a key to a driver, which starts an attempt. The
+attempt ends when the driver calls Done, or when its lease (its time limit) expires.
+"""
 
 import asyncio
 from collections.abc import Sequence
@@ -79,7 +83,11 @@ class WorkQueue:
         return results.PoppedItem(attempt.id, named, item.attempt, attempt.lease_until, is_independent=independent)
 
     def _has_ready_keys(self) -> bool:
-        """Whether keys are still ready. A pop can return nothing if it spent its step adding keys to classes."""
+        """Whether the queue still has keys that may be popped now.
+
+        This can be true after an empty pop. The queue first groups keys by their scheduling inputs, and does only a
+        limited amount of that work in each pop.
+        """
         now = self._reader.clock.monotonic()
         return self._queue.ready(now, self._breaker.paused()) and self._breaker.allowance(1)[0] > 0
 
@@ -111,7 +119,7 @@ class WorkQueue:
         )
 
     def pass_time(self, now: float) -> None:
-        """See Timed. Covers holds, leases, backoffs, retry delays, probes and status messages."""
+        """See Timed. Covers reservations, leases, backoffs, retry delays, breaker probes and status messages."""
         self._reservations.pass_time(now)
         for attempt in self._attempts.overdue(now):
             self._requeuer.lose(self._attempts.end(attempt.id))

@@ -1,7 +1,9 @@
 """Periodically dry-runs a few unschedulable group trees, and activates those that fit.
 
-Members are placed greedily, so a change that matches no queueing hint can still make a tree fit: an earlier member goes
-elsewhere and leaves space for a later one. A tree found here is counted, but does not prove a bug.
+Normally a queueing hint (a rule that names the cluster events that can help) activates a tree. But members are placed
+greedily, so an event that matches no hint can still help: it sends an earlier member elsewhere, which leaves space for
+a later member. So it is not necessarily a bug if this sweep finds a tree that fits. Each such tree is counted in a
+metric and logged.
 """
 
 import asyncio

@@ -1,8 +1,9 @@
 """Unassigns the members of gangs that are stuck below their minimum.
 
 A crash between two binds, or failed writes, can leave a group partly bound with no member started. Such groups go first
-in the queue, but two of them can deadlock, each holding what the other needs. After a timeout, the group with the
-lowest priority is unassigned, and the others are retried before another one is.
+in the queue, but two of them can deadlock, each holding capacity that the other needs. So after a timeout, the members
+of the group with the lowest priority are unassigned. The remaining groups are then retried, and get TURN_SECONDS to use
+the freed capacity before the next group is unassigned.
 """
 
 import asyncio
@@ -20,7 +21,7 @@ from berth_server.placement.queueing.group_keys import GroupKeys
 from berth_server.queue.key import Rank
 
 TURN_SECONDS: Final = 10.0
-"""How long the other groups have to use the freed capacity."""
+"""After one group is unassigned, the other partly bound groups get this long to use the freed capacity."""
 MOST_AT_ONCE: Final = 16
 """The limit on concurrent writes, so that binds take priority."""
 REASON: Final = "GroupBelowMinCount"
@@ -113,7 +114,7 @@ class PartialGroups:
         ]
 
     async def _unassign(self, item: Item, message: str) -> bool:
-        """Unassign one item, and return whether that succeeded. The write conflicts if the item starts first."""
+        """Unassign one item, and return whether that succeeded. The write fails if the item has started meanwhile."""
         write = self._reader.kind(item).unassigned(REASON, message)
         assert write is not None
         try:

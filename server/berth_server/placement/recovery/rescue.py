@@ -1,8 +1,8 @@
-"""Unassigns items whose candidate disappeared before they started.
+"""Unassigns items whose candidate (the Node or Runtime Pod that they are assigned to) disappeared before they started.
 
-An executor claims an item on its assigned candidate. If the candidate is deleted first, the item would stay assigned
-forever. The write is conditional on the observed version, so it cannot succeed together with a late claim. Items that
-have started are left to their own controllers.
+An item starts when an executor on its candidate claims it. If the candidate is deleted first, no executor does, so
+without this module the item would stay assigned forever. The unassignment is conditional on the observed
+resourceVersion, so it and a late claim cannot both succeed. Items that have started are left to their own controllers.
 """
 
 import asyncio
@@ -16,7 +16,10 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
 
 PATIENCE_SECONDS: Final = 60.0
-"""The grace period, in case the view of candidates lags behind that of items or an operator is fixing it."""
+"""How long a candidate must be missing before its items are unassigned.
+
+The watch of candidates may lag behind the watch of items, or an operator may be about to fix the problem.
+"""
 MOST_AT_ONCE: Final = 16
 """The limit on concurrent writes. A deleted Node can strand hundreds of items, and binds take priority."""
 REASON: Final = "CandidateGone"
@@ -64,7 +67,8 @@ class Rescuer:
             if len(self._writes) >= MOST_AT_ONCE:
                 return
             since = self._since[item.uid]
-            # The view must be current too: during an API server outage, a new candidate may not be in it yet.
+            # The watches must also have been up to date at some time since the item was found. During an API server
+            # outage, a candidate may seem missing only because it is new.
             if now >= since + PATIENCE_SECONDS and complete_at >= since and item.uid not in self._writes:
                 self._writes[item.uid] = asyncio.create_task(self._unassign(item), name=f"rescue {item.uid}")
 

@@ -1,7 +1,8 @@
-"""A safety net for queueing hints: periodically checks whether any unschedulable item would fit.
+"""Periodically checks whether any unschedulable item (a Pod or Run) would fit now.
 
-Each item that it finds is a missed wake-up, which is a bug, so it is counted and logged. Normal scheduling does not
-depend on the sweep, so it can be slow.
+This is a safety net for queueing hints, the rules that name the cluster events after which an item is retried. If an
+item fits, a hint failed to wake it. That is a bug, so it is counted in a metric and logged. Normal scheduling does not
+depend on the sweep, so the sweep can be slow.
 """
 
 from typing import Final
@@ -17,7 +18,7 @@ KEYS_A_SWEEP: Final = 256
 
 
 class Sweeper:
-    """Cycles in batches through the keys that are waiting for an event."""
+    """Checks the keys (queue entries) that are waiting for a cluster event, one batch per sweep."""
 
     def __init__(self, reader: Reader, queue: PendingQueue, telemetry: Telemetry, *, keys: int = KEYS_A_SWEEP) -> None:
         self._reader = reader

@@ -1,8 +1,8 @@
-"""Writes the conditions of groups, with one write in flight per group.
+"""Writes the status conditions of groups, with one write in flight per group.
 
-It skips writes that change nothing, and rate-limits those that change only a message. A failed write is retried with
-the conditions that apply by then. The writes share the budget of status messages. This module must not interpret
-conditions.
+Writes that change nothing are skipped, and writes that change only a message are rate-limited. A failed write is
+retried with the conditions that are current at the time of the retry. The writes share their rate limit with the status
+messages of items. `group_reporter` decides what the conditions are; this module must not interpret them.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ from berth_server.placement.status.reporter import same_reasons
 from berth_server.queue.backoff import backoff
 
 TEXT_PAUSE_SECONDS: Final = 60.0
-"""The minimum interval before a write that changes only messages."""
+"""A write that changes only messages waits until this long after the group's previous write."""
 RETRY_LIMIT: Final = 60.0
 INVALID_SINCE: Final = 38
 """The first minor version of Kubernetes that has a dedicated reason for an invalid group."""
@@ -44,7 +44,7 @@ class _Sent:
     version: int = 0
     """The version that the write produced."""
     failures: int = 0
-    """The number of consecutive failures. After one, the next write waits until `not_before`."""
+    """The number of consecutive failures. After a failure, the next write waits until `not_before`."""
     not_before: float = -inf
 
 
@@ -61,7 +61,7 @@ class GroupConditions:
         self._tasks: set[asyncio.Task[None]] = set()
 
     def offer(self, group: Group, conditions: Sequence[OwnCondition], now: float) -> None:
-        """Write these conditions if they differ from the group's. If it is too early, schedule another reconcile."""
+        """Write these conditions if they differ from the stored ones. If rate-limited, reconcile again later."""
         sent = self._sent.get(group.uid) or _Sent()
         if sent.under_way or sent.version > group.version:
             return  # the watch event of the last write triggers another reconcile
@@ -153,5 +153,8 @@ def _same_reason(before: str, now: str) -> bool:
 
 
 def _same_text(before: OwnCondition, now: OwnCondition) -> bool:
-    """Whether the messages are equivalent. Counts in a pending group's message are ignored: each attempt differs."""
+    """Whether the messages are equivalent.
+
+    Numbers in the message of a pending group are ignored, because they change with every attempt.
+    """
     return same_reasons(before.message, now.message) if now.final else before.message == now.message

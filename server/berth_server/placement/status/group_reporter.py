@@ -43,7 +43,10 @@ _LOOK_PAUSE: Final = 0.01
 
 
 class GroupReporter:
-    """Reconciles the conditions of each tree by its root, or of a single group if it has no root. Not thread-safe."""
+    """Reconciles the conditions of a whole tree at a time. Not thread-safe.
+
+    A group whose tree has no valid root is reconciled separately.
+    """
 
     def __init__(
         self, reader: Reader, api: ApiClient, telemetry: Telemetry, schedule_wakeup: ScheduleWakeup, ingest: Ingest
@@ -164,7 +167,7 @@ class GroupReporter:
         return any(self._reader.kind(item).is_ours(item) for item in self._members(group))
 
     def _mixed_schedulers(self, root: Group) -> str:
-        """Return a message if pending members name different schedulers, because none would place the tree."""
+        """Return a message if pending members name different schedulers, because then no scheduler places the tree."""
         owners = {self._reader.kind(item).is_ours(item) for item in self._members(root) if item.stage is Stage.PENDING}
         return f"{root.title}: its members must all name the same scheduler" if len(owners) > 1 else ""
 

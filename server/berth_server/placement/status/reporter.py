@@ -1,11 +1,12 @@
-"""Decides when to write the status message of a pending item.
+"""Decides when to write the status message of a pending item (a Pod or Run).
 
-An API server handles only a few hundred status writes per second. So a message is written only if its reasons or their
-order have changed, not just its counts, and at most once a minute per item. A failed write is retried a minute later on
-the newest version, unless the message was replaced or the item is no longer pending.
+An API server handles only a few hundred status writes per second. So a message is written at most once a minute per
+item, and only if its reasons or their order have changed. A change of its counts alone is not written. A failed write
+is retried a minute later on the item's newest version, unless the message was replaced or the item is no longer
+pending.
 
-Items of one equivalence class share a message, which the queue stores. The reporter fetches it for one item at a time,
-as the write budget allows, so the cost does not grow with the number of pending items.
+Items with equal scheduling inputs share one message, which the queue stores. The reporter fetches that message for one
+item at a time, as the write budget (a rate limit) allows, so the cost does not grow with the number of pending items.
 """
 
 import asyncio
@@ -61,7 +62,7 @@ class Reporter:
         """The earliest time at which to fetch more shared messages."""
         self._tasks: set[asyncio.Task[None]] = set()
         self.members: Callable[[str], Iterable[Item]] = lambda _: ()
-        """Returns the pending members under a group's key, given its UID."""
+        """Returns the pending members of a group tree, given the UID of its root."""
         self._unreported: OrderedDict[str, tuple[str, str]] = OrderedDict()
         """Group messages that have yet to be reported, with their decision ids, by member UID."""
 
@@ -149,7 +150,7 @@ class Reporter:
             await asyncio.wait(list(self._tasks))
 
     def _needs_write(self, item: Item, message: str) -> bool:
-        # Skip a reserved item, which may be bound at any moment. If it is not, its next attempt reports again.
+        # Skip a reserved item, which may be bound at any moment. If the bind fails, the next attempt reports again.
         reserved = self._reservations.of_item(item.uid) is not None
         return item.stage is Stage.PENDING and not reserved and not same_reasons(item.message, message)
 
