@@ -1,7 +1,8 @@
-"""Evaluates single rows with Python integers, to update a cached class when only a few rows have changed.
+"""Evaluates single rows (candidates) with Python integers, to update cached results when only a few rows changed.
 
-A numpy call on a one-element array costs ten times as much as its arithmetic. The class cache checks once per class
-whether all its plugins support this path. This module caches nothing.
+A numpy call on a one-element array costs ten times as much as its arithmetic. The class cache keeps results for each
+class of equivalent items, and checks once per class whether all its plugins support this path. This module caches
+nothing.
 """
 
 from collections.abc import Iterable
@@ -27,7 +28,8 @@ class RowChain(Struct, frozen=True):
     def judge(self, view: View, row: int, *, code: int = 0) -> int:
         """Return the code of the row's first rejection, or 0 if the row is feasible.
 
-        `code` is the row's result from other filters, which may come before or after these in the profile.
+        `code` is the result that filters outside this chain gave for the row. Those filters may come earlier or later
+        in the profile.
         """
         for plugin, offset, prepared in self.filters:
             verdict: int = guarded(plugin.NAME, plugin.filter_row, prepared, view, row)

@@ -1,8 +1,11 @@
-"""The class cache: filter and score results, shared by items that the plugins cannot distinguish (a class).
+"""The class cache: filter and score results that equivalent items (Pods or Runs) share.
+
+A class is a set of items that the plugins cannot distinguish. A pool holds an item's candidates, one per row. A pool's
+layout is the arrangement of its arrays (`Columns`), and a code is a row's filter result (0 means feasible).
 
 A pool is large and a decision changes only one row. The next item of the same class therefore only needs to recompute
-that row and pick the best one. Full and incremental updates use the same expressions. The cache is bounded, and every
-entry can be rebuilt from a view.
+that row and pick the best row. Full and incremental updates use the same expressions. The cache is bounded, and every
+entry can be rebuilt from the current state of the pool.
 """
 
 from collections import OrderedDict
@@ -36,7 +39,7 @@ class _Class:
     cycle_state: CycleState
     """The PreFilter results. They are valid for every item of the class on this layout."""
     leading: tuple[ArgmaxScore, Prepared] | None
-    """The ArgmaxScore that picks the best row, alone or with other scores. None if `scored` picks it."""
+    """The ArgmaxScore that picks the best row, alone or with other scores. None if `scored` picks the row."""
     by_row: tuple[RowChain, RowArgmaxScore, Prepared] | None
     """The filters and the ArgmaxScore, if all of them can evaluate single rows."""
     scored: Scored | None
@@ -51,7 +54,7 @@ class _Class:
 
 
 class ClassCache:
-    """LRU cache of classes, keyed by pool, request vector and one of `WAYS` slots."""
+    """An LRU cache of classes. Each combination of pool and resource requests has `WAYS` slots."""
 
     __slots__ = ("_classes", "_turn")
 
@@ -62,8 +65,9 @@ class ClassCache:
     def decide(self, cycle: Cycle) -> tuple[int, Sequence[int]] | None:
         """Return the best row (or -1) and the number of rows with each code, or None if the item is not cacheable.
 
-        The view must be shared, which means not adjusted for this item. The counts are valid until the next call. The
-        cycle may receive the cached CycleState of the class.
+        The cycle's view of the pool must be the shared one, not a view that was adjusted for this item. The counts are
+        valid until the next call. This method may replace the cycle's CycleState with the cached CycleState of the
+        class.
         """
         view = cycle.view
         if not len(view.columns):
@@ -115,7 +119,10 @@ class ClassCache:
         return free or (pool, requests, self._turn % WAYS), None
 
     def _holds(self, known: _Class, cycle: Cycle) -> bool:
-        """Whether the entry matches the pool's generations and the item's class keys and skipped plugins."""
+        """Whether the cached entry is valid for the cycle's item.
+
+        The pool's generations must be unchanged, and the item must have the same class keys and skip the same plugins.
+        """
         view, item = cycle.view, cycle.item
         return (
             known.capacity_generation == view.pool.capacity_generation
@@ -198,7 +205,7 @@ def _patch(known: _Class, changed: list[int], view: View) -> None:
             _patch_row(known, *known.by_row, row, view)
         known.position = view.pool.position()
         return
-    # A slice costs a tenth of an index array, and one row is the normal case.
+    # Indexing with a slice takes a tenth of the time of an index array, and usually only one row has changed.
     rows = np.array(numbers, np.intp) if len(numbers) > 1 else slice(numbers[0], numbers[0] + 1)
     if known.scored is not None:
         before_all = known.codes[rows].tolist()

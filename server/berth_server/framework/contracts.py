@@ -1,11 +1,14 @@
-"""The extension points, in the order of an item's life. Plugins do no I/O and do not modify their arguments.
+"""The extension points, in the order in which an item (a Pod or Run) passes them.
 
-1. PreEnqueue: the kind decides whether the item enters the queue (`Kind.is_queued`).
+A plugin reads a view of the item's pool of candidates (Nodes or Runtime Pods). Each candidate is a row, and each column
+is an array with one value per row. Plugins do no I/O and do not modify their arguments.
+
+1. PreEnqueue: `Kind.is_queued`, in the adapter for Pods or Runs, decides whether the item enters the queue.
 2. PreFilter: `Plugin.prepare` computes the plugin's `Prepared` value for one cycle. None skips the plugin.
 3. Filter: `Filter.filter` rejects candidates.
-4. Score: `Score.score` and `Score.normalize` rank the feasible ones.
-5. Reserve and Unreserve: `state.reservations` holds the capacity.
-6. Bind: the kind returns the write (`Kind.assignment`).
+4. Score: `Score.score` and `Score.normalize` rank the feasible candidates.
+5. Reserve and Unreserve: `state.reservations` reserves and releases the capacity.
+6. Bind: `Kind.assignment` builds the API request that assigns the item to the chosen candidate.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -59,7 +62,10 @@ class Plugin(Protocol):
         ...
 
     def class_key(self, item: Item) -> Hashable:
-        """Return the parts of the item that the plugin reads. On one view, equal keys must give equal results."""
+        """Return the class key: the parts of the item that the plugin reads.
+
+        On the same view, items with equal class keys must get equal results from the plugin.
+        """
         ...
 
 
@@ -68,11 +74,14 @@ class Filter(Plugin, Protocol):
     """A plugin that rejects the candidates on which the item cannot be placed."""
 
     REASONS: ClassVar[tuple[str, ...]]
-    """The rejection reasons, in the order in which they are checked. The list is fixed: they are metric labels."""
+    """The rejection reasons, in the order in which they are checked. The list is fixed because metrics use it."""
     HINTS: ClassVar[QueueingHints]
     """For each reason, the events that may make a rejected row feasible or add a feasible row."""
     ROW_LOCAL: ClassVar[bool]
-    """True if a row's result depends only on the class key and that row's columns, so that it can be cached."""
+    """True if the result for a candidate depends only on `class_key(item)` and on that candidate's own data.
+
+    Such results can be cached, and recomputed only for the candidates that change.
+    """
 
     def filter(self, prepared: Prepared, view: View, rows: Rows | slice) -> Codes:
         """Return a code for each of `rows`."""
@@ -94,7 +103,7 @@ class Score(Plugin, Protocol):
     DEFAULT_WEIGHT: ClassVar[int]
 
     def score(self, prepared: Prepared, view: View, rows: Rows) -> Int64s:
-        """Return an unnormalized score (a key) for each of `rows`. Keys are comparable only within one call."""
+        """Return a key (an unnormalized score) for each of `rows`. Keys are comparable only within one call."""
         ...
 
     def normalize(self, keys: Int64s) -> Int64s:

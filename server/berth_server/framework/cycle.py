@@ -1,4 +1,8 @@
-"""One scheduling cycle for one item: PreFilter, Filter, Score, choose. The result depends only on item and view."""
+"""One scheduling cycle for one item (a Pod or Run): run PreFilter, Filter and Score, then choose a candidate.
+
+The result depends only on the item and on the view, which presents the item's candidates as rows in name order. A code
+is a row's filter result: 0 means feasible, and any other value identifies the reason for the rejection.
+"""
 
 from collections.abc import Container, Sequence
 from dataclasses import dataclass
@@ -30,7 +34,7 @@ class Ranked:
     """The weighted sum of the scores."""
 
     def best(self) -> int:
-        """Return the row with the highest total, or -1 if no row is feasible. Ties go to the first name."""
+        """Return the row with the highest total, or -1 if no row is feasible. Ties are broken by candidate name."""
         return int(self.rows[np.argmax(self.total)]) if len(self.rows) else -1
 
     def order(self) -> Rows:
@@ -61,7 +65,7 @@ class Cycle:
         self._prepared = prepared
 
     def filter(self, rows: Rows | slice = ALL) -> Codes:
-        """Return for each row 0 if it is feasible, else 1 + the index in `profile.reasons` of its first rejection."""
+        """Return each row's code: 0 if feasible, else 1 + the index in `profile.reasons` of its first rejection."""
         count = len(self.view.columns) if isinstance(rows, slice) else len(rows)
         codes = np.zeros(count, np.uint8)
         left: Rows | slice = rows
@@ -142,9 +146,10 @@ class Cycle:
         return int(guarded(plugin.NAME, plugin.leader, prepared, self.view, measures))
 
     def best(self, codes: Codes, measures: Sequence[NDArray[Any]] | None = None) -> int:
-        """Return the best row by the sum of all scores, or -1. An ArgmaxScore among them avoids ranking every row.
+        """Return the row with the highest sum of scores, or -1 if no row is feasible.
 
-        `measures` are the measures of that ArgmaxScore for all rows, if the caller already has them.
+        If one of the score plugins is an ArgmaxScore, the best row can usually be found without ranking every row. Pass
+        `measures` if the result of that plugin's `measure` is already known for all rows.
         """
         rows = np.flatnonzero(codes == 0) if np.count_nonzero(codes) else _all_rows(len(codes))
         beside = self.cycle_state.beside

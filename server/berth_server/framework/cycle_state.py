@@ -1,7 +1,7 @@
-"""The PreFilter phase: finds the plugins that apply to an item and keeps their prepared values.
+"""The PreFilter phase: finds the plugins that apply to an item (a Pod or Run) and keeps their prepared values.
 
-A plugin whose `prepare` returns None is skipped for the rest of the cycle. Any exception from a plugin becomes a
-PluginError that names the plugin.
+A plugin whose `prepare` returns None is skipped for the rest of the cycle. The code calls skipped plugins "silent" and
+the others "speaking". Any exception from a plugin becomes a PluginError that names the plugin.
 """
 
 from collections.abc import Callable
@@ -27,9 +27,9 @@ class CycleState(Struct, frozen=True):
     scores: list[tuple[Score, int, Prepared | None]]
     """Every score plugin with its weight and its prepared value, which is None if the plugin is skipped."""
     leading: tuple[ArgmaxScore, Prepared] | None
-    """The only score that applies and its prepared value, if that score is an ArgmaxScore."""
+    """Set if exactly one score plugin applies and it is an ArgmaxScore: that plugin and its prepared value."""
     beside: tuple[int, ArgmaxScore] | None
-    """The only ArgmaxScore that applies and its position in `scores`, if other scores also apply."""
+    """Set if several score plugins apply and exactly one is an ArgmaxScore: its index in `scores`, and the plugin."""
     speaking: tuple[Plugin, ...]
     """The plugins that apply to the item."""
     silent: tuple[Plugin, ...]
@@ -45,7 +45,7 @@ class CycleState(Struct, frozen=True):
 
     @property
     def row_local(self) -> bool:
-        """Whether every filter's result for a row depends only on that row and the class key."""
+        """Whether every filter's result for a candidate is independent of other candidates (`Filter.ROW_LOCAL`)."""
         return all(plugin.ROW_LOCAL for plugin, _, _ in self.filters)
 
 

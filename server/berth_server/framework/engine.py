@@ -1,7 +1,8 @@
-"""Chooses a candidate for each item, and caches results between items.
+"""Chooses a candidate (a Node or Runtime Pod) for each item (a Pod or Run), and caches results between items.
 
-There are two paths. The full path runs every plugin on every row. The cached path re-evaluates only the rows that
-changed since the last item of the same class. A property test checks that both give the same result.
+Each candidate is a row of the item's pool. There are two paths. The full path runs every plugin on every row. The
+cached path re-evaluates only the rows that changed since the last item of the same class, that is, with the same
+scheduling inputs. A property test checks that both paths give the same result.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -24,7 +25,7 @@ class Choice(Struct, frozen=True):
     row: int
     """The chosen row, or -1 if no row is feasible."""
     counts: Sequence[int]
-    """The number of rows with each code. Valid until the next decision."""
+    """The number of rows with each filter code (0 means feasible). Valid until the next decision."""
 
 
 class Engine:

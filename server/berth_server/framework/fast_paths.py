@@ -1,4 +1,9 @@
-"""Optional protocols that make a plugin faster. A plugin that implements none of them gives the same results."""
+"""Optional protocols that make a plugin faster. They never change a plugin's results.
+
+A row is one candidate (a Node or Runtime Pod). A key is a row's unnormalized score, as `Score.score` returns it. The
+class cache keeps results for items with equal scheduling inputs. A plugin is row-local if its result for a row depends
+only on the item's `Plugin.class_key` value and on that row's own data.
+"""
 
 from collections.abc import Hashable, Sequence
 from typing import Any, ClassVar, Protocol, runtime_checkable
@@ -14,14 +19,14 @@ from berth_server.state.view import Rows, View
 
 @runtime_checkable
 class IncrementalScore(Score, Protocol):
-    """A Score that the class cache can update row by row.
+    """A row-local Score whose cached results can be updated one row at a time.
 
-    A row's key depends only on the class key and that row's columns, and normalizing needs only the smallest and the
-    largest key. All rows have to be rescaled only when one of these two bounds changes.
+    Normalizing must need only the smallest and the largest key. Unchanged rows then keep their scores until one of
+    these two bounds changes.
     """
 
     FIXED: ClassVar[bool]
-    """True if the keys depend on the candidates' labels and status, but not on their resource use."""
+    """True if the keys depend on the candidates' labels and status, but not on their resource usage."""
     SCALED: ClassVar[bool]
     """True if `scale` uses the bounds. False if the keys are already final scores."""
 
@@ -50,14 +55,17 @@ class RowScore(IncrementalScore, Protocol):
 
 @runtime_checkable
 class Fixed(Filter, Protocol):
-    """A row-local Filter whose result depends on the candidates' labels and status, but not on their resource use."""
+    """A row-local Filter whose result depends on the candidates' labels and status, but not on resource usage."""
 
     FIXED: ClassVar[bool]
 
 
 @runtime_checkable
 class Alike(Filter, Protocol):
-    """A Filter that reads some parts of an item, such as its labels, only if other items in the view select it."""
+    """A Filter that can report which parts of an item matter in the current view.
+
+    For example, an item's labels matter only when the affinity selector of another item matches them.
+    """
 
     def signature(self, item: Item, view: View) -> Hashable:
         """Return the class key without the parts that the filter does not read on this view."""
@@ -66,16 +74,18 @@ class Alike(Filter, Protocol):
 
 @runtime_checkable
 class ArgmaxScore(Score, Protocol):
-    """A Score that can find its best row without ranking all rows, and that can be updated row by row.
+    """A row-local Score that can find its best row without ranking all rows, and can be updated one row at a time.
 
-    A row's key depends only on the class key and that row's columns. The best row has the highest score. Ties go to the
-    first name.
+    The best row has the highest score. Among tied rows, the candidate whose name sorts first wins.
     """
 
     def measure(
         self, prepared: Prepared, view: View, rows: Rows | slice, feasible: NDArray[np.bool_]
     ) -> Sequence[NDArray[Any]]:
-        """Return the arrays that `leader` compares, with one value for each of `rows`. `feasible` masks these rows."""
+        """Return the arrays that `leader` compares, each with one value per entry of `rows`.
+
+        `feasible` tells which entries of `rows` passed the filters.
+        """
         ...
 
     def leader(self, prepared: Prepared, view: View, measures: Sequence[NDArray[Any]]) -> int:
@@ -87,21 +97,24 @@ class ArgmaxScore(Score, Protocol):
     ) -> int | None:
         """Return the first position that maximizes `score * weight + others`, or None if that needs a full ranking.
 
-        `measures` cover only the feasible rows. `others` holds the weighted sum of the other scores, which is at least
-        0.
+        `measures` cover only the feasible rows. `others` holds each row's weighted sum of the other plugins' scores,
+        and is never negative.
         """
         ...
 
 
 @runtime_checkable
 class Comparable(ArgmaxScore, Protocol):
-    """An ArgmaxScore that orders rows by integer keys, which stay comparable when the use of the rows changes."""
+    """An ArgmaxScore that can express its order of the rows as integers.
+
+    The integers of two rows can be compared even if resource usage changed between their computations.
+    """
 
     def comparables(self, prepared: Prepared, view: View, rows: Rows) -> list[Int64s] | None:
-        """Return arrays of sort keys for `rows`, or None if integers cannot order the rows.
+        """Return arrays of integers by which to sort `rows`, or None if integers cannot express the order.
 
-        Rows compare lexicographically, and smaller is better. A row's keys depend only on the class key and that row's
-        current columns.
+        Rows compare by the first array, then by the second, and so on. Smaller is better. A row's integers depend only
+        on the item's `class_key` value and on that row's current data.
         """
         ...
 

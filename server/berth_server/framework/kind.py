@@ -1,5 +1,6 @@
-"""The Kind protocol: everything that the scheduler needs to know about one kind of item, such as Runs or Pods.
+"""The Kind protocol: the adapter between the scheduler and one kind of item, such as Runs or Pods.
 
+An item is placed on a candidate: a Pod on a Node, a Run on a Runtime Pod. An item's candidates form its pool.
 Reservations, the queue, the cycle, simulation and the API are written once against this protocol. A kind does no I/O,
 reads no clock and keeps no state.
 """
@@ -34,15 +35,15 @@ class Messages:
     none: str
     """The reason to report when the pool is empty."""
     rights: str
-    """The RBAC name of the resource that an assignment writes."""
+    """The RBAC name of the resource that Berth writes to assign an item, such as `pods/binding`."""
     unavailable: Sequence[str] = ("",)
     """The reason for each value of `Candidate.unavailable`. Index 0 means available and is empty."""
     phrases: Mapping[str, str] = field(default_factory=dict)
     """The text that replaces a reason in messages. A reason without an entry is printed as it is."""
     wakeups: Mapping[ChangeKind, str] = field(default_factory=dict)
-    """The label in the wake-up metric for each change that adds free capacity."""
+    """The wake-up metric's label value for each type of change that can add free capacity."""
     causes: Mapping[ChangeKind, str] = field(default_factory=dict)
-    """The label in the activation metric for each other change."""
+    """The activation metric's label value for each type of change that is not in `wakeups`."""
     remedies: Mapping[str, str] = field(default_factory=dict)
     """The remedy to suggest for each reason. Remedies for capacity are computed from the missing amounts."""
 
@@ -52,11 +53,11 @@ class Share:
     """An item's contribution to the utilization of a topology domain, for one resource."""
 
     resource: str
-    """The resource whose capacity is the denominator."""
+    """The resource whose capacity the usage is divided by."""
     use: str
-    """The name under which the use of other items is counted."""
+    """The resource name under which the usage of other items is recorded. It can differ from `resource`."""
     amount: int
-    """The item's use, in whole units."""
+    """The item's own usage, in whole units."""
 
 
 class KindDecoding(Protocol):
@@ -79,7 +80,7 @@ class KindEligibility(Protocol):
         ...
 
     def settled(self, item: Item) -> Settled | None:
-        """Return a reason not to schedule the item that lasts until the item changes, or None if there is none."""
+        """Return why the item cannot be scheduled until the item itself changes, or None if there is no such reason."""
         ...
 
     def delayed(self, item: Item, *, wall: int, monotonic: float) -> Settled | None:
@@ -99,7 +100,10 @@ class KindEligibility(Protocol):
         return False
 
     def concerns(self, item: Item) -> object:
-        """Return the fields, other than the spec, whose change activates the item. Never include Berth's message."""
+        """Return the fields outside the spec whose change makes the queue retry the item.
+
+        Never include Berth's own status message, or writing that message would trigger a retry.
+        """
         ...
 
     def fault(self, item: Item) -> tuple[str, str] | None:
@@ -111,15 +115,15 @@ class KindEligibility(Protocol):
         return self.fault(item)
 
     def nominated(self, item: Item) -> str:
-        """Return the name of the item's nominated candidate. If feasible, it is chosen regardless of scores."""
+        """Return the name of the item's nominated candidate, or "". A feasible nominee wins regardless of scores."""
         return ""
 
     def is_independent(self, item: Item) -> bool:
-        """Whether the item's reservation stays feasible wherever later items are placed."""
+        """Whether the item's placement stays valid no matter where later items are placed."""
         ...
 
     def shares(self, item: Item) -> Sequence[Share]:
-        """Return the item's use of the resources that score topology domains. All have the same weight."""
+        """Return the item's usage of each resource that counts in a topology domain's score. All weigh the same."""
         return [Share(resource, resource, amount) for resource, amount in item.requests]
 
     def caveats(self, item: Item, view: View) -> Sequence[str]:
@@ -131,7 +135,7 @@ class KindEligibility(Protocol):
         return ()
 
     def uncompiled(self, item: Item) -> int:
-        """Count the item's affinity terms that should affect other items but cannot be parsed."""
+        """Count the item's affinity terms that cannot be parsed and therefore fail to constrain other items."""
         return 0
 
     def is_unclaimed(self, item: Item) -> bool:
@@ -159,7 +163,10 @@ class KindWrites(Protocol):
         return None
 
     def invalidate(self, sent: int) -> StatusPatch:
-        """Return a write that bumps the item's version, so that an assignment sent at version `sent` must fail."""
+        """Return a write that bumps the item's resourceVersion.
+
+        After this write, an in-flight assignment that was sent at version `sent` can no longer succeed.
+        """
         ...
 
 

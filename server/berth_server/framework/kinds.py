@@ -1,4 +1,4 @@
-"""The registry of the kinds that this process schedules, and of the resources that they watch."""
+"""The registry of the enabled kinds (the adapters for Pods and Runs), and of the resources that they watch."""
 
 from collections.abc import Iterator, Sequence
 
@@ -14,7 +14,7 @@ class Kinds:
     __slots__ = ("_by_name", "_followers", "decoder", "followed")
 
     def __init__(self, kinds: Sequence[Kind], beside: Sequence[Followed] = ()) -> None:
-        """`beside` lists the watched resources that belong to no kind: the group resources.
+        """`beside` lists extra resources to watch that belong to no kind, namely the group resources.
 
         Raises TypeError if two kinds decode the same resource in incompatible ways.
         """

@@ -1,7 +1,7 @@
-"""A profile: the plugins that evaluate an item, with their order and weights. Profiles are built once at startup.
+"""A profile: the plugins that evaluate a Pod or Run, with their order and weights. Built once at startup.
 
-Each kind lists its plugins in an explicit registry; nothing registers itself on import. A configuration mistake is a
-startup error that names its path in the config file.
+Each kind (the adapter for Pods or Runs) lists its plugins in an explicit registry; nothing registers itself on import.
+A configuration mistake is a startup error that names its path in the config file.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -32,7 +32,7 @@ class Profile:
     patched: tuple[IncrementalScore | None, ...]
     """For each entry of `scores`, the plugin if it is an IncrementalScore, else None."""
     fixed: frozenset[str]
-    """The names of the filters whose results do not depend on resource use."""
+    """The names of the filters whose results do not depend on resource usage."""
     row_filters: Mapping[str, RowFilter]
     """The filters that can evaluate a single row, by name."""
     row_scores: Mapping[str, RowScore]

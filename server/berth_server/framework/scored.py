@@ -1,9 +1,13 @@
-"""The cached total scores of one class of items, for classes whose scores are all IncrementalScores.
+"""The cached total scores of one class (items with equal scheduling inputs) whose scores are all IncrementalScores.
 
-"Moving" filters and scores depend on resource use and are recomputed for the rows that changed. "Fixed" ones depend
-only on labels and status and are computed once. The "ends" of a score are its smallest and largest key among the
-feasible rows, and all rows are rescaled only when an end may have changed. Full and incremental updates use the same
-expressions.
+A row is one candidate, and a key is a row's unnormalized score from one plugin. This module also uses these terms:
+
+- "Moving" filters and scores depend on resource usage, and are recomputed for the rows that changed.
+- "Fixed" filters and scores depend only on labels and status, and are computed once.
+- The "ends" of a score are its smallest and largest key among the feasible rows. All rows are rescaled only when an end
+  may have changed.
+
+Full and incremental updates use the same expressions.
 """
 
 from collections.abc import Sequence
@@ -26,7 +30,7 @@ _ALL: Final = slice(None)
 _NONE: Final = np.uint8(0)
 _ONE: Final = np.uint8(1)
 _FEW: Final = 4
-"""Up to this many changed rows are cheaper as one slice each than as one index array."""
+"""Up to this many changed rows, it is faster to update each row through a slice than all through an index array."""
 
 SpeakingScore = tuple[IncrementalScore, int, Prepared]
 Ends = tuple[int, int]
@@ -34,7 +38,7 @@ Ends = tuple[int, int]
 
 @dataclass(frozen=True, slots=True)
 class Chain:
-    """The filters that apply, split into those that ignore resource use (`fixed`) and the rest (`moving`)."""
+    """The filters that apply, split into those that ignore resource usage (`fixed`) and the rest (`moving`)."""
 
     fixed: list[SpeakingFilter]
     moving: list[SpeakingFilter]
@@ -66,7 +70,7 @@ class Scored:
     """The moving filters and scores, if all of them can evaluate single rows."""
 
     def best(self) -> int:
-        """Return the row with the highest total, or -1 if no row is feasible. Ties go to the first name."""
+        """Return the row with the highest total, or -1 if no row is feasible. Ties are broken by candidate name."""
         if not len(self.total):
             return -1
         row = int(self.total.argmax())

@@ -1,1 +1,4 @@
-"""Gang and topology-aware placement for trees of groups of any kind. Works on a Trial and never changes the state."""
+"""Gang and topology-aware placement for trees of groups, whose members are Pods or Runs.
+
+Placements are made in a Trial, a tentative overlay on the cluster state. The state itself is never changed.
+"""

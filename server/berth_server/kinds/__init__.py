@@ -1,1 +1,4 @@
-"""The kinds of items, one folder each with the same layout. Kinds do not import each other; only `app` imports them."""
+"""The adapters ("kinds") for the objects that Berth schedules: Pods and Runs.
+
+Each kind has its own package with the same layout. Kinds do not import each other, and only `app` imports them.
+"""

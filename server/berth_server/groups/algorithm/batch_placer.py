@@ -1,7 +1,10 @@
-"""Places members in many topology domains at once, with the same result as trying each domain separately.
+"""Places a group's members in many topology domains at once, with the same result as trying each domain separately.
 
-Domains share no rows, so one array holds the use of all domains and one plugin call evaluates them all. The data is a
-grid with one line per domain, in which each cell is a row of the pool. The caller checks minimums and explains
+A row is one candidate (a Node or Runtime Pod), and a shape is a set of members that the plugins treat alike. A row's
+key is the value by which rows are sorted for the next member; the smallest key is best.
+
+No row is in two domains, so one array holds the resource usage of all domains and one plugin call evaluates them all.
+The rows are arranged in a grid, with one line per domain and one cell per row. The caller checks minimums and explains
 rejections.
 """
 
@@ -20,11 +23,11 @@ NO_ROW: Final = -1
 MIN_MERGED: Final = 8
 """Fewer members than this are faster to place one at a time."""
 _MAX_MERGED: Final = 16_384
-"""The largest product of members and domains to sort in one step. It takes a few milliseconds."""
+"""The upper limit on members times domains in one batch. Sorting a batch of this size takes a few milliseconds."""
 
 
 class BatchPlacer:
-    """Places members in a set of domains of one pool, and adds their use to the view that the shapes share."""
+    """Places members in several domains of one pool, and records their resource usage in the shapes' shared view."""
 
     def __init__(self, context: PlacementContext, domains: Sequence[Rows]) -> None:
         """`domains` holds the rows of each domain, ascending."""
@@ -70,7 +73,7 @@ class BatchPlacer:
         return np.where(fits, rows, NO_ROW)[:, np.newaxis]
 
     async def _many(self, shape: Shape, count: int) -> Rows:
-        """Sort the offers of each domain, and give the best `count` offers to its members in order."""
+        """Sort each domain's offers (see `_offers`), and assign the best `count` offers to the members in order."""
         cells, keys = await self._offers(shape, count)
         cells = cells[np.lexsort((cells, *keys[::-1], cells // self._width))]
         lines = cells // self._width
@@ -86,7 +89,7 @@ class BatchPlacer:
         return chosen
 
     async def _offers(self, shape: Shape, count: int) -> tuple[Rows, Int64s]:
-        """Return the offers: each cell once per member that it might receive, with the keys that order the offers.
+        """Return the offers and their sort keys. An offer is a cell's bid for one more member, so cells can repeat.
 
         If placing a member improves a row's key, the next member takes that row too. An offer is therefore ordered by
         the row's worst key so far. A row makes further offers only while that key is among the best `count` in its
@@ -137,7 +140,7 @@ class BatchPlacer:
 
 
 def _worse(one: Int64s, other: Int64s) -> Int64s:
-    """Return the lexicographically larger key of each column."""
+    """Compare two arrays of keys column by column, and return the lexicographically larger key of each pair."""
     is_larger = one[-1] > other[-1]
     for left, right in zip(one[-2::-1], other[-2::-1], strict=True):
         is_larger = (left > right) | ((left == right) & is_larger)

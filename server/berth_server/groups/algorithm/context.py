@@ -1,4 +1,7 @@
-"""The environment in which groups are placed: the candidates as a Trial sees them, split into topology domains.
+"""The environment in which groups are placed: the candidates (Nodes or Runtime Pods), split into topology domains.
+
+A Trial overlays tentative placements on the cluster state. A view presents one pool of candidates as rows, and a region
+is the set of candidates that have given topology label values.
 
 Each evaluation has its own context. An evaluation may pause between two members to let other tasks run. A view must not
 be kept across a pause, and the cached rows are dropped if the state changed during the pause.
@@ -33,7 +36,7 @@ Pause = Callable[[], Awaitable[bool]]
 
 
 async def never() -> bool:
-    """Never pause. For callers that decide in one step."""
+    """Never pause. For callers that must finish the evaluation without yielding to the event loop."""
     return False
 
 
@@ -99,10 +102,10 @@ class PlacementContext:
         return found
 
     def placements(self, group: Tree, region: Region) -> list[Region]:
-        """Return the regions in which to try the group: each domain of its topology key within `region`, by name.
+        """Return the regions in which to try the group: one per domain of its topology key in `region`, in name order.
 
-        A group without a key gets only `region`. A group with scheduled members gets only their domain. Raises
-        PinnedError.
+        If the group has no topology key, the result is just `region`. If it has scheduled members, the result is
+        limited to their domain. Raises PinnedError.
         """
         if not group.key:
             return [region]
@@ -117,7 +120,7 @@ class PlacementContext:
         return [(*region, (group.key, value)) for value in sorted(found)]
 
     def nominated(self, leaf: Leaf, places: Sequence[Region]) -> Region | None:
-        """Return the place that contains the members' nominated candidates, or None if there is not exactly one."""
+        """Return the entry of `places` that contains the members' nominated candidates, or None unless it is unique."""
         found: set[Region] = set()
         for pool, name in {(item.pool, self.kinds.of(item).nominated(item)) for item in leaf.pending}:
             candidate = self._state.candidate_named(pool, name)

@@ -1,7 +1,8 @@
-"""Evaluates a PodGroup whose members all have one shape, by counting. The result equals that of `filling`.
+"""Evaluates a PodGroup of identical members by counting how many fit. The result equals that of the `filling` module.
 
-Each row fits a fixed number of such members, independent of other rows, so a domain fits the sum over its rows. A few
-passes over the pool give that sum for every domain. Members are placed only in the chosen domain.
+Members are identical if they have the same shape, which means that no plugin can distinguish them. Each row (candidate)
+fits a fixed number of such members, independent of other rows, so a topology domain fits the sum over its rows. A few
+passes over all candidates give that sum for every domain. Members are placed only in the chosen domain.
 """
 
 from typing import Final

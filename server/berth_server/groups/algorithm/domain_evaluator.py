@@ -1,4 +1,7 @@
-"""Evaluates a PodGroup with members of several shapes in all its domains at once. The result equals that of `filling`.
+"""Evaluates a PodGroup in all its topology domains at once. The result equals that of the `filling` module.
+
+A leaf is a PodGroup, a place is a domain in which it may go, and a row is one candidate. A shape is a set of members
+that no plugin can distinguish. This module handles groups with several shapes, and `counting` handles the others.
 
 An evaluator first counts the members that fit in each domain. It builds the full list of placements only for the chosen
 domain.
@@ -21,7 +24,7 @@ from berth_server.groups.model.tree import Leaf
 from berth_server.state.view import Rows
 
 _MAX_CELLS: Final = 2**18
-"""The size limit of one grid: domains times the rows of the largest domain, or times members if that is more."""
+"""The size limit of one BatchPlacer grid, measured as domains * max(rows in the largest domain, members)."""
 
 
 class DomainEvaluator(Protocol):
@@ -31,7 +34,7 @@ class DomainEvaluator(Protocol):
     """
 
     async def outcomes(self) -> list[tuple[Outcome, Load]]:
-        """Return the outcome and the added load for each place. Outcomes have no placements and at most one refusal."""
+        """Return each place's outcome and added load. An outcome lists no placements and only the first refusal."""
         ...
 
     async def completed(self, outcome: Outcome) -> Outcome:
@@ -52,11 +55,17 @@ class Subject:
 
     @property
     def slack(self) -> int:
-        """How many members can be refused with the minimum still met. One more refusal ends the attempt."""
+        """The number of members that may fail to fit while the group still reaches its minimum.
+
+        One more failure ends the evaluation of that place.
+        """
         return len(self.leaf.seats) + len(self.leaf.pending) - self.leaf.minimum
 
     async def with_members(self, outcome: Outcome, rows: Sequence[int], whys: dict[int, Any]) -> Outcome:
-        """Complete an outcome from the row of each member that was tried. `whys` explains refusals, by shape."""
+        """Fill in an outcome's placements and refusals.
+
+        `rows` holds the row of each member that was tried, or NO_ROW. `whys` holds each shape's refusal explanation.
+        """
         uids, members, shapes = self.shapes.view.columns.uids, self.leaf.pending, self.shapes.of_member
         placed: list[Placed] = []
         refused: list[Refused] = []
@@ -96,7 +105,7 @@ class MixedEvaluator:
         return await self._subject.with_members(outcome, self._tried(place).tolist(), self._whys[place])
 
     def _grids(self) -> Iterator[list[Region]]:
-        """Split the places into grids by size, so that one large domain does not widen the lines of many small ones."""
+        """Split the places into grids of similarly sized domains, because a grid is as wide as its largest domain."""
         rows = self._subject.places
         left = sorted(rows, key=lambda place: -len(rows[place]))
         while left:

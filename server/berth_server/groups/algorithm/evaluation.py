@@ -1,4 +1,7 @@
-"""Evaluates a tree of groups: tries each group in every allowed domain and chooses the best feasible one.
+"""Evaluates a tree of groups: tries each group in every allowed topology domain and chooses the best feasible domain.
+
+A leaf is a PodGroup, and a place is a domain in which a group is tried. The trial records tentative placements on top
+of the cluster state.
 
 A child is tried within its parent's domain and sees the placements of its earlier siblings. All tentative placements
 are undone, so the decision exists only in the returned Outcome. The search is greedy at every level. It is exact if all
@@ -27,8 +30,8 @@ NOWHERE: Final = "no feasible placements found"
 async def evaluate(context: PlacementContext, root: Tree, explain: Explain = unexplained) -> Outcome:
     """Evaluate a whole tree, and leave the trial unchanged.
 
-    The evaluation yields only when the context pauses, and then continues with the current state. `explain` is called
-    for the members that a domain refuses, at least once per shape.
+    The evaluation yields to the event loop only when the context pauses, and then continues with the current state.
+    `explain` is called for members that do not fit in a domain. Identical members may share one call.
     """
     mark = context.trial.mark()
     try:
@@ -38,7 +41,7 @@ async def evaluate(context: PlacementContext, root: Tree, explain: Explain = une
     finally:
         context.trial.undo(mark)
     if outcome.fits and not outcome.placed:
-        # This applies only to the root: a child that needs no more members must not fail its parent.
+        # Only the root fails for placing no member. A child that needs no more members must not fail its parent.
         return _without_places(outcome, Verdict.UNSCHEDULABLE, NOBODY)
     return outcome
 
@@ -99,7 +102,7 @@ class _Evaluation:
         try:
             return await evaluator.completed(taken)
         except IncomparableError:
-            # The counts are still valid, and so is the choice of the place.
+            # The counts are still valid, so keep the chosen place and place the members there one by one.
             outcome, _ = await self._tentative(leaf, taken.region)
             return replace(outcome, tried=taken.tried)
 

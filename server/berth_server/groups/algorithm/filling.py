@@ -1,7 +1,10 @@
-"""Places the members of one leaf within one region, one at a time, each on its own best candidate.
+"""Places the members of one leaf (a PodGroup) in one region, one at a time, each on its own best candidate.
 
-As in kube-scheduler, the algorithm is greedy: it does not backtrack or try another order, so its guarantees hold only
-for identical members. It continues past the minimum and places as many members as fit.
+A region is the set of candidates (Nodes or Runtime Pods) in the topology domain that is being tried. The members are
+placed in a trial, a tentative overlay on the cluster state.
+
+As in kube-scheduler, the algorithm is greedy: it does not backtrack or try another order. It can therefore miss a valid
+placement if the members differ. It continues past the minimum and places as many members as fit.
 """
 
 from collections.abc import Callable
@@ -17,7 +20,10 @@ from berth_server.groups.model.tree import Leaf
 from berth_server.state.view import Rows
 
 Explain = Callable[[Cycle, Rows, Codes, bool], Any]
-"""Explains why a cycle's item fits none of the rows, given their codes. The bool marks a place's first refusal."""
+"""Explains why a cycle's item fits none of the rows (candidates), given their filter codes.
+
+The last argument is True for the first member that does not fit in a region.
+"""
 
 
 def unexplained(_cycle: Cycle, _rows: Rows, _codes: Codes, _first: bool) -> None:  # noqa: FBT001 -- see Explain
@@ -37,7 +43,7 @@ class Filled:
 
 
 async def fill(context: PlacementContext, leaf: Leaf, region: Region, explain: Explain = unexplained) -> Filled:
-    """Place the pending members in order, pausing between them. A PluginError may leave some in the trial."""
+    """Place the pending members in order, pausing between them. After a PluginError, some may remain in the trial."""
     scheduled, remaining = len(leaf.seats), len(leaf.pending)
     filled = Filled(prospect(leaf.minimum, scheduled, remaining), left=remaining)
     for item in leaf.pending:

@@ -1,7 +1,8 @@
-"""Checks that the decision for a tree is still valid, because the cluster may have changed during its evaluation.
+"""Checks that the decision for a tree of groups is still valid, because the cluster may change during an evaluation.
 
-Only the decision's preconditions are checked: each member on its chosen candidate, and the structure of the tree. A
-heartbeat or an unrelated placement must not invalidate the decision, or a large group would never be placed.
+Only the decision's preconditions are checked: each member must still fit its chosen candidate (a Node or Runtime Pod),
+and the tree must have the same structure. A heartbeat or an unrelated placement must not invalidate the decision;
+otherwise a large group would never be placed.
 """
 
 from collections import Counter
@@ -34,9 +35,13 @@ def placed_leaves(outcome: Outcome) -> Iterator[Outcome]:
 def tree_holds(state: ClusterState, objects: Mapping[str, Group], outcome: Outcome) -> bool:
     """Whether the groups and their already scheduled members still match the decision.
 
-    The group objects must be unchanged, no scheduled member may be on a new candidate, and enough scheduled members
-    must remain, in the chosen domain. `objects` holds the evaluated groups by UID. The members that the outcome places
-    are not checked here.
+    All of these must hold:
+
+    - The group objects are unchanged.
+    - No scheduled member is on a candidate that its group did not use at the time of the evaluation.
+    - Enough scheduled members remain, and they are in the chosen domain.
+
+    `objects` holds the evaluated groups by UID. The members that the outcome places are not checked here.
     """
     for group in objects.values():
         now = state.groups.get(group.uid)
@@ -73,9 +78,9 @@ def is_same(now: Item, then: Item) -> bool:
 
 
 def still_fit(context: PlacementContext, members: Sequence[tuple[Region, Placed]]) -> bool:
-    """Whether the members still fit their candidates, placed in order, and each candidate is still in its region.
+    """Whether the members, placed in order, still fit their candidates, and each candidate is still in its region.
 
-    `members` must not be empty. Discard the trial afterwards. Raises PluginError.
+    `members` must not be empty. This modifies `context.trial`, so discard the trial afterwards. Raises PluginError.
     """
     (region, *others), placed = {region for region, _ in members}, [each for _, each in members]
     shapes = Shapes(context, placed[0].item)
@@ -96,9 +101,11 @@ def still_fit(context: PlacementContext, members: Sequence[tuple[Region, Placed]
 async def caused_by_later(context: PlacementContext, placed: Sequence[Placed]) -> dict[str, tuple[int, ...]]:
     """Return the rejection codes that each member gets once all other members are placed, by UID.
 
-    Affinity and spread only have to hold when a member is placed. A later member may increase the skew, or end the
-    exception that lets the first item of an affinity group go anywhere. Discard the trial afterwards. Raises
-    PluginError.
+    The caller can waive these rejections, because affinity and spread only have to hold at the moment when a member is
+    placed. A later member may increase the skew. It may also match an earlier member's affinity term, which ends the
+    exception that let the earlier member go anywhere while nothing matched.
+
+    This modifies `context.trial`, so discard the trial afterwards. Raises PluginError.
     """
     dependent = [each for each in placed if not context.kinds.of(each.item).is_independent(each.item)]
     for some in chunks(placed if dependent else ()):
@@ -112,7 +119,8 @@ async def caused_by_later(context: PlacementContext, placed: Sequence[Placed]) -
         cycle = context.cycle(each.item)
         row = cycle.view.columns.row_of_uid.get(each.candidate)
         if row is not None:
-            # Never waive a row-local rejection such as capacity: only a change since the evaluation can cause it.
+            # Leave out rejections by row-local filters, such as capacity. Later members cannot cause those, so they
+            # show that the cluster has changed since the evaluation and must not be waived.
             local = {plugin.NAME for plugin in cycle.profile.filters if plugin.ROW_LOCAL}
             codes = cycle.filter_all(row)
             found[each.item.uid] = tuple(code for code in codes if cycle.profile.reasons[code - 1][0] not in local)

@@ -23,15 +23,15 @@ _SAFE: Final = 2**62
 
 @dataclass(slots=True)
 class Load:
-    """The resource use that the placed members add to a domain."""
+    """The resource usage that the placed members add to a topology domain."""
 
     amounts: dict[tuple[PoolKey, str, str], int] = field(default_factory=dict)
     """The amounts by (pool, `Share.resource`, `Share.use`)."""
     one: dict[PoolKey, Item] = field(default_factory=dict)
-    """One member of each pool, used to get a view of that pool."""
+    """One member for each pool of candidates. The trial needs a member to return a view of that pool."""
 
     def add(self, context: PlacementContext, item: Item, times: int = 1) -> None:
-        """Add the use of `times` members like `item`."""
+        """Add the resource usage of `times` members like `item`."""
         self.one.setdefault(item.pool, item)
         for share in context.kinds.of(item).shares(item):
             key = (item.pool, share.resource, share.use)
@@ -39,7 +39,7 @@ class Load:
 
 
 async def load_of(context: PlacementContext, placed: Sequence[Placed]) -> Load:
-    """Sum the resource use of the placed members."""
+    """Sum the resource usage of the placed members."""
     load = Load()
     for some in chunks(placed):
         await context.pause()
@@ -49,7 +49,7 @@ async def load_of(context: PlacementContext, placed: Sequence[Placed]) -> Load:
 
 
 async def scores(context: PlacementContext, counts: Sequence[int], loads: Mapping[Region, Load]) -> list[int]:
-    """Return the score of each domain. The loads must not be in the trial yet.
+    """Return the score of each domain. The members that make up `loads` must not be placed in the trial yet.
 
     `counts` holds the number of scheduled and newly placed members in each domain, in the order of `loads`.
     """
@@ -86,7 +86,7 @@ def _fullness(
 
 
 def _totals(view: View, domains: Sequence[Rows], resource: str, use: str) -> tuple[list[int], list[int]]:
-    """Return the capacity and the use of each domain. Candidates without the resource are ignored."""
+    """Return each domain's capacity of `resource` and usage of `use`. Candidates without `resource` are ignored."""
     rows, resources = np.concatenate(domains), view.columns.resources
     edges, nothing = np.cumsum([0, *map(len, domains)]), np.zeros(len(rows), np.int64)
     capacity = view.columns.capacity[resources[resource]][rows] if resource in resources else nothing

@@ -1,8 +1,10 @@
 """Classifies the members of a PodGroup into shapes: sets of members that no plugin can distinguish.
 
-This requires every filter result and score to depend on a single row. One plugin call can then evaluate many rows in
-many domains. Shapes share a snapshot of their pool, so they stay valid after a pause. This module changes neither the
-state nor a trial.
+A row is one candidate (a Node or Runtime Pod) in the members' pool. Shapes can be used only if a row's filter results
+and scores are independent of all other rows. One plugin call can then evaluate many rows in many topology domains.
+
+The shapes of a group share a snapshot of the pool, so they stay valid while other tasks run. This module changes
+neither the cluster state nor the tentative placements.
 """
 
 from collections.abc import Hashable, Iterable, Iterator, Sequence
@@ -24,7 +26,7 @@ from berth_server.state.view import Rows
 INFEASIBLE: Final = 2**63 - 1
 """The first sort key of a row that a filter rejects."""
 MAX_SHAPES: Final = 32
-"""Limits the cost: each shape keeps keys for the whole pool, and each member is compared with the known shapes."""
+"""The limit on shapes per group. Each shape keeps sort keys for all rows and is compared with later members."""
 
 
 class IncomparableError(Exception):
@@ -65,7 +67,10 @@ class Shape:
         )
 
     def add(self, rows: Rows | slice, counts: Int64s | None = None) -> None:
-        """Add the use of one member, or of `counts` members, to each of `rows`, which are distinct. Sums saturate."""
+        """Add the resource usage of one member, or of `counts` members, to each of `rows`.
+
+        `rows` must not contain duplicates. Sums are capped at MAX_UNITS.
+        """
         for used, amount in self._asked:
             added = amount if counts is None else np.minimum(counts, MAX_UNITS // amount) * amount
             used[rows] = np.minimum(used[rows], MAX_UNITS - added) + added
@@ -128,7 +133,7 @@ class Shapes:
         self._by_requests: dict[Hashable, list[int]] = {}
         self.view = cycle.view.detached()
         self.base = self.view.used.copy()
-        """The use of every row before any member is placed."""
+        """The resource usage of every row before any member is placed."""
         self.distinct: list[Shape] = []
         self.of_member: list[int] = []
         """The index in `distinct` of each member's shape, in member order."""
@@ -144,7 +149,7 @@ class Shapes:
         return True
 
     def reset(self) -> None:
-        """Remove the use of all members from the view."""
+        """Remove the resource usage of all members from the view."""
         self.view.used[:] = self.base
 
     def _index(self, item: Item) -> int | None:

@@ -30,7 +30,7 @@ def failed(
 def leaf_outcome(
     leaf: Leaf, region: Region, found: int, unschedulable: int, refused: tuple[Refused, ...] = ()
 ) -> Outcome:
-    """Return the outcome of a leaf in one place, where `found` members fit and `unschedulable` members did not.
+    """Return the outcome of a PodGroup in one region, where `found` members fit and `unschedulable` members did not.
 
     The outcome does not list the placements.
     """

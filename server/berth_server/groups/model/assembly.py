@@ -1,7 +1,8 @@
-"""Builds the tree to evaluate from the cluster's objects, and checks that it is valid and ready.
+"""Builds a tree of groups from the cluster's objects, and checks that the tree is valid and ready to be evaluated.
 
-An invalid tree is reported as in kube-scheduler 1.38. An incomplete tree waits. Every traversal has a depth limit, so a
-cycle of parents cannot cause an endless loop.
+The leaves are PodGroups, whose members are Pods or Runs, and the inner nodes are CompositePodGroups. An invalid tree is
+reported as in kube-scheduler 1.38. An incomplete tree waits. Every traversal has a depth limit, so a cycle of parents
+cannot cause an endless loop.
 """
 
 from collections import defaultdict
@@ -71,7 +72,8 @@ class _Members:
 class Roster:
     """Collects the members of a tree incrementally.
 
-    `groups` holds them by PodGroup name. `aside` is as in ReadyTree.
+    `groups` holds the members by PodGroup name. `aside` lists those that count toward readiness but cannot be placed
+    now.
     """
 
     def __init__(self, state: ClusterState, *, takes_part: Predicate, is_gated: Predicate) -> None:
@@ -140,7 +142,8 @@ def _tree(state: ClusterState, group: Group, roster: Roster) -> Tree:
         children = tuple(_tree(state, child, roster) for child in state.groups.children(group))
         return Composite(group.name, group.minimum, children, group.key, group.uid)
     members = roster.groups[group.name]
-    # Sort by age, then name; all members have the group's priority. Three stable sorts beat one sort by tuples.
+    # Sort by age, then name. Priority is skipped because all members have the group's priority. Three stable sorts are
+    # faster than one sort by tuples.
     for key in ("kind", "name", "arrival"):
         members.pending.sort(key=attrgetter(key))
     return Leaf(group.name, group.minimum, tuple(members.pending), tuple(sorted(members.seats)), group.key, group.uid)

@@ -19,9 +19,9 @@ class Headcount:
 
     minimum: int
     there: int
-    """The number that are assigned."""
+    """The number of members that are assigned, or of children that have reached their minimum."""
     coming: int
-    """The number that will be added once all reservations are bound."""
+    """The amount by which `there` will grow once all reservations are bound."""
     active: int
     """The members of the whole subtree that are assigned and not finished."""
     waiting: int
@@ -29,17 +29,20 @@ class Headcount:
 
     @property
     def enough(self) -> bool:
-        """Whether the minimum is assigned."""
+        """Whether the group has reached its minimum."""
         return self.there >= self.minimum
 
     @property
     def enough_soon(self) -> bool:
-        """Whether the minimum is assigned, or will be once all reservations are bound."""
+        """Whether the group has reached its minimum, or will reach it once all reservations are bound."""
         return self.there + self.coming >= self.minimum
 
 
 def headcount(state: ClusterState, group: Group, *, with_succeeded: bool = True) -> Headcount:
-    """Count a group of a valid tree. Placement decisions pass `with_succeeded=False`."""
+    """Return the Headcount of a group in a valid tree.
+
+    Placement decisions pass `with_succeeded=False`, so that succeeded members do not count as scheduled.
+    """
     if group.kind != POD_GROUP:
         children = state.groups.children(group)
         return _of_children(group, [headcount(state, each, with_succeeded=with_succeeded) for each in children])

@@ -57,7 +57,7 @@ class GroupResource(Resource, frozen=True, rename="camel"):
 
 
 class PodGroup(GroupResource, frozen=True, rename="camel"):
-    """Items that are placed together."""
+    """A group of Pods or Runs that are placed together."""
 
     kind: ClassVar[str] = POD_GROUP
 

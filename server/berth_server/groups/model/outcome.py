@@ -1,4 +1,8 @@
-"""The result of an evaluation: where each group of the tree is placed, or why it is not."""
+"""The result of evaluating a tree of groups: where each group is placed, or why it is not.
+
+A leaf is a PodGroup and a composite is a CompositePodGroup. Members (Pods or Runs) are placed on candidates (Nodes or
+Runtime Pods).
+"""
 
 from dataclasses import dataclass, field
 from enum import Enum
@@ -10,7 +14,7 @@ from berth_server.objects.item import Item
 NOBODY: Final = "no pods were schedulable"
 """kube-scheduler's message for a tree in which no member was placed."""
 Region = tuple[tuple[str, str], ...]
-"""The candidates that match all of these (label key, value) pairs. An empty region contains every candidate."""
+"""(label key, value) pairs that select the candidates with all these labels. An empty tuple selects every candidate."""
 
 
 class Verdict(Enum):

@@ -1,4 +1,4 @@
-"""Computes a tree's rank, which orders the queue in addition to priority. Runs no plugins."""
+"""Computes the rank of a tree of groups. The queue orders its entries by rank as well as priority. Runs no plugins."""
 
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.assembly import fault_of, members_below
@@ -9,7 +9,7 @@ from berth_server.state.cluster import ClusterState
 
 
 def rank_of(state: ClusterState, kinds: Kinds, root: Group) -> Rank:
-    """Rank a tree. A tree that is scheduled below its minimum comes first. Invalid and incomplete trees are FRESH."""
+    """Rank a tree. A partly scheduled tree below its minimum comes first. Invalid and incomplete trees are FRESH."""
     if root.parent or fault_of(state, root):
         return Rank.FRESH
     members = map(state.items.__getitem__, members_below(state, root))

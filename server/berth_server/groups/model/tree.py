@@ -1,6 +1,6 @@
-"""The input of an evaluation: a snapshot of a group with its members or children.
+"""The input of an evaluation: a snapshot of a group with its members (Pods or Runs) or child groups.
 
-`assembly` builds these values. It validates the tree and selects the members that can be placed.
+The `assembly` module builds these values, after it has validated the tree and selected the members that can be placed.
 """
 
 from collections.abc import Iterator
@@ -19,7 +19,7 @@ class Leaf:
     pending: tuple[Item, ...] = ()
     """The members to place, in the order in which they are tried."""
     seats: tuple[str, ...] = ()
-    """The candidate UID of each assigned or reserved member, or "" if that candidate is unknown."""
+    """For each assigned or reserved member, the UID of its Node or Runtime Pod. "" stands for an unknown one."""
     key: str = ""
     """The topology key, or "" if the group has no topology constraint."""
     uid: str = ""

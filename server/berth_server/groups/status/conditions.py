@@ -32,7 +32,10 @@ EVENTS: Final = {
     SCHEDULED: ("Scheduled", "the group's minimum is scheduled"),
     BELOW_MIN_COUNT: ("GroupBelowMinCount", ""),
 }
-"""The condition reasons that also emit an Event: the Event's reason, and its note if the condition has no message."""
+"""Maps each condition reason that also emits an Event to a pair (Event reason, default note).
+
+The default note is used if the condition has no message.
+"""
 
 
 Wanted = Iterator[tuple[Group, list[OwnCondition]]]
@@ -53,8 +56,8 @@ def wanted(
 ) -> Wanted:
     """Yield the conditions for the groups of a valid tree.
 
-    `failures` holds the failures of the last attempt, by UID. `first` maps each group kind to the type of its
-    InitiallyScheduled condition.
+    `failures` holds the failures of the last scheduling attempt, by group UID. `first` maps PodGroup and
+    CompositePodGroup to the type name of their InitiallyScheduled condition.
     """
     return _wanted(state, root, failures, first, ancestors_ok=True)
 
@@ -86,7 +89,10 @@ def _wanted(
 
 
 def _satisfied(group: Group, count: Headcount, *, was_scheduled: bool, has_condition: bool) -> OwnCondition | None:
-    """Return the MinCountSatisfied condition, or None to leave it unchanged, as for a group never scheduled."""
+    """Return the MinCountSatisfied condition, or None to leave the stored condition unchanged.
+
+    For example, the result is None for a group that has never had a scheduled member.
+    """
     if count.enough:
         return OwnCondition(MIN_COUNT_SATISFIED, TRUE, SATISFIED)
     if count.enough_soon or not (count.active or (has_condition and count.waiting)):

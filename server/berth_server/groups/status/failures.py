@@ -1,7 +1,7 @@
-"""Derives a reason and message for each group that failed in an attempt, as kube-scheduler 1.38 does.
+"""Derives a reason and message for each group that failed in a scheduling attempt, as kube-scheduler 1.38 does.
 
-A group that fits but has a failed ancestor names the nearest such ancestor. An error takes precedence over
-Unschedulable.
+If a group fits but an ancestor failed, the group's message names the nearest failed ancestor. The reason SchedulerError
+takes precedence over Unschedulable.
 """
 
 from collections.abc import Iterator

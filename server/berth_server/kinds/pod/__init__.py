@@ -1,1 +1,1 @@
-"""The kind Pod: Pods on Nodes."""
+"""The adapter that schedules Pods on Nodes."""

@@ -18,7 +18,7 @@ from berth_server.objects.sensitive import PSEUDONYM
 _MAX_IMAGE: Final = 2**40
 """The cap on an image's size, in bytes. The ImageLocality score saturates far below it."""
 NODES: Final = PoolKey(POD, "", "")
-"""All Nodes are one pool."""
+"""The key of the single pool (set of candidates) that holds all Nodes."""
 
 
 class Unavailable(IntEnum):

@@ -1,4 +1,7 @@
-"""The scheduling constraints of a Pod that Berth cannot evaluate, because it lacks a feature or a list permission."""
+"""Finds a Pod's caveats: the scheduling constraints that Berth cannot evaluate.
+
+Berth either does not implement such a constraint, or lacks the permission to list the objects that it depends on.
+"""
 
 from collections.abc import Iterator
 from typing import Any, Final
@@ -14,7 +17,7 @@ _NO_NAMESPACES: Final = "InterPodAffinity (cannot list namespaces)"
 
 
 def blockers(item: Item, view: View) -> tuple[str, ...]:
-    """Return the caveats that could hide an infeasible Node. Berth does not bind a Pod that has one."""
+    """Return the caveats that could make a Node look feasible when it is not. Berth does not bind a Pod with any."""
     needs = needs_of(item)
     found = (*needs.caveats, *_of_claims(item, view)) if needs.claims else needs.caveats
     if view.is_forbidden(NAMESPACE):
@@ -53,7 +56,10 @@ def _needs_namespaces(term: Term) -> bool:
 
 
 def _selected_by_others(item: Item, view: View, roles: set[TermRole]) -> bool:
-    """Whether another Pod's term in one of `roles` might select this Pod, depending on the namespace's labels."""
+    """Whether another Pod has an affinity term in one of `roles` that might select this Pod.
+
+    Only terms whose match depends on the labels of this Pod's namespace are considered.
+    """
 
     def selects(each: Any) -> bool:
         return (

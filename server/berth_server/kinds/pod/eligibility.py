@@ -27,9 +27,9 @@ class Ownership:
     """Selects the Pods that this server schedules.
 
     Attributes:
-        schedulers: The values of spec.schedulerName that it serves. If empty, it only reads Pods.
-        runtime_pods: Whether it also schedules kruntimes' Runtime Pods, which have the label `runtime`.
-        extended: Other schedulers that have extra rules. Answers about their Pods get a caveat.
+        schedulers: The values of spec.schedulerName that the server handles. If empty, the server only reads Pods.
+        runtime_pods: Whether the server also schedules kruntimes' Runtime Pods, which have the label `runtime`.
+        extended: Other schedulers that apply rules unknown to Berth. Results for their Pods include a caveat.
     """
 
     schedulers: frozenset[str] = frozenset()
@@ -79,7 +79,8 @@ def is_ours(item: Item, claims: Ownership) -> bool:
 
 def _not_ours(item: Item, claims: Ownership) -> Ineligible | None:
     routing = routing_of(item)
-    # A server that only reads Pods has no scheduler name, so any name but the default may be meant for it.
+    # A server that only reads Pods has no scheduler name. A Pod that names a non-default scheduler may still be meant
+    # for this server, so the message points to the configuration.
     if not claims.schedulers and routing.scheduler != "default-scheduler":
         detail = f"it names scheduler {routing.scheduler}, and this server only reads Pods (see kinds.pod)"
     elif routing.scheduler not in claims.schedulers:

@@ -29,7 +29,10 @@ def replica(node: Candidate, name: str, related: Mapping[RelatedKey, Related]) -
 
 
 def cordoned(node: Candidate) -> Candidate:
-    """See Kind. Also adds the taint, as the node controller does. It affects spreading with nodeTaintsPolicy Honor."""
+    """See Kind. Also adds the unschedulable taint, as the node controller does.
+
+    The taint affects topology spread constraints that set nodeTaintsPolicy to Honor.
+    """
     facts = facts_of(node)
     return replace(node, status=replace(facts, unschedulable=True, taints=(*facts.taints, _CORDON)))
 

@@ -83,7 +83,11 @@ class PodKind(Kind):
         return item.nominated
 
     def is_independent(self, item: Item) -> bool:
-        """See Kind. A later Pod can end the first-Pod exception of an affinity term, or increase a domain's skew."""
+        """See Kind. A later Pod can invalidate this Pod's required affinity or topology spread.
+
+        A required affinity term may be waived only while no other Pod matches it, and a later Pod can increase a
+        domain's skew.
+        """
         needs = needs_of(item)
         return not (needs.affinities.required or needs.spreads)
 

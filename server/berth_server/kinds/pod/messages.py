@@ -22,7 +22,7 @@ _RESOURCE_PHRASES: Final = {
 PHRASES: Final[dict[str, str]] = _RESOURCE_PHRASES | {
     reason: phrase for plugin in PLUGINS for reason, phrase in _phrases_of(plugin).items()
 }
-"""kube-scheduler's message for each reason, word for word, because users search for these."""
+"""kube-scheduler's message for each reason, word for word, because users search for these messages."""
 
 REMEDIES: Final = {
     "OtherNode": "the Node that it names, once that Node exists and accepts it",

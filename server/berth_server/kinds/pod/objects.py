@@ -20,7 +20,7 @@ NODE: Final = "Node"
 
 
 class Container(msgspec.Struct, frozen=True, rename="camel"):
-    """One container, or init container. With restart policy Always an init container is a sidecar."""
+    """A container or init container. An init container whose restart policy is Always is a sidecar."""
 
     name: Any = None
     image: Any = None
@@ -50,7 +50,7 @@ class Volume(msgspec.Struct, frozen=True, rename="camel"):
 
 
 INLINE_DISKS: Final = ("gce_persistent_disk", "aws_elastic_block_store", "azure_disk", "iscsi", "rbd")
-"""The Volume fields that name a disk inline which only one Node can attach."""
+"""The Volume fields that declare a disk inline. Such a disk can be attached to only one Node."""
 
 
 class PodSpec(resources.PodSpec, frozen=True, rename="camel"):
@@ -99,7 +99,10 @@ class PodStatus(resources.PodStatus, frozen=True, rename="camel"):
     allocated_resources: Any = None
 
     def of_resources(self) -> "PodStatus | None":
-        """Return only the resource fields, so that Pods from one template compare equal, or None if none is set."""
+        """Return a copy with only the resource fields, or None if none of them is set.
+
+        Without the other fields, the statuses of Pods from one template compare equal.
+        """
         resizing = [
             PodCondition(each.type, reason=each.reason) for each in self.conditions or () if each.type == RESIZE_PENDING
         ]

@@ -1,6 +1,6 @@
 """Translates the other objects that affect Pod placement: Namespaces, claims, volumes and CSINodes.
 
-The state stores the translated values by name, and plugins look them up through the view.
+The cluster state stores the translated values by name, and plugins look them up with `View.related`.
 """
 
 from collections.abc import Hashable, Mapping
@@ -75,7 +75,7 @@ def namespace_labels(view: View, namespace: str) -> Mapping[str, str]:
 
 
 def volume_of(view: View, claim: ClaimUse) -> VolumeFacts | None:
-    """Return the volume to which a claim is bound, or None if it is unbound or either object is unknown."""
+    """Return a claim's volume, or None if the claim is unknown or unbound, or its volume is unknown."""
     name: str | None = view.related(CLAIM, claim.namespace, claim.name)
     found: VolumeFacts | None = view.related(VOLUME, "", name) if name else None
     return found

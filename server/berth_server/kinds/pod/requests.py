@@ -25,7 +25,7 @@ PODS: Final = "pods"
 ASSUMED_CPU: Final = "assumed:cpu"
 ASSUMED_MEMORY: Final = "assumed:memory"
 TALLIED: Final = (ASSUMED_CPU, ASSUMED_MEMORY)
-"""The pseudo-resources that scores count on a Node. They include a default for containers without a request."""
+"""The pseudo-resources under which scores track a Node's usage. A container without a request adds a default."""
 INVALID_RESOURCES: Final = "InvalidResources"
 
 _ASSUMED: Final = {CPU: 100, MEMORY: 200 * 2**20}
@@ -48,10 +48,12 @@ class Asked:
     requests: Requests
     """The requests that must fit on the Node, including `pods: 1`."""
     assumed: tuple[int, int]
-    """The cpu (millicores) and memory (bytes) with which NodeResourcesFit scores this Pod. As in kube-scheduler, they
-    ignore pod-level resources."""
+    """The cpu (millicores) and memory (bytes) that NodeResourcesFit assumes for this Pod while scoring Nodes for it.
+
+    As in kube-scheduler, these amounts ignore pod-level resources.
+    """
     tally: Requests
-    """The amounts that scores count for this Pod once it is on a Node. They include pod-level resources."""
+    """The usage that this Pod adds to its Node when later Pods are scored. It includes pod-level resources."""
 
 
 def asked_by(spec: PodSpec, status: PodStatus | None, faults: Faults) -> Asked:
@@ -108,9 +110,10 @@ def written(resource: str, units: int) -> str:
 class _Declared:
     """The parsed resource amounts from a Pod's spec and status.
 
-    `_lists` holds up to three distinct lists of amounts: desired, allocated by the kubelet, and actuated. Each list has
-    one entry per container, followed by the init containers. `_reported` holds the allocated and actuated amounts of
-    the whole Pod. If present, they replace the corresponding lists.
+    `_lists` holds up to three distinct lists of amounts: desired, allocated by the kubelet, and actuated (applied to
+    the running containers). Each list has one entry per container, followed by the init containers. `_reported` holds
+    the allocated and actuated amounts of the whole Pod. If the status reports these totals, they replace the allocated
+    and actuated lists.
     """
 
     def __init__(self, spec: PodSpec, status: PodStatus | None, faults: Faults) -> None:
@@ -231,7 +234,7 @@ def _requests_of(resources: Any, path: str, faults: Faults) -> Amounts:
         return {}
     limits = resources.get("limits")
     found = amounts(resources.get("requests"), f"{path}.requests", faults)
-    # The API server defaults a missing request to its limit. Do the same for manifests that it has not seen.
+    # The API server defaults a missing request to the limit. Do the same for manifests that were never submitted.
     if isinstance(limits, dict):
         return {**amounts(limits, f"{path}.limits", faults), **found}
     return found

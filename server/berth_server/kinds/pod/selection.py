@@ -74,7 +74,7 @@ class NodeTerm:
 
 
 def integer(text: str | None) -> int | None:
-    """Parse a decimal int64, or return None if the text is not one."""
+    """Parse a decimal int64, or return None if the text is not a valid int64."""
     if text is None or not _INTEGER.fullmatch(text):
         return None
     value = int(text)
@@ -82,7 +82,7 @@ def integer(text: str | None) -> int | None:
 
 
 def compile_node_selector(raw: Any, path: str, faults: Faults) -> tuple[NodeTerm, ...] | None:
-    """Compile the terms of a NodeSelector. Return None if it is absent, or malformed (which is reported)."""
+    """Compile the terms of a NodeSelector. Return None if it is absent or malformed; errors are added to `faults`."""
     if raw is None:
         return None
     if not isinstance(raw, dict):

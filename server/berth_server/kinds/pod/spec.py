@@ -52,7 +52,7 @@ class HostPort:
     port: int
 
     def conflicts(self, other: "HostPort") -> bool:
-        """Whether both have the same protocol and port, and either the same address or a wildcard address."""
+        """Whether the two have the same protocol and port, and their addresses are equal or one is the wildcard."""
         return (self.protocol, self.port) == (other.protocol, other.port) and (
             self.address == other.address or _ANY_ADDRESS in (self.address, other.address)
         )
@@ -116,7 +116,7 @@ def needs_of(item: Item) -> PodNeeds:
 
 
 class _Manifest(msgspec.Struct, frozen=True):
-    """The cache key: only the parts of a Pod that are parsed here, so that Pods from one template are equal."""
+    """The parse cache's key. It holds only the fields parsed here, so Pods from one template have equal keys."""
 
     spec: PodSpec
     kubelet: PodStatus | None

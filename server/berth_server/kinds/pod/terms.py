@@ -1,7 +1,8 @@
 """Parses inter-pod affinity terms and topology spread constraints.
 
-A parsed term is self-contained: it includes its owner's namespace and the values of its matchLabelKeys. Equal terms of
-different Pods therefore compare equal. Counting the matching Pods is left to the plugins.
+A parsed term is self-contained: it includes the namespace of the Pod that declares it, and that Pod's values for
+matchLabelKeys. Terms with the same meaning therefore compare equal, even if they come from different Pods. Counting the
+matching Pods is left to the plugins.
 """
 
 from collections.abc import Mapping
@@ -218,7 +219,7 @@ def _honors(raw: Any, path: str, faults: Faults, *, default: bool) -> bool | Non
 
 
 def mapping(raw: Any, path: str, faults: Faults) -> Mapping[str, Any]:
-    """Return `raw` as a mapping. Null gives an empty mapping. So does any other type, which is also reported."""
+    """Return `raw` as a mapping. Null gives {}. Any other type gives {} and is reported to `faults`."""
     if raw is None or isinstance(raw, dict):
         return raw or {}
     faults.unsupported(path, raw)
@@ -226,7 +227,7 @@ def mapping(raw: Any, path: str, faults: Faults) -> Mapping[str, Any]:
 
 
 def texts(raw: Any, path: str, faults: Faults) -> tuple[str, ...]:
-    """Return `raw` as a tuple of strings. Null gives an empty tuple. So does any other type, which is also reported."""
+    """Return a list of strings as a tuple. Null gives (). Anything else gives () and is reported to `faults`."""
     if raw is None:
         return ()
     if not isinstance(raw, list):

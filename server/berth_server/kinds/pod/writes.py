@@ -33,7 +33,8 @@ def end(reason: str, message: str) -> StatusPatch:
 def invalidate(sent: int) -> StatusPatch:
     """See Kind.
 
-    The message includes the version, so that the patch changes the Pod even after an earlier message of this type.
+    The message includes the version, so it differs from any earlier invalidation message and the patch always changes
+    the Pod.
     """
     return _unscheduled(SCHEDULER_ERROR, f"the outcome of a binding at version {sent} was unknown: scheduling again")
 

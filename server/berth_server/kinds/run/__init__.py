@@ -1,1 +1,1 @@
-"""The kind Run: Runs on warm Runtime Pods."""
+"""The adapter that schedules kruntimes Runs on warm Runtime Pods."""

@@ -52,7 +52,7 @@ def _down(*, terminating: bool, ready: bool) -> Availability:
 
 
 def _capacity(annotations: dict[str, str]) -> dict[str, int] | None:
-    """Return the capacities, rounded down and capped at 2^62, or None if one is malformed or negative."""
+    """Return the capacities, rounded down and capped at 2^62, or None if any capacity is malformed or negative."""
     capacity = {RUNS: DEFAULT_RUNS}
     for key, text in annotations.items():
         if key.startswith(CAPACITY_PREFIX):

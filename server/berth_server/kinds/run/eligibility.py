@@ -1,6 +1,6 @@
 """Decides whether a Run is eligible for scheduling, and returns the reason if it is not. Pure.
 
-The checks follow the order of Plan's outcomes: permanent conditions come before temporary ones.
+Permanent conditions are checked before temporary ones, in the same order as the outcomes of the Plan RPC.
 """
 
 from typing import Final

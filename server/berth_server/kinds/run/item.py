@@ -83,7 +83,7 @@ def item_of(run: Run, *, monotonic: float, before: Item | None = None) -> Item:
         conditions=conditions,
         generation=metadata.generation,
         max_run_time=spec.timeout_seconds,
-        # Until runtimed claims the Run, startTime belongs to an earlier attempt.
+        # Until runtimed (the agent in a Runtime Pod) claims the Run, startTime belongs to an earlier execution attempt.
         started=micros(status.start_time) if spec.timeout_seconds and phase in ("Running", "Ready") else None,
     )
 

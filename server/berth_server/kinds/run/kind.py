@@ -64,7 +64,7 @@ class RunKind(Kind):
         return eligibility.settled(item)
 
     def delayed(self, item: Item, *, wall: int, monotonic: float) -> Settled | None:
-        """See Kind. This is the backoff between two attempts."""
+        """See Kind. The delay is the backoff between two execution attempts of the Run."""
         return eligibility.delayed(item, wall=wall, monotonic=monotonic)
 
     def is_queued(self, item: Item) -> bool:
@@ -88,7 +88,11 @@ class RunKind(Kind):
         return fault
 
     def is_independent(self, item: Item) -> bool:
-        """See Kind. A later Run can end the first-Run exception of an affinity term, or violate an anti-affinity."""
+        """See Kind. A later Run can invalidate this Run's required affinity or anti-affinity.
+
+        A required affinity term may be waived only while no other Run matches it, and a later Run can match an
+        anti-affinity term.
+        """
         spec = parsed(item)
         return not (spec.required_affinity or spec.required_anti)
 
@@ -97,7 +101,7 @@ class RunKind(Kind):
         return parsed(item).uncompiled_anti
 
     def is_unclaimed(self, item: Item) -> bool:
-        """See Kind. runtimed claims a Run by setting it Running."""
+        """See Kind. A Run has started once runtimed, the agent in its Runtime Pod, sets the phase to Running."""
         return item.phase == "Scheduled"
 
     def assignment(self, candidate: Candidate) -> Write:

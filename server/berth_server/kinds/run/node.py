@@ -7,7 +7,11 @@ from berth_server.objects.resources import Node
 
 
 def node_of(node: Node) -> Related:
-    """Translate a Node. Nodes affect only groups, so `near` has no namespace and a change wakes no single Run."""
+    """Translate a Node.
+
+    Nodes affect only the placement of groups. The pool key `near` therefore has no namespace, so a change to a Node
+    does not requeue Runs that are outside a group.
+    """
     metadata = node.metadata
     near = PoolKey(RUN, "", "")
     return Related(near, node.kind, "", metadata.name, metadata.uid, metadata.version, metadata.labels or {})

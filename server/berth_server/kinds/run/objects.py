@@ -1,7 +1,7 @@
 """The kruntimes resources as msgspec structs, and the list of resources to watch.
 
 The fields of `RunSpec` stay untyped, because a newer CRD may allow values that this version does not know. The `spec`
-module distinguishes those from invalid values. This module only decodes.
+module distinguishes such unknown values from invalid ones. This module only decodes.
 """
 
 from typing import Any, ClassVar, Final
@@ -52,7 +52,7 @@ class Run(Resource, frozen=True, rename="camel"):
     status: RunStatus | None = None
 
     def detach(self) -> None:
-        """See Resource. Without the copy, one Run could keep the response of a whole list call in memory."""
+        """See Resource. Copies the raw conditions, which would otherwise keep the whole list response in memory."""
         if self.status is not None and (raw := self.status.conditions):
             check_conditions(raw)
             msgspec.structs.force_setattr(self.status, "conditions", raw.copy())
@@ -85,14 +85,14 @@ class PersistentWorkspace(Resource, frozen=True, rename="camel"):
 
 
 def heartbeat_of(pod: Pod) -> str | None:
-    """Return the timestamp of runtimed's last heartbeat."""
+    """Return the timestamp of the last heartbeat from runtimed, the agent in a Runtime Pod."""
     conditions = (pod.status.conditions if pod.status is not None else None) or ()
     return next((each.last_probe_time for each in conditions if each.type == RUNTIMED_READY), None)
 
 
 FOLLOWS: Final = (
     Followed(Api("Node", plural="nodes", namespaced=False), Node, Role.RELATED, metadata_only=True),
-    # Ten thousand Pods send two thousand heartbeats per second. None is urgent, so the watch is moderated.
+    # Ten thousand Pods send two thousand heartbeats per second. None is urgent, so `moderation` batches the events.
     Followed(
         Api("Pod", plural="pods"),
         Pod,

@@ -1,8 +1,9 @@
 """Parses the spec of a Run into one hashable value.
 
-A value that cannot be used is either unsupported (it may come from a newer CRD) or invalid (a user's mistake). The
-parser reads the whole spec, and an unsupported value takes precedence over invalid ones, because an older scheduler
-must never fail the Runs of a newer cluster. A Run whose requests cannot be parsed still occupies `runs: 1`.
+A value that cannot be used is either unsupported (it may come from a newer CRD) or invalid (a user's mistake). An
+invalid value fails the Run, but an unsupported value does not. If a spec has both, the parser reports the unsupported
+value, because an older scheduler must never fail the Runs of a newer cluster. A Run whose requests cannot be parsed
+still occupies `runs: 1`.
 
 This module does not decide eligibility or placement.
 """
@@ -48,7 +49,10 @@ class ParsedSpec:
 
     runtime: str
     requests: tuple[tuple[str, int], ...]
-    """Nonzero requests in whole units, sorted by name, always with `runs`. `DEFAULT_REQUESTS` if any is malformed."""
+    """The nonzero requests in whole units, sorted by name. They always include `runs`.
+
+    If any request is malformed, this is `DEFAULT_REQUESTS`.
+    """
     required_affinity: tuple[Selector, ...]
     required_anti: tuple[Selector, ...]
     preferred_affinity: tuple[WeightedSelector, ...]

@@ -41,8 +41,8 @@ def unassigned(reason: str, message: str) -> StatusPatch:
 def invalidate(sent: int) -> StatusPatch:
     """See Kind.
 
-    The message includes the version, so that it differs even from an earlier message of this type. A patch that changes
-    nothing would succeed without bumping the version, and would not block the assignment.
+    The message includes the version, so it differs from any earlier invalidation message. This matters because a patch
+    that changes nothing does not bump the version, and so would not block the in-flight assignment.
     """
     return StatusPatch({"message": f"the outcome of an assignment at version {sent} was unknown: scheduling again"})
 

@@ -1,4 +1,7 @@
-"""The registry of the plugins for Pods, in the order of kube-scheduler's default profile."""
+"""The registry of the plugins for Pods, in the order of kube-scheduler's default profile.
+
+In these plugins, the item is the Pod, a row is one Node, and a view presents all Nodes as arrays indexed by row.
+"""
 
 from berth_server.framework.profile import Factory
 from berth_server.kinds.pod.plugins.image_locality import ImageLocality

@@ -8,7 +8,7 @@ from berth_server.state.view import Rows, View
 
 
 class Flat:
-    """A filter with one fixed message per reason, for which no rejected Node is closer to fitting than another."""
+    """A filter that has one fixed message per reason and treats all rejected Nodes as equally far from fitting."""
 
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
     MESSAGES: ClassVar[tuple[str, ...]] = ()

@@ -1,4 +1,7 @@
-"""The queueing hints that the Pod filters share. All Nodes form one pool, so each scope covers the whole cluster."""
+"""The queueing hints that the Pod filters share: the events after which a rejected Pod is retried.
+
+All Nodes form one pool of candidates, so every `Scope` used here covers the whole cluster.
+"""
 
 from typing import Final
 

@@ -1,4 +1,7 @@
-"""Prefers Nodes that already have a Pod's images. Rare images count less, so that their Nodes are not overloaded."""
+"""Prefers Nodes that already have a Pod's images.
+
+An image that few Nodes have counts less, so that Pods do not pile up on those Nodes.
+"""
 
 from collections.abc import Hashable, Mapping, Sequence
 from typing import ClassVar, Final
@@ -16,11 +19,11 @@ from berth_server.state.view import Rows, View
 _MIB: Final = 2**20
 _LEAST: Final = 23 * _MIB
 _MOST: Final = 1000 * _MIB
-"""The total size is clamped between _LEAST and _MOST times the number of images."""
+"""The total size is clamped to the range from `_LEAST` to `_MOST * number of images`."""
 
 
 class ImageLocality:
-    """Score: the sum of the sizes of the Pod's images on the Node, each times the fraction of Nodes that have it."""
+    """Score: the total size of the Pod's images on the Node, each weighted by the fraction of Nodes with that image."""
 
     NAME: ClassVar[str] = "ImageLocality"
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
@@ -60,7 +63,7 @@ class ImageLocality:
         return prepared[rows]
 
     def normalize(self, keys: Int64s) -> Int64s:
-        """Return the keys: they are scores already."""
+        """Return `keys` unchanged, because `score` already returns values from 0 to 100."""
         return keys
 
     def scale(self, keys: Int64s, low: int, high: int) -> Int64s:
@@ -75,7 +78,10 @@ class ImageLocality:
 
 
 def _images(candidates: Sequence[Candidate], wanted: Sequence[str]) -> list[tuple[Rows, Int64s]]:
-    """For each wanted image on any Node, return its rows and its sizes times the fraction of Nodes that have it."""
+    """Return (rows, weighted sizes) for each wanted image that some Node has.
+
+    The rows are the Nodes that have the image. Each size is multiplied by the fraction of all Nodes that have it.
+    """
     every = [facts_of(candidate).images or {} for candidate in candidates]
     found = []
     for name in wanted:

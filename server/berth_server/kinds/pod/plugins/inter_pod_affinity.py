@@ -1,9 +1,10 @@
-"""Filters and scores Nodes by inter-pod affinity and anti-affinity, both the Pod's own and that of existing Pods.
+"""Filters and scores Nodes (rows) by the inter-pod affinity and anti-affinity of the new Pod and of existing Pods.
 
 The rules are those of kube-scheduler's InterPodAffinity:
-- A single existing Pod must match all required affinity terms.
-- If no Pod matches them but the new Pod does, it may go to any Node that has the topology keys.
-- The required anti-affinity of existing Pods is enforced like the Pod's own.
+
+- An existing Pod counts toward the new Pod's required affinity only if it matches all the required terms.
+- If no existing Pod matches those terms but the new Pod does, the new Pod may go to any Node with the topology keys.
+- The required anti-affinity of existing Pods is enforced like the new Pod's own.
 """
 
 from collections.abc import Hashable, Iterable, Mapping
@@ -107,7 +108,7 @@ _NONE = Affinities()
 
 
 def _bearing(item: Item, view: View) -> list[tuple[PlacedTerm, Int64s]]:
-    """Return the terms of existing Pods that match this Pod, each with its count per row."""
+    """Return the terms of existing Pods that match this Pod. Each comes with the number of its owners on each Node."""
     labels, namespace = item.labels, item.namespace
     around = namespace_labels(view, namespace)
 
@@ -138,7 +139,10 @@ def _in_domains(key: str, counts: Int64s, view: View) -> np.ndarray[tuple[int], 
 
 
 def _near(terms: tuple[Term, ...], item: Item, view: View) -> np.ndarray[tuple[int], np.dtype[np.bool_]]:
-    """Return the rows that satisfy the required affinity terms, with the exception for the first matching Pod."""
+    """Return a mask of the Nodes that satisfy the required affinity terms.
+
+    If no existing Pod matches the terms but this Pod does, every Node that has the topology keys satisfies them.
+    """
     counts = _count(terms, view)
     labelled = np.ones(len(view.columns), np.bool_)
     met = np.ones(len(view.columns), np.bool_)
@@ -157,7 +161,7 @@ def _near(terms: tuple[Term, ...], item: Item, view: View) -> np.ndarray[tuple[i
 
 
 def _count(terms: tuple[Term, ...], view: View) -> Int64s:
-    """Count by row the Pods that match all of the terms."""
+    """Count the Pods on each Node that match all of the terms."""
     total = np.zeros(len(view.columns), np.int64)
     selector = reduce(and_, (term.selector for term in terms))
     for namespace in view.namespaces():

@@ -38,7 +38,8 @@ class NodeResourcesBalancedAllocation:
     def score(self, prepared: Int64s, view: View, rows: Rows | slice) -> Int64s:
         """Return the score."""
         have = capacities(view)
-        # Use within a capacity is exact in float64. Larger use may round, but its utilization is capped at 1.
+        # float64 represents any usage up to the capacity exactly. Higher usage may be rounded, which is harmless
+        # because utilization is capped at 1.
         now = by_use(view, "used", _used_now, rows) if have.exact else used(view, have.indexes, rows)
         # 50 + (50 + after - before) / 2, computed as (after + (150 - before)) / 2.
         score = _balance(now + prepared.astype(now.dtype), have, rows)
@@ -55,7 +56,7 @@ class NodeResourcesBalancedAllocation:
         return _HALF + ((_HALF + after - _balance_of(cpu, memory, have, row)) >> 1)
 
     def normalize(self, keys: Int64s) -> Int64s:
-        """Return the keys: they are scores already."""
+        """Return `keys` unchanged, because `score` already returns values from 0 to 100."""
         return keys
 
     def scale(self, keys: Int64s, low: int, high: int) -> Int64s:

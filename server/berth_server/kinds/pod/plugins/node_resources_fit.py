@@ -34,7 +34,7 @@ _OTHER: Final = 5
 
 @dataclass(frozen=True, slots=True)
 class _Wanted:
-    """The Pod's requests, resolved against the pool's columns."""
+    """The Pod's requests, with the position of each resource in the Nodes' capacity and usage arrays."""
 
     requests: Requests
     """The requests, in the order in which they are checked."""
@@ -72,7 +72,7 @@ class NodeResourcesFit(Flat):
         self._strategy = scoringStrategy
 
     def prepare(self, item: Item, view: View) -> _Wanted:
-        """Look up the columns of the requested resources."""
+        """Look up the array index of each requested resource."""
         requests = sorted(item.requests, key=lambda request: (_ORDER.get(request[0], _OTHER), request[0]))
         known = view.columns.resources
         indexes = [known.get(name, -1) for name, _ in requests]
@@ -90,7 +90,7 @@ class NodeResourcesFit(Flat):
         return item.requests, needs_of(item).asked.assumed
 
     def filter(self, prepared: _Wanted, view: View, rows: Rows | slice) -> Codes:
-        """See Filter. Compares requests with free capacity, because adding them to the use could overflow int64."""
+        """See Filter. Compares requests with free capacity, because usage plus requests could overflow int64."""
         free = by_use(view, "free", _free_now, rows)
         if view.nominated is not None:
             free = free - view.nominated[:, rows]
@@ -126,7 +126,7 @@ class NodeResourcesFit(Flat):
         )
 
     def nearest(self, prepared: _Wanted, view: View, rows: Rows, code: int) -> Nearest | None:
-        """Return the Node that lacks the fewest resources. Ties go to the smallest relative shortfall."""
+        """Return the Node with the fewest insufficient resources. Ties go to the smallest relative shortfall."""
         del code
         short = self._short(prepared, view, rows)
         asked = prepared.amounts.astype(np.float64)
@@ -166,7 +166,7 @@ class NodeResourcesFit(Flat):
         return sum(each) >> 1
 
     def normalize(self, keys: Int64s) -> Int64s:
-        """Return the keys: they are scores already."""
+        """Return `keys` unchanged, because `score` already returns values from 0 to 100."""
         return keys
 
     def scale(self, keys: Int64s, low: int, high: int) -> Int64s:
@@ -200,7 +200,7 @@ class NodeResourcesFit(Flat):
 
 
 def _free_now(view: View, rows: Rows | slice) -> Int64s:
-    """Return the free capacity as int64[R, rows]. It is at most -1 where a Node lacks the resource."""
+    """Return the free capacity as int64[resources, rows]. It is negative where a Node lacks the resource."""
     free: Int64s = of_rows(view.columns.capacity, rows) - of_rows(view.used, rows)
     return free
 

@@ -1,7 +1,8 @@
 """Computes masks of the Nodes that a Pod selects and tolerates, from cached indexes of labels and taints.
 
-Many Nodes share a label value or a list of taints, so each distinct one is evaluated once. The only Pod field in a
-cache key is the tolerations, which are the same for most Pods.
+A mask has one boolean per row, and a row is one Node. Many Nodes share a label value or a list of taints, so each
+distinct value or list is evaluated once. Tolerations are the only Pod field that appears in a cache key, and most Pods
+have the same tolerations.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -32,7 +33,7 @@ class TaintSets:
 
 
 def taint_sets(view: View) -> TaintSets:
-    """Return the distinct lists of taints, and the list of each row."""
+    """Return the distinct lists of taints, and which list each row has."""
     return view.facet("taints", _taint_sets)
 
 

@@ -1,7 +1,7 @@
-"""Spreads matching Pods across topology domains such as zones.
+"""Spreads matching Pods across topology domains such as zones. A row is one Node.
 
 This follows kube-scheduler's PodTopologySpread: the node inclusion policies, the global minimum, minDomains, and the
-score weight that grows with a key's number of domains.
+score weight that grows with the number of domains of a topology key.
 """
 
 import math
@@ -70,7 +70,10 @@ class PodTopologySpread(Flat):
         return prepared.codes[rows]
 
     def score(self, prepared: _Spreading, view: View, rows: Rows) -> Int64s:
-        """Return a sum over the preferred constraints, where less is better, or -1 if the Node lacks a topology key."""
+        """Return each Node's penalty, summed over the ScheduleAnyway constraints. Lower is better.
+
+        A Node that lacks one of the topology keys gets -1.
+        """
         spreads = prepared.needs.preferred_spreads
         if not spreads:
             return np.full(len(rows), _IGNORED, np.int64)

@@ -1,7 +1,7 @@
-"""Helpers for resource scores: the cpu and memory capacity and use of Nodes, as float64 where that is exact.
+"""Helpers for resource scores: the cpu and memory capacity and usage of Nodes, as float64 where that is exact.
 
-As in kube-scheduler, a Node's score ignores a resource of which the Node has none. Capacities rarely change, so values
-derived from them are cached in `Pool.derived`.
+A row is one Node, and the pool is the set of all Nodes. As in kube-scheduler, a Node's score ignores any resource that
+the Node does not have. Capacities rarely change, so values derived from them are cached in `Pool.derived`.
 """
 
 from collections.abc import Callable
@@ -65,7 +65,7 @@ class _Kept:
 def by_use(view: View, name: str, compute: Callable[[View, Rows | slice], NDArray[Any]], rows: Rows | slice) -> Any:
     """Return the result of `compute` for `rows`. It is cached under `name` and recomputed only for changed rows.
 
-    `compute` must depend only on capacity and use, and return an array whose last axis is the rows. The result is
+    `compute` must depend only on capacity and usage, and return an array whose last axis is the rows. The result is
     read-only and valid until the next await.
     """
     if not view.shared:
@@ -83,7 +83,7 @@ def by_use(view: View, name: str, compute: Callable[[View, Rows | slice], NDArra
 
 
 def used(view: View, indexes: tuple[int, int], rows: Rows | slice) -> Int64s:
-    """Return the use of cpu and memory as int64[2, rows]."""
+    """Return the cpu and memory usage as int64[2, rows]."""
     if min(indexes) >= 0:
         first, second = indexes
         if second == first + 1:
@@ -94,14 +94,15 @@ def used(view: View, indexes: tuple[int, int], rows: Rows | slice) -> Int64s:
 
 
 def used_of(view: View, index: int, row: int) -> int:
-    """Return the use of one resource on one row, or 0 if `index` is -1."""
+    """Return the usage of one resource on one row, or 0 if `index` is -1."""
     return view.used.item(index, row) if index >= 0 else 0
 
 
 def mean_score(of: Callable[[Int64s, Int64s], Int64s], asked: Int64s, have: Int64s) -> Int64s:
-    """Return each row's mean score over the resources that it has, rounded down, or 0 if it has neither.
+    """Return each row's mean score over cpu and memory, rounded down.
 
-    `of` computes the scores from the projected use and the capacity, which is always positive.
+    A resource that the row lacks is left out, and a row that lacks both scores 0. `of` computes the scores from the
+    projected usage and the capacity. The capacity that it receives is always positive.
     """
     present = have > 0
     scores = np.where(present, of(asked, np.where(present, have, 1)), 0)

@@ -1,4 +1,4 @@
-"""Rejects Nodes with untolerated NoSchedule or NoExecute taints, and scores down PreferNoSchedule taints."""
+"""Rejects Nodes with untolerated NoSchedule or NoExecute taints, and penalizes untolerated PreferNoSchedule taints."""
 
 from collections.abc import Hashable
 from dataclasses import dataclass
@@ -70,7 +70,7 @@ class TaintToleration(Flat):
         return prepared.disliked[rows]
 
     def normalize(self, keys: Int64s) -> Int64s:
-        """Scale the counts linearly: no taints score 100 and the most score 0. If no Node has any, all score 100."""
+        """Scale the counts linearly: a count of 0 scores 100 and the highest scores 0. If all are 0, all score 100."""
         return self.scale(keys, 0, int(keys.max()))
 
     def scale(self, keys: Int64s, low: int, high: int) -> Int64s:

@@ -1,4 +1,8 @@
-"""The registry of the plugins for Runs. Filters run in this order."""
+"""The registry of the plugins for Runs. Filters run in this order.
+
+In these plugins, the item is the Run, its pool is the Runtime Pods of its runtime and namespace, and a row is one of
+those Pods.
+"""
 
 from berth_server.framework.profile import Factory
 from berth_server.kinds.run.plugins.existing_run_anti_affinity import ExistingRunAntiAffinity

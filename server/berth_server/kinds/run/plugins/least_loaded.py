@@ -1,7 +1,8 @@
-"""Spreads Runs: prefers the Pod whose most utilized resource would be least utilized, then the smaller sum.
+"""Spreads Runs by preferring the Runtime Pod (row) that would be least loaded with the Run on it.
 
-As in kruntimes, scores are ranks and not ratios: two Pods at 50.0 % and 50.1 % score 100 and 0. Pods with equal loads
-get equal scores.
+Pods are compared by the utilization of their most utilized resource, then by the sum of the utilizations of all their
+resources. As in kruntimes, scores are ranks and not ratios: two Pods at 50.0 % and 50.1 % score 100 and 0. Pods with
+equal loads get equal scores.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -42,7 +43,10 @@ class LeastLoaded:
         return prepared.ranks(rows)
 
     def normalize(self, keys: Int64s) -> Int64s:
-        """Score a row (n-1-s)*100 // (n-1), where s of the n rows have a smaller load. A single row scores 100."""
+        """Convert ranks to scores. A single row scores 100.
+
+        Otherwise a row scores (n-1-s) * 100 // (n-1), where n counts all rows and s counts those with a smaller load.
+        """
         count = len(keys)
         if count == 1:
             return np.array([MAX_NODE_SCORE], np.int64)

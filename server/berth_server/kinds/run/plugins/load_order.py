@@ -1,5 +1,8 @@
 """Compares the loads of Runtime Pods exactly, with numpy.
 
+A row is one Runtime Pod, and the pool is all Pods that a Run can use. Array shapes are written with R for the number of
+resources and N for the number of rows.
+
 A load is the pair (largest utilization, sum of utilizations) over the resources for which the Pod has capacity. Loads
 compare as rational numbers. If the pool's capacities have a small enough common denominator, the ratios become exact
 int64 values. Otherwise float64 orders the rows, and loads within 1e-12 of each other are compared as Fractions,
@@ -63,7 +66,10 @@ class LoadOrder:
         self._scale: _Scale | None = view.pool.derived["scale"]
 
     def measure(self, rows: Rows | slice) -> list[NDArray[Any]]:
-        """Return (largest, total) per row: int64 and exact, or float64 where the pool has no common denominator."""
+        """Return two arrays: each row's largest utilization and its sum of utilizations.
+
+        They are exact int64 values if the pool's capacities have a small enough common denominator, else float64.
+        """
         used = of_rows(self._used, rows)
         if self._scale is not None and used.size and (found := self._within_limits(used, self._scale, rows)):
             return found
@@ -189,7 +195,7 @@ class LoadOrder:
         return positions[order], np.array(steps, np.bool_)
 
     def _alike(self, rows: Rows) -> bool:
-        """Whether all rows have the same use and capacity, and therefore the same load."""
+        """Whether all rows have the same usage and capacity, and therefore the same load."""
         pattern = self._patterns(rows)
         return bool((pattern == pattern[0]).all())
 
@@ -208,7 +214,7 @@ class LoadOrder:
 
 
 def _dense(values: NDArray[Any]) -> Int64s:
-    """Return the rank of each value, 0 for the smallest; equal values share one."""
+    """Return the rank of each value, with 0 for the smallest. Equal values have equal ranks."""
     order = np.argsort(values)
     ranks = np.empty(len(values), np.int64)
     ranks[order] = np.concatenate(([0], np.cumsum(np.diff(values[order]) != 0)))[: len(values)]

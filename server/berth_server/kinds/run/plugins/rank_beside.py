@@ -1,9 +1,11 @@
-"""Finds the best row when the LeastLoaded score is added to other scores, in two passes instead of a sort.
+"""Finds the best row (Runtime Pod) when the LeastLoaded score is added to other scores. Uses two passes, not a sort.
 
-Rows are grouped by the sum of their other scores. Within a group, the least loaded row has the best total. Its rank,
-and thus its score, follows from the number of rows with a smaller load. Scores are rounded down, so several ranks can
-share the best total. To break that tie by name, the second pass finds the largest load that still gets the same score,
-and takes the first row within it.
+The first pass groups the rows by the sum of their other scores. Within a group, the least loaded row has the best
+total. That row's rank, and thus its score, follows from the number of rows with a smaller load.
+
+Scores are rounded down, so rows of different ranks can share the best total. That tie must be broken by name, which is
+the order of the rows. The second pass therefore finds the largest load that still gets the winning score, and takes the
+group's first row whose load is no larger.
 """
 
 from typing import Final

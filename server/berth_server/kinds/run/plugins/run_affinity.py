@@ -1,8 +1,9 @@
-"""Enforces a Run's own required affinity and anti-affinity to other Runs on the same Runtime Pod.
+"""Enforces a Run's own required affinity and anti-affinity to other Runs on the same Runtime Pod (row).
 
 A term's targets are the matching Runs that are assigned or reserved on a Runtime Pod of any runtime in the namespace.
-If an affinity term has no target, a Run that matches the term itself may go anywhere ("seed" it). kruntimes applies
-this rule to each term separately, whereas Kubernetes applies it to all terms of a Pod together.
+If an affinity term has no target and the new Run matches that term, the term does not restrict the Run: the Run "seeds"
+the term. kruntimes applies this rule to each term separately, whereas Kubernetes applies it to all terms of a Pod
+together.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -79,7 +80,7 @@ class RunAffinity:
         return _Terms(attracted, repelled, tuple(targets))
 
     def class_key(self, item: Item) -> Hashable:
-        """Return the terms. With affinity terms also return the labels, which decide whether the Run can seed."""
+        """Return the terms, and the Run's labels if it has affinity terms. The labels decide whether it can seed."""
         spec = parsed(item)
         labels = frozenset(item.labels.items()) if spec.required_affinity else None
         return spec.required_affinity, spec.required_anti, labels
@@ -101,7 +102,10 @@ class RunAffinity:
         )
 
     def nearest(self, prepared: _Terms, view: View, rows: Rows, code: int) -> Nearest | None:
-        """Report where the term with the fewest targets has them. No Pod is closer to fitting than another."""
+        """Report where the targets are, for the affinity term whose targets are on the fewest Pods.
+
+        The result names no row, because no Pod is closer to fitting than another.
+        """
         del rows
         if code == _ANTI_AFFINITY:
             return None

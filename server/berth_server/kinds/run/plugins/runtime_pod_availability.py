@@ -24,11 +24,11 @@ _CAPACITY = QueueingHint(ChangeKind.CANDIDATE_CAPACITY, Scope.POOL)
 
 
 class _Wanted(Struct, frozen=True):
-    """The Run's requests, resolved against the pool's columns."""
+    """The Run's requests, with the position of each resource in the Pods' capacity and usage arrays."""
 
     requests: tuple[tuple[str, int], ...]
     indexes: list[int] | None
-    """Each request's index in the capacity matrix. None if no Pod advertises one of the resources."""
+    """Each request's index in the capacity matrix. None if some requested resource is not advertised by any Pod."""
 
 
 class RuntimePodAvailability:
@@ -50,7 +50,7 @@ class RuntimePodAvailability:
     }
 
     def prepare(self, item: Item, view: View) -> _Wanted:
-        """Look up the columns of the requested resources."""
+        """Look up the array index of each requested resource."""
         requests, known = item.requests, view.columns.resources
         indexes = [known[resource] for resource, _ in requests if resource in known]
         return _Wanted(requests, indexes if len(indexes) == len(requests) else None)
@@ -60,7 +60,7 @@ class RuntimePodAvailability:
         return item.requests
 
     def filter(self, prepared: _Wanted, view: View, rows: Rows | slice) -> Codes:
-        """See Filter. Compares requests with free capacity, because adding them to the use could overflow int64."""
+        """See Filter. Compares requests with free capacity, because usage plus requests could overflow int64."""
         state = view.columns.availability[rows]
         if prepared.indexes is None:
             return np.where(state, state, np.uint8(_NOT_ADVERTISED))
@@ -103,7 +103,7 @@ class RuntimePodAvailability:
         return ""
 
     def nearest(self, prepared: _Wanted, view: View, rows: Rows, code: int) -> Nearest | None:
-        """Return the Pod that lacks the fewest resources. Ties go to the smallest total shortfall."""
+        """Return the Pod with the fewest insufficient resources. Ties go to the smallest total shortfall."""
         if code != _INSUFFICIENT:
             return None
         # The result is only displayed, so float64 is precise enough.

@@ -1,4 +1,4 @@
-"""Restricts a Run with a workspace to the Runtime Pod to which it is bound. A lost workspace rejects every Pod."""
+"""Restricts a Run that uses a workspace to the workspace's Runtime Pod. If the workspace is lost, no Pod fits."""
 
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
@@ -21,7 +21,10 @@ _LOST_PHASES = frozenset({"Lost", "Released"})
 
 @dataclass(frozen=True, slots=True)
 class _Verdict:
-    """The filter result: every row is rejected with `code`, except for `pinned_to` (-1 if all rows are rejected)."""
+    """The filter result: every row (Runtime Pod) is rejected with `code`, except the row `pinned_to`.
+
+    `pinned_to` is -1 if all rows are rejected.
+    """
 
     code: int
     pinned_to: int
@@ -86,7 +89,7 @@ class WorkspacePlacement:
         return np.where(numbers == prepared.pinned_to, np.uint8(0), np.uint8(prepared.code))
 
     def detail(self, prepared: _Verdict, view: View, row: int, code: int) -> str:
-        """Describe the workspace's state or the Pod to which it is bound."""
+        """Describe the workspace's state, or name the Pod to which the workspace is bound."""
         del view, row, code
         return prepared.detail
 
