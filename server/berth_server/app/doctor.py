@@ -31,7 +31,7 @@ from berth_server.objects.timestamps import micros
 
 KRUNTIMES_LEASE: Final = "kruntimes-scheduler.kruntimes.com"
 MOST_SKEW: Final = 10.0
-"""The tolerated clock skew in seconds. Heartbeats may be at most 30 s off from this machine's clock."""
+"""The tolerated clock skew in seconds. Berth rejects heartbeats that are more than 30 s off from its own clock."""
 ALIVE_SECONDS: Final = 60.0
 """A Lease that has not been renewed for this long counts as expired."""
 ENDS_SOON_DAYS: Final = 14
@@ -84,7 +84,8 @@ async def _cluster(
             granted = await checkup.may(right)
             if not granted and right.verb == "list":
                 unlisted.add(right.api)
-            # An optional resource that can be listed but not watched would go stale, which is a failure.
+            # Only a missing `list` right can be a mere warning. An optional resource that can be listed but not watched
+            # would go stale, so that is a failure.
             limitation = kinds.followed[right.api.name].limitation if right.api in unlisted else ""
             if not granted and right.fallback and await checkup.may(replace(right, verb=right.fallback)):
                 limitation = f"Berth uses {right.fallback}, which no built-in FlowSchema prioritizes"

@@ -1,4 +1,4 @@
-"""`berth-server drive`: runs the driver against a remote server, without access to the cluster."""
+"""`berth-server drive`: runs the driver (the scheduling loop) against a remote server, without cluster access."""
 
 import asyncio
 import secrets
@@ -20,7 +20,7 @@ from berth_server.observability.logging import Log, configure_logging
 from berth_server.rpc.remote import RemotePlacing
 
 SETTLE_SECONDS: Final = 25.0
-"""Shorter than a Pod's default termination grace period of 30 s."""
+"""How long shutdown waits for pending binds. It is shorter than a Pod's default termination grace period of 30 s."""
 
 
 def drive(settings: DriveSettings) -> None:
@@ -34,7 +34,7 @@ async def _drive(settings: DriveSettings, log: Log) -> bool:
     stopping = listen_for_signals()
     async with berth.StreamClient(settings.target, credentials=_credentials(settings)) as client:
         placing = RemotePlacing(client, SystemClock(), log, lease=settings.lease)
-        # A random owner keeps our reservations apart from those of other drivers with the same identity.
+        # A random owner name keeps our reservations apart from those of other drivers with the same credentials.
         driver = Driver(placing, log, owner=f"driver-{secrets.token_hex(4)}", pipelined=True)
         log.info("driving", target=settings.target)
         driving = asyncio.create_task(driver.run(), name="driver")

@@ -1,8 +1,8 @@
 """The records of the dump format, which docs/reference/dump-format.md describes.
 
-Stored dumps use these names, so they never change. When you rename an attribute or an enum member, keep its name in the
-format with `renamed={"new_attribute": "old_name"}`. A new field needs a default. After adding a record or a field, run
-`make compat-update`.
+Stored dumps contain the names of these records, their fields and their enum members, so those names must never change.
+When you rename an attribute or an enum member, keep its old name in the format with `renamed={"new_attribute":
+"old_name"}`. A new field needs a default. After adding a record or a field, run `make compat-update`.
 """
 
 from typing import Final

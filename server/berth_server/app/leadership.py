@@ -24,7 +24,7 @@ PATIENCE_SECONDS: Final = 1.0
 """How long a new leader waits for a watch to catch up before it lists the resource again."""
 AGAIN_SECONDS: Final = 0.5
 FRESH_SECONDS: Final = 60.0
-"""A leader whose view is older than this reports itself unhealthy. An idle watch is renewed in half this time."""
+"""A leader whose cached cluster state is older than this is unhealthy. An idle watch renews about every 30 s."""
 _HEALTH_SECONDS: Final = 1.0
 
 Newest = Callable[[str], Awaitable[int]]
@@ -110,7 +110,7 @@ class Candidacy:
 
 
 async def drive(driver: Driver) -> None:
-    """Run the driver until it is cancelled or this process loses leadership. Other errors propagate."""
+    """Run the driver (the scheduling loop) until cancelled or until leadership is lost. Other errors propagate."""
     try:
         await driver.run()
     except PlacementError as error:
@@ -119,7 +119,7 @@ async def drive(driver: Driver) -> None:
 
 
 async def keep_health(service: PlacementService, tell: Callable[[bool], Awaitable[None]]) -> None:
-    """Report every second, until cancelled, whether this process is the leader and its view is fresh."""
+    """Report every second, until cancelled, whether this process is the leader and its watches are up to date."""
     while True:
         await tell(service.reader.replica.leader and service.reader.view_age() <= FRESH_SECONDS)
         await asyncio.sleep(_HEALTH_SECONDS)

@@ -34,7 +34,7 @@ def needed_rights(settings: Settings, config: Config, kinds: Kinds, lease_namesp
             yield from (NeededRight(verb, EVENTS) for verb in ("create", "patch"))
     if settings.leader_elect:
         for verb in ("get", "create", "update") if writes else ("get",):
-            # RBAC cannot limit create to a name.
+            # RBAC cannot restrict `create` with resourceNames.
             name = "" if verb == "create" else settings.lease_name
             fallback = "patch" if verb == "update" else ""
             yield NeededRight(verb, LEASES, namespace=lease_namespace, name=name, fallback=fallback)

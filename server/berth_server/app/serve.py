@@ -1,7 +1,8 @@
 """`berth-server serve`: starts the server, runs it, and shuts it down gracefully.
 
-At shutdown the health service reports NOT_SERVING, the driver stops popping keys, binds in flight finish, the listeners
-close, and the Lease is released. A second signal, or a signal before the server has started, exits immediately.
+At shutdown the health service reports NOT_SERVING, the driver (the scheduling loop) stops taking work from the queue,
+binds in flight finish, the listeners close, and the Lease is released. The process exits immediately on a second
+signal, or on a signal that arrives before the server has started.
 """
 
 import asyncio
@@ -34,7 +35,7 @@ from berth_server.rpc.server import RpcServer, build_server
 from berth_server.rpc.tls import Certificates, TlsError
 
 GRACE_SECONDS: Final = 25.0
-"""Shorter than a Pod's default termination grace period of 30 s."""
+"""How long shutdown waits for gRPC calls. It is shorter than a Pod's default termination grace period of 30 s."""
 OPEN_FILES: Final = 65_536
 
 
@@ -54,7 +55,10 @@ def serve(settings: Settings, config: Config) -> None:
 
 
 def _raise_file_limit() -> None:
-    """Raise the limit on open files. At the usual 1,024, idle clients could starve binds and Lease renewals."""
+    """Raise the limit on open files. With the usual 1,024, idle clients could use up the sockets for API writes.
+
+    Binds and Lease renewals would then fail.
+    """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = OPEN_FILES if hard == resource.RLIM_INFINITY else min(OPEN_FILES, hard)
     if 0 <= soft < wanted:
@@ -93,7 +97,7 @@ async def _serve(settings: Settings, config: Config, log: Log) -> Stopping:
             return stopping
         reading.close()
         await server.set_synced(synced=True)
-        # With --show, the console prints the origin, wrapped to its width.
+        # With --show, the console prints the cluster's description, wrapped to its width, so the log omits it.
         origin = {} if settings.show else {"cluster": parts.origin}
         log.info("serving", listen=[str(address) for address in server.addresses], **origin)
         await _run_until(stopping, settings, parts, server, log)
@@ -150,7 +154,7 @@ async def _run_until(stopping: Stopping, settings: Settings, parts: Parts, serve
 
 
 async def _elect(candidacy: Candidacy, service: PlacementService, address: str, lead: Lead, stopping: Stopping) -> None:
-    """Run the election, and stop the process if it loses the Lease, so that no state outlives its term as leader."""
+    """Run the election. If the Lease is lost, stop the process, so that none of its state as leader survives."""
     await candidacy.run(service, address, lead)
     stopping.failed = True
     stopping.set()

@@ -1,7 +1,8 @@
-"""An engine that opens a span for each phase of a decision.
+"""A scheduling engine that opens a trace span for each phase of a decision: prefilter, filter and score.
 
-It bypasses the class cache, which updates filter results and scores in one step. Both paths choose the same candidate,
-so tracing is slower but changes no decision.
+The normal engine caches results for Pods or Runs with equal scheduling inputs, and updates the cached filter results
+and scores in one step. This engine bypasses that cache so that the phases are separate. Both engines choose the same
+Node or Runtime Pod, so tracing is slower but changes no decision.
 """
 
 import numpy as np

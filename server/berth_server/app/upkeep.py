@@ -1,4 +1,8 @@
-"""Periodic work: refreshes gauges, and checks for lost assignments, partly bound groups and lost wake-ups."""
+"""Periodic work: refreshes gauges, and looks for Pods, Runs and groups that are stuck.
+
+It finds Runs whose Runtime Pod is gone, groups that are bound below their minimum, and pending Pods, Runs and groups
+that fit but were never requeued.
+"""
 
 import asyncio
 

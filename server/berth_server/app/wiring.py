@@ -1,4 +1,8 @@
-"""Builds the server's objects from its settings: the store, the plugins, the clock. It starts nothing."""
+"""Builds the server's objects from its settings: the store, the plugins, the clock. It starts nothing.
+
+A `Kind` is the adapter for one type of object that Berth schedules: Pods or Runs. An `Engine` runs the filter and score
+plugins of one profile for one Kind.
+"""
 
 import random
 import socket
@@ -103,7 +107,7 @@ class Cluster:
 
 
 def kinds_of(settings: Settings, config: Config) -> tuple[Kind, ...]:
-    """Return the kinds of item that the configuration turns on. Raises StartError if there is none."""
+    """Return the enabled adapters, for Runs, Pods or both. Raises StartError if both are off."""
     kinds: list[Kind] = [] if config.run_mode == "off" else [RunKind(required=config.run_mode == "schedule")]
     pods = config.pods
     mode = pods.mode or ("off" if settings.cluster == KUBERNETES else "schedule")
@@ -116,7 +120,7 @@ def kinds_of(settings: Settings, config: Config) -> tuple[Kind, ...]:
 
 
 def groups_of(settings: Settings, config: Config) -> tuple[Followed, ...]:
-    """Return the group resources that the configuration turns on."""
+    """Return the group resources (PodGroup, CompositePodGroup) that the configuration enables."""
     default = OFF if settings.cluster == KUBERNETES else NEWEST
     pod_group = config.groups.pod_group or default
     composite = config.groups.composite_pod_group or (OFF if pod_group == OFF else default)
@@ -138,7 +142,7 @@ def engines_of(config: Config, kinds: Kinds, tracer: Tracer | None = None) -> En
 
 
 def metrics_of(registry: CollectorRegistry, kinds: Kinds, engines: Engines) -> Metrics:
-    """Build the metrics, with a series for each watched resource and each possible rejection."""
+    """Build the metrics, with a series for each watched resource and each rejection reason of a filter plugin."""
     rejections = {pair for each in engines.values() for engine in each.values() for pair in engine.profile.reasons}
     resources = {name: followed.api.plural for name, followed in kinds.followed.items()}
     return Metrics(registry, rejections=sorted(rejections), resources=resources)

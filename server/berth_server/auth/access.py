@@ -18,7 +18,10 @@ TOKEN_SECONDS: Final = 60.0
 RIGHT_SECONDS: Final = 10.0
 """How long a revoked right can remain in effect."""
 STALE_SECONDS: Final = 600.0
-"""How long a cached review allows reads while the API server is unavailable, so that users can still diagnose."""
+"""The maximum age of a cached review that still allows reads while the API server is unavailable.
+
+This lets users diagnose problems during an outage.
+"""
 _READS: Final = frozenset({"get", "list", "watch"})
 
 
@@ -79,7 +82,7 @@ class Authorizer:
             )
 
     async def allows(self, right: Right) -> bool:
-        """Return whether the caller has the right, in its namespace or cluster-wide. Raises PlacementError."""
+        """Return whether the caller has the right, in `right.namespace` or cluster-wide. Raises PlacementError."""
         user = _current_user()
         if user is None:
             return True
@@ -88,7 +91,7 @@ class Authorizer:
 
 
 class AccessControl(NamedTuple):
-    """The two checks of a listener. It gets both or neither."""
+    """The authenticator and the authorizer, paired so that a listener cannot get one without the other."""
 
     authenticator: Authenticator
     authorizer: Authorizer
@@ -96,6 +99,6 @@ class AccessControl(NamedTuple):
 
 def _current_user() -> User | None:
     caller = calling.get()
-    # A listener that skips authentication is a bug, and must not grant access.
+    # Fail closed: if a bug made a listener skip authentication, the call must not get access.
     assert caller is not None, "the caller was not authenticated"
     return caller.user

@@ -1,7 +1,7 @@
 """The audit log: one line for each write that an external caller requests, with caller, verb, object and outcome.
 
-This wrapper is the outermost one, so it also logs denied calls. It does not change results or log reads, and its lines
-contain no tokens, labels or request bodies.
+`AuditedService` is the outermost wrapper of the service, so it also logs calls that authorization denies. It does not
+change results, and does not log reads. Its lines contain no tokens, labels or request bodies.
 """
 
 from collections.abc import Awaitable, Sequence

@@ -1,7 +1,8 @@
 """Wrappers that authorize each external call and redact what the caller may not see.
 
-They run after decoding, so the namespace that is authorized is the one that is used. The in-process driver bypasses
-them.
+Most redaction hides candidates: the Nodes or Runtime Pods on which a Pod or Run can be placed. The wrappers run after
+the request is decoded, so they authorize the same namespace that the service uses. The in-process scheduling loop
+bypasses them.
 """
 
 from collections.abc import AsyncGenerator, Sequence
@@ -81,7 +82,7 @@ class AuthorizingService:
         return await self._service.bind_group(request)
 
     async def release_group(self, request: requests.ReleaseGroupRequest) -> int:
-        """See ports.Service. Even the owner needs a right, because a name, unlike a reservation ID, is guessable."""
+        """See ports.Service. Even the owner needs a right: a group's name can be guessed, unlike a reservation ID."""
         await self._check(rights.RESERVE, request.what.namespace)
         of_others = await self._authorizer.allows(rights.DELETE.within(request.what.namespace))
         return await self._service.release_group(replace(request, of_others=of_others))
@@ -92,7 +93,7 @@ class AuthorizingService:
         return await self._service.reserve(request)
 
     async def release(self, request: requests.ReleaseRequest) -> bool:
-        """See ports.Service. Only releasing another owner's reservation needs a right."""
+        """See ports.Service. The owner needs no right; any other caller needs the right to delete reservations."""
         held = self._service.reservation(request.reservation_id)
         if held is None or held.owner == request.owner:
             return await self._service.release(request)
@@ -159,7 +160,10 @@ class AuthorizingInspection:
         return replace(answer, plan=plan, would_fit_if=(), matrix=None)
 
     async def simulate(self, request: simulation.SimulateRequest) -> simulation.SimulateResult:
-        """See ports.Inspection. A caller who may not list candidates gets only counts, and may not change any."""
+        """See ports.Inspection.
+
+        A caller who may not list candidates gets only counts, and may not simulate changes to candidates.
+        """
         named = [*(step.what for step in request.steps), *(change.what for change in request.changes)]
         for right in dict.fromkeys(
             (rights.CANDIDATES if isinstance(what, simulation.CandidateKey) else rights.READ).within(what.namespace)
@@ -263,7 +267,7 @@ class AuthorizingInspection:
         return await self._inspection.decisions(request)
 
     async def dump(self, *, redact: bool) -> AsyncGenerator[str, None]:
-        """See ports.Inspection. It shows every tenant, so the right is cluster-wide."""
+        """See ports.Inspection. A dump covers all namespaces, so the right is cluster-wide."""
         await self._authorizer.check(rights.DUMPS)
         return await self._inspection.dump(redact=redact)
 

@@ -21,10 +21,10 @@ class Caller:
 
 
 calling: Final[ContextVar[Caller | None]] = ContextVar("calling", default=None)
-"""The caller of the current call and of the tasks that it starts. None if authentication is off."""
+"""The identity behind the current gRPC call, inherited by the tasks that it starts. None if authentication is off."""
 
 
 def known_caller() -> str:
-    """Return the identity of the current caller if quotas apply to it, else the empty string."""
+    """Return the caller's identity for quotas. It is empty if the caller is trusted or authentication is off."""
     caller = calling.get()
     return "" if caller is None or caller.user is None else caller.identity

@@ -43,7 +43,10 @@ class RateLimiter:
             )
 
     def charge(self, identity: str, size: int, paid: float = 1.0) -> None:
-        """Charge a request for its size in bytes, less the `paid` tokens. The bucket may go negative."""
+        """Take one token for each BYTES_PER_CALL of a request's `size`, minus the `paid` tokens already taken.
+
+        The bucket may go negative.
+        """
         if (bucket := self._buckets.get(identity)) is not None:
             bucket.left -= max(size / BYTES_PER_CALL - paid, 0.0)
 

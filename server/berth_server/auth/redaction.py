@@ -1,4 +1,7 @@
-"""Redacts results for a caller who may not list candidates. The caller sees its own placement and counts."""
+"""Redacts results for a caller who may not list candidates (Nodes or Runtime Pods).
+
+Such a caller still sees where its own Pod or Run is placed, and how many candidates were rejected for each reason.
+"""
 
 from dataclasses import replace
 
@@ -14,12 +17,15 @@ def counts(diagnosis: results.Diagnosis) -> results.Diagnosis:
 
 
 def decided(answer: PlanGroupResult) -> PlanGroupResult:
-    """Return the result for a tree of groups without the details of other domains and candidates."""
+    """Return a group's result without the details of the topology domains and candidates that were not chosen."""
     return answer if answer.root is None else replace(answer, root=_group(answer.root))
 
 
 def simulated(result: StepResult) -> StepResult:
-    """Return how many copies fit, but not where: the placements would reveal the candidates and their capacity."""
+    """Return a simulation result that says how many copies of a workload fit, but not where.
+
+    The placements would reveal the candidates and their capacity.
+    """
     diagnosis = None if result.diagnosis is None else counts(result.diagnosis)
     group = None if result.group is None else decided(result.group)
     return replace(result, placements={}, diagnosis=diagnosis, group=group)

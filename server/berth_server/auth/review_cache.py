@@ -16,7 +16,7 @@ MOST: Final = 4096
 AT_ONCE: Final = 32
 IN_LINE: Final = 256
 AGAIN_SECONDS: Final = 1.0
-"""Pause after a failed request, so that not every call waits for an unavailable API server."""
+"""The pause after a failed request. Lookups fail at once during it, instead of each waiting for the API server."""
 Key = TypeVar("Key", bound=Hashable)
 Value = TypeVar("Value")
 
@@ -82,7 +82,7 @@ class ReviewCache(Generic[Key, Value]):
 
     async def _remember(self, key: Key, ask: Callable[[], Awaitable[Value]]) -> Value:
         async with self._room:
-            # The TTL starts with the request, not with the response.
+            # Count the TTL from the request, not from the response.
             asked = self._clock.monotonic()
             verdict = await ask()
         self._known[key] = Known(verdict, asked)

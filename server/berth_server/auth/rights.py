@@ -8,7 +8,7 @@ READ: Final = Right("get", "placements")
 RESERVE: Final = Right("create", "reservations")
 BIND: Final = Right("create", "bindings")
 DELETE: Final = Right("delete", "reservations")
-"""Needed for the reservations of other callers. Every caller may release its own."""
+"""Needed to release the reservations of other callers. Every caller may release its own."""
 QUEUE: Final = Right("update", "queue")
 ITEMS: Final = Right("list", "items")
 CANDIDATES: Final = Right("list", "candidates")

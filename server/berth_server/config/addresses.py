@@ -20,7 +20,7 @@ class TcpAddress:
 
     @property
     def is_loopback(self) -> bool:
-        """Whether only this machine can reach the address. Names are not resolved: only `localhost` counts."""
+        """Whether only this machine can reach the address. The only host name that counts is `localhost`."""
         if self.host == "localhost":
             return True
         try:

@@ -22,4 +22,4 @@ class GroupsConfig:
     pod_group: str | None = None
     composite_pod_group: str | None = None
     partial_timeout: float = PARTIAL_TIMEOUT
-    """How long a group may stay bound below its minimum, in seconds; 0 means no limit."""
+    """The seconds for which a group may have some members bound, but fewer than its minimum; 0 means no limit."""

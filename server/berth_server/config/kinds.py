@@ -1,4 +1,4 @@
-"""`kinds` in the configuration file: which kinds of item Berth watches, and which it schedules."""
+"""`kinds` in the configuration file: whether Berth watches Pods and Runs, and whether it schedules them."""
 
 from dataclasses import dataclass
 from typing import Final, Literal, cast
@@ -6,7 +6,7 @@ from typing import Final, Literal, cast
 Mode = Literal["off", "read", "schedule"]
 MODES: Final = ("off", "read", "schedule")
 RunMode = Literal["auto", "schedule", "off"]
-"""auto: schedule Runs whenever their API is served. schedule: also wait for that API before becoming ready."""
+"""With `auto`, Berth schedules Runs whenever their API is served. With `schedule`, it is also not ready until then."""
 RUN_MODES: Final = ("auto", "schedule", "off")
 DEFAULT_SCHEDULER_NAME: Final = "berth"
 MAX_NAME: Final = 63
@@ -19,13 +19,16 @@ class PodsConfig:
     """`kinds.pod` in the configuration file."""
 
     mode: Mode | None = None
-    """None selects the default: schedule for a cluster from files, and off for a real cluster."""
+    """None selects the default: `schedule` for a cluster from files, and `off` for a real cluster."""
     scheduler_names: tuple[str, ...] = (DEFAULT_SCHEDULER_NAME,)
-    """In mode schedule, Berth schedules the Pods that have one of these schedulerNames."""
+    """In mode `schedule`, Berth schedules the Pods that have one of these schedulerNames."""
     runtime_pods: bool = False
-    """Whether Berth also schedules Pods that have the label `runtime`."""
+    """Whether Berth also schedules Runtime Pods, which are the Pods with the label `runtime`."""
     extended_schedulers: tuple[str, ...] = ()
-    """Schedulers that have extenders or custom plugins, which Berth cannot detect through the API."""
+    """Other schedulers that have extenders or custom plugins. Answers about their Pods get a caveat.
+
+    They must be listed here because Berth cannot detect such extensions through the API.
+    """
 
 
 def mode_of(raw: object) -> Mode | None:

@@ -1,7 +1,7 @@
-"""Declares a setting as one dataclass field, from which its flag, variable and file key are derived.
+"""Declares a setting as one dataclass field, from which its flag, environment variable and file key are derived.
 
-A flag overrides the variable (BERTH_ and the field's name), which overrides the file, which overrides the default.
-`--help` imports this module, so it must import nothing slow.
+The variable is BERTH_ followed by the field's name in upper case. The order of precedence is: flag, variable,
+configuration file, default. `--help` imports this module, so this module must import nothing slow.
 """
 
 from collections.abc import Callable, Mapping
@@ -14,7 +14,13 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Option:
-    """`parse` converts a raw value or raises ValueError. `click` has the arguments of the `click.Option`."""
+    """The declaration of one setting.
+
+    Attributes:
+        parse: Converts a raw value, or raises ValueError.
+        in_file: Whether the configuration file may set it.
+        click: The arguments of its `click.Option`.
+    """
 
     parse: Callable[[Any], Any]
     in_file: bool
@@ -22,7 +28,7 @@ class Option:
 
 
 class Given(NamedTuple):
-    """A raw value and its origin, which errors name: the flag, the variable, or the path in the file."""
+    """A raw value and its origin for error messages: the flag, the variable, or the path in the file."""
 
     origin: str
     raw: Any

@@ -1,4 +1,4 @@
-"""Combines flags, variables and the configuration file into the server's settings."""
+"""Combines flags, environment variables and the configuration file into the server's settings."""
 
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -11,7 +11,7 @@ from berth_server.config.settings import FILE_SETTINGS, KUBERNETES, Settings
 
 
 def resolve(flags: Mapping[str, Any], environ: Mapping[str, str]) -> tuple[Settings, Config]:
-    """Return the settings and the configuration file that they name. Raises ConfigError with all errors."""
+    """Return the settings and the parsed configuration file. Raises ConfigError with all errors."""
     faults: list[str] = []
     path = flags.get("config") or environ.get("BERTH_CONFIG")
     config = _load(Path(path), faults) if path else Config()

@@ -21,7 +21,7 @@ class _Loader(yaml.SafeLoader):
     }
 
     def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:  # noqa: FBT001, FBT002 - as in PyYAML
-        """Construct one value, and report PyYAML's own exceptions (as for `!!int a`) as errors in the file."""
+        """Construct one value. If PyYAML crashes on it, as it does on `!!int a`, raise a YAML error with the line."""
         try:
             return super().construct_object(node, deep)
         except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError):

@@ -24,7 +24,7 @@ _SELF_REVIEWS: Final = Api(
 
 @dataclass(frozen=True, slots=True)
 class NeededRight:
-    """A verb on a resource that a process needs. An empty `namespace` or `name` means all."""
+    """An RBAC permission that a process needs: a verb on a resource. An empty `namespace` or `name` means all."""
 
     verb: str
     api: Api

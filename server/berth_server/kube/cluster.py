@@ -22,10 +22,10 @@ from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 
 SERVER_TIMEOUT_SECONDS: Final = 5
-"""The API server aborts a write after this time, which bounds how late a write can be applied."""
+"""The API server aborts a write after this time, so a write cannot be applied any later."""
 CLIENT_TIMEOUT_SECONDS: Final = 6.0
 BUSY_WRITES: Final = 16
-"""With this many writes in flight the store is busy, and Events wait."""
+"""With this many writes in flight the store is busy, and the event recorder delays Kubernetes Events."""
 _WRITE_QUERY: Final = f"timeout={SERVER_TIMEOUT_SECONDS}s&fieldManager=berth"
 _OK: Final = 200
 _MINOR: Final = re.compile(r"[0-9]+")
@@ -107,7 +107,7 @@ class KubernetesStore:
             raise OutcomeUnknownError(str(error)) from None
 
     async def bind(self, ref: ObjectRef, target: str, *, version: int) -> None:
-        """See Store and `patch_status`."""
+        """See Store. After a 429 response, all writes wait until its Retry-After has passed."""
         metadata = {"name": ref.name, "namespace": ref.namespace, "uid": ref.uid, "resourceVersion": str(version)}
         body = {
             "apiVersion": "v1",

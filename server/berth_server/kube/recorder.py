@@ -1,8 +1,8 @@
 """Writes Kubernetes Events (`events.k8s.io/v1`), at a lower priority than all other writes.
 
-Repeats become a series on one Event, which is updated at most once a minute. Events wait while many binds are in
-flight, and are sent at a limited rate. If the queue is full they are dropped and counted, so recording never blocks. If
-an Event could not be created, its next occurrence tries again.
+Occurrences with the same object and reason form a series: one Event with a count, updated at most once a minute. Events
+wait while many binds are in flight, and are sent at a limited rate. If the queue is full they are dropped and counted,
+so recording never blocks. If an Event could not be created, the recorder tries again at its next occurrence.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ CONTROLLER: Final = "berth.dev/scheduler"
 DECISION_ANNOTATION: Final = "berth.dev/decision-id"
 REPEAT_SECONDS: Final = 60.0
 SERIES_SECONDS: Final = 360.0
-"""A repeat after a longer pause starts a new Event. The API server deletes Events after an hour."""
+"""An occurrence after a pause longer than this starts a new Event. The API server deletes Events after an hour."""
 PER_SECOND: Final = 10.0
 MAX_QUEUED: Final = 256
 MAX_SERIES: Final = 4096
@@ -91,12 +91,12 @@ class EventRecorder:
     def record(
         self, regarding: ObjectRef, reason: str, note: str, *, related: ObjectRef | None = None, decision_id: str = ""
     ) -> None:
-        """See Recorder. A series keeps the note and the decision of its first occurrence."""
+        """See Recorder. A series keeps the note and the decision ID of its first occurrence."""
         now, key = self._monotonic(), (regarding.uid, reason)
         known = self._series.get(key)
         if known is None or now - known.last > SERIES_SECONDS:
             if self._queue.full():
-                # This is common in a burst, so check it before building the Event.
+                # A full queue is common in a burst, so check for it before the work of building the Event.
                 self._metrics.events["dropped"].inc()
                 return
             name = f"{regarding.name[:_NAME_CHARACTERS]}.{secrets.token_hex(8)}"

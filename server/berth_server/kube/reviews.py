@@ -58,7 +58,7 @@ class Reviews:
         """Return the user of a token, or None if the token is invalid, has expired or is not meant for Berth."""
         answer = await self._ask(TOKEN_REVIEWS, {"token": token, "audiences": [AUDIENCE]}, _TokenReview)
         status = answer.status
-        # An authenticator that ignores audiences returns none. Such a token is meant for the API server.
+        # An authenticator that ignores audiences returns no audiences. Its tokens are for the API server, not Berth.
         if not status.authenticated or status.user is None or AUDIENCE not in status.audiences:
             return None
         user = status.user

@@ -1,7 +1,8 @@
-"""Maps kinds to their APIs: group, version, scope, and how Berth watches them.
+"""Maps Kubernetes kinds to their APIs: group, version, scope, and how Berth watches them.
 
-A bare kind names exactly one API. Kinds of the same name in other groups (Tekton's Run, Volcano's PodGroup) get
-kubectl's qualified name, such as `Run.tekton.dev`.
+A store identifies each kind by a unique "store name". For core kinds and kinds that Berth knows, this is the bare kind,
+such as `Run`. Other kinds get kubectl's qualified name, such as `Run.tekton.dev`, so that Tekton's Run and Volcano's
+PodGroup are not mistaken for the kinds that Berth watches.
 """
 
 from collections.abc import Iterable, Mapping
@@ -23,9 +24,9 @@ _KNOWN: Final = (
 
 
 class Scheme:
-    """The APIs and the decoder of the watched resources, and the APIs of a few other well-known kinds.
+    """Holds the APIs of the watched resources and of a few other well-known kinds, and the decoder for objects.
 
-    `followed` has the watched resources by store name.
+    `followed` maps each store name to its watched resource.
     """
 
     __slots__ = ("_apis", "decoder", "followed")
@@ -43,7 +44,7 @@ class Scheme:
     def store_name(self, raw: dict[str, Any]) -> str:
         """Return the store name of an object's kind: the bare kind for known and core kinds, else `Kind.group`.
 
-        An object without apiVersion counts as the known kind of that name.
+        An object without apiVersion gets the bare kind.
         """
         kind = str(raw["kind"])
         group, slash, _ = str(raw.get("apiVersion") or "").partition("/")

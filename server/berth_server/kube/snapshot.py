@@ -1,4 +1,7 @@
-"""A read-only store that lists each resource of a real cluster once. It sends only GET requests, and never waits."""
+"""A read-only store that lists each resource of a real cluster once.
+
+It sends only GET requests. Unlike an informer, it does not wait for an unavailable API server or a missing resource.
+"""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping
@@ -16,7 +19,7 @@ from berth_server.objects.followed import Absence, Followed
 from berth_server.objects.resources import Resource
 
 _RETRIES: Final = 3
-"""How often a page is requested again when the API server sends Retry-After, as it does under load."""
+"""The maximum number of retries for a page when the API server sends Retry-After, as it does under load."""
 _FORBIDDEN: Final = 403
 _READ_ONLY: Final = "a snapshot of a cluster is read-only"
 
@@ -59,11 +62,11 @@ class SnapshotStore:
         return 0.0
 
     async def read(self, ref: ObjectRef) -> Resource:  # noqa: ARG002 - see Store
-        """Raise FencedError: only writers call this."""
+        """Raise FencedError. Only code that writes needs this method, and a snapshot is read-only."""
         raise FencedError(_READ_ONLY)
 
     async def minor(self) -> int:
-        """Raise FencedError: only writers call this."""
+        """Raise FencedError. Only code that writes needs this method, and a snapshot is read-only."""
         raise FencedError(_READ_ONLY)
 
     async def patch_status(self, ref: ObjectRef, status: Mapping[str, Any], *, version: int) -> Resource:  # noqa: ARG002 - see Store
@@ -80,7 +83,7 @@ class Lister:
     """Takes a snapshot.
 
     Attributes:
-        namespace: Where a resource is listed if the user may not list it in all namespaces; empty for no fallback.
+        namespace: The namespace to list instead if the user may not list all namespaces; empty for no fallback.
         seconds: The timeout of each request.
         progress: Called with the number of objects in each page.
     """
@@ -92,7 +95,7 @@ class Lister:
     progress: Callable[[int], None]
 
     async def snapshot(self) -> SnapshotStore:
-        """List all resources concurrently, so that the lists are of nearly the same moment. Raises a KubeError."""
+        """List all resources concurrently, so that the lists show nearly the same moment. Raises a KubeError."""
         try:
             async with asyncio.TaskGroup() as group:
                 tasks = {kind: group.create_task(self._listed(each)) for kind, each in self.scheme.followed.items()}
@@ -105,7 +108,7 @@ class Lister:
         try:
             if (parts := await self._list(followed, "")) is not None:
                 return Listed(parts)
-            # Authorization comes before routing, so a resource that does not exist is forbidden to most users.
+            # The API server authorizes before it routes, so most users get 403 even if the resource does not exist.
             if api.group and not await serves(self.connection, api):
                 absence = Absence.NOT_SERVED
             elif api.namespaced and self.namespace and (parts := await self._list(followed, self.namespace)):

@@ -1,7 +1,10 @@
-"""Sends all conditional status patches and bindings, one at a time for each item.
+"""Sends all conditional status patches and bindings, one at a time for each item (a Pod or Run).
 
-The writes of an item are serialized, so each one carries the version that the previous one returned, even if the watch
-has not shown that version yet. A waiting status message is dropped when any other write for the item arrives.
+Because an item's writes are serialized, each write carries the resource version that the previous write returned, even
+if the watch has not shown that version yet.
+
+A "status message" is a patch that only says why an item is pending; `note` sends it. A status message that is waiting
+its turn is dropped when an assignment or any other non-message write arrives for the item.
 """
 
 import asyncio
@@ -35,7 +38,7 @@ class _Slot:
     superseded: int = 0
     """Counts the writes other than status messages. A waiting message is dropped if this count changes."""
     decided: int = 0
-    """The version after the last write other than a message. A message about an older version would undo it."""
+    """The version after the last non-message write. A status message for an older version would undo that write."""
 
 
 class StatusWriter:
@@ -55,7 +58,10 @@ class StatusWriter:
             return slot.decided
 
     async def invalidate(self, item: Outgoing, sent: int, what: StatusPatch) -> int:
-        """See Writer. A no-op patch keeps the version, so the earlier write may still apply: its outcome is unknown."""
+        """See Writer. Raises OutcomeUnknownError if the patch changes nothing.
+
+        Such a patch leaves the version at `sent`, so the earlier write with that version could still be applied.
+        """
         slot = self._supersede(item)
         async with self._turn(item, slot):
             changed = self._changed(item, slot, what)
@@ -106,7 +112,8 @@ class StatusWriter:
             self._let_go(item.ref.uid, slot)
 
     def _let_go(self, uid: str, slot: _Slot) -> None:
-        # The watch may show a write before its response arrives, and never shows a deleted item again.
+        # Both conditions are needed, because the watch may show a write before its response arrives. The check also
+        # runs after each write, because the watch never shows a deleted item again.
         if not slot.users and slot.seen >= slot.version:
             self._slots.pop(uid, None)
 

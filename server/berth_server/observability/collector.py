@@ -1,8 +1,8 @@
 """Keeps garbage collection pauses short, regardless of the size of the state and the age of the process.
 
-A full collection visits every container and blocks the event loop, for a third of a second with 100,000 Runs. So
-long-lived objects are frozen, which excludes them from collections; reference counting still frees them. These settings
-apply to the whole process, so an embedded server must not use this module.
+A full collection visits every Python container object and blocks the event loop, for a third of a second with 100,000
+Runs. So long-lived objects are frozen with `gc.freeze`, which excludes them from collections; reference counting still
+frees them. These settings apply to the whole process, so an embedded server must not use this module.
 """
 
 import asyncio
@@ -17,7 +17,7 @@ from typing import Final
 from berth_server.observability.logging import Log
 
 YOUNG: Final = 10_000
-"""Allocations that trigger a collection of the youngest generation. A few placements exceed the default of 700."""
+"""The allocation count that triggers a collection of generation 0. A few placements would exceed the default, 700."""
 PERIOD_SECONDS: Final = 0.5
 PAUSE_SECONDS: Final = 0.003
 """If a collection takes more CPU time than this, its survivors are frozen."""
@@ -25,7 +25,7 @@ THAW_SECONDS: Final = 3600.0
 THAW_GROWTH: Final = 1.25
 TRIM_SECONDS: Final = 60.0
 _MALLOC_TRIM: Final = getattr(ctypes.CDLL(None), "malloc_trim", None)
-"""glibc's `malloc_trim`, which releases free heap pages. Under TLS traffic they grow by megabytes an hour."""
+"""glibc's `malloc_trim`, which releases free heap pages. TLS traffic leaves megabytes of such pages an hour."""
 
 
 @contextmanager
@@ -41,7 +41,11 @@ def reading_much() -> Iterator[None]:
 
 
 class Collector:
-    """Collects garbage on a timer. Python's trigger counts net allocations, so it misses state that is replaced."""
+    """Collects garbage on a timer.
+
+    Python's own trigger counts allocations minus deallocations, so it does not fire while new objects only replace old
+    ones.
+    """
 
     def __init__(self, monotonic: Callable[[], float], log: Log, cpu: Callable[[], float] = time.thread_time) -> None:
         """`cpu` returns the CPU time of this thread in seconds."""

@@ -63,9 +63,10 @@ def serve_metrics(
     """Serve `registry` on http(s)://host:port/metrics. Raises ExpositionError.
 
     `token_file` holds the bearer token that scrapes must send; without it, no token is required. Files are reloaded on
-    use: an unreadable token file rejects all scrapes, and an unreadable certificate leaves the previous one in use.
+    each use. While the token file is unreadable, all scrapes are rejected. While the certificate is unreadable, the
+    previous certificate stays in use.
 
-    The host `::` means every IPv6 and IPv4 address, or every IPv4 address on a machine without IPv6.
+    The host `::` means every IPv6 and IPv4 address. On a machine without IPv6, it means every IPv4 address.
     """
     if host == "::" and not socket.has_dualstack_ipv6():
         host = "0.0.0.0"  # noqa: S104 -- the caller asked for every address
@@ -142,7 +143,10 @@ class _Encryption:
 
 
 class _Connections:
-    """Limits the number of connections and threads. It closes the oldest, so idle clients cannot block a scrape."""
+    """Limits the number of connections, and so of threads.
+
+    At the limit it closes the oldest connection, so that idle clients cannot block a scrape.
+    """
 
     def __init__(self) -> None:
         self._lock = Lock()
@@ -152,7 +156,7 @@ class _Connections:
         with self._lock, suppress(OSError):
             self._open.append(connection)
             if len(self._open) > MAX_CONNECTIONS:
-                # SSLSocket.shutdown would remove the TLS layer while another thread reads from it.
+                # Call the base class: SSLSocket.shutdown would remove the TLS layer while another thread reads from it.
                 socket.socket.shutdown(self._open.pop(0), socket.SHUT_RDWR)
 
     def closing(self, connection: socket.socket) -> None:

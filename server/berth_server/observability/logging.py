@@ -19,7 +19,7 @@ LogFormat = Literal["json", "text"]
 
 
 class Log(Protocol):
-    """A structured logger: the methods of structlog's that the server uses."""
+    """A structured logger: the subset of structlog's logger methods that the server uses."""
 
     def info(self, event: str, **values: Any) -> Any:
         """Log normal operation."""
@@ -71,12 +71,13 @@ def configure_logging(
 
 
 def _as_json(logger: WrappedLogger, method: str, event: EventDict) -> str:
-    """Render a JSON line in one step instead of structlog's five, because every external Plan call is logged."""
+    """Render a JSON line. One processor replaces five of structlog's for speed: every external Plan call is logged."""
     if "exc_info" in event:
         event = structlog.processors.format_exc_info(logger, method, event)
     now = msgspec.to_builtins(datetime.now(UTC))
     line = {"ts": now, "level": "error" if method == "exception" else method, "msg": event.pop("event"), **event}
-    # msgspec is faster, but it escapes fewer characters and would print fields that an object's repr hides.
+    # Use the faster msgspec only if all values are ASCII strings. It escapes fewer characters than `json`, and it would
+    # print the fields that an object's repr hides.
     try:
         if "".join(line.values()).isascii():
             return msgspec.json.encode(line).decode()

@@ -1,7 +1,7 @@
 """Declares every metric of the server.
 
-Label values are closed sets. A metric with labels is a mapping with one child for each allowed value, created at
-startup, so an unknown value raises KeyError instead of creating a series. No label value is the name of an object, a
+Each label has a fixed set of values. A metric with labels is a mapping from each allowed value to its series, created
+at startup, so an unknown value raises KeyError instead of creating a series. No label value is the name of an object, a
 namespace or a requested resource.
 """
 
@@ -53,8 +53,8 @@ class Metrics:
     ) -> None:
         """Register all metrics.
 
-        `rejections` lists every possible (plugin, reason) pair. `resources` maps the store name of each watched
-        resource to its plural name.
+        `rejections` lists every (plugin, reason) pair that a filter can report. `resources` maps the kind of each
+        watched resource to its plural name, such as `Pod` to `pods`.
         """
         self._registry = registry
         self._resources = resources
@@ -70,9 +70,10 @@ class Metrics:
         info.labels(version, revision, platform.python_version(), version_of("grpcio")).set(1)
 
     def call_observer(self, service: str, method: str) -> ObserveCall:
-        """Return a function that records a call of the method, given its status code (such as NOT_FOUND) and seconds.
+        """Return a function that records one call of a gRPC method, given its status code and its duration.
 
-        The method must exist on the server: names that a client invents must not create series.
+        The code is a name such as NOT_FOUND, and the duration is in seconds. Pass only methods that exist on the
+        server, so that a client cannot create series by inventing names.
         """
         handling = self._grpc_handling.labels(service, method)
         handled: dict[str, Counter] = {}

@@ -1,8 +1,8 @@
 """Optional tracing with OpenTelemetry. It needs the `otel` extra and `--traces otlp`.
 
 Trace context is read from gRPC metadata and sent with requests to the API server, in the W3C format. Spans must not
-contain labels, namespaces or resource names, so they omit exception messages. The UID of a Run is allowed, because
-spans do not create metric series.
+contain labels, namespaces or resource names. Exception messages may contain these, so spans omit the messages. The UID
+of a Run is allowed: unlike a metric label, a span attribute does not create a series for each value.
 """
 
 import logging
@@ -117,7 +117,7 @@ class OtelTracer:
     def headers(self) -> Mapping[str, str]:
         """Return the headers that propagate the current span, or no headers if this process has no open span."""
         carrier: dict[str, str] = {}
-        # Do not forward the caller's own context: work that is done during its call may be unrelated to it.
+        # Do not forward the context that the gRPC caller sent: work done during the call may be unrelated to the call.
         if not self._current_span().get_span_context().is_remote:
             self._w3c.inject(carrier)
         return carrier

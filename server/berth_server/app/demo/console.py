@@ -1,6 +1,7 @@
 """The output of `--show`: current placements, pending items with their reasons, and a sample grpcurl command.
 
-The console only reads; it changes nothing.
+An item is a Pod or Run, and a candidate is a Node or Runtime Pod that can host it. The console only reads; it changes
+nothing.
 """
 
 import asyncio
@@ -38,7 +39,7 @@ ROWS: Final = 60
 WIDTH: Final = 110
 _CELL_WIDTH: Final = 60
 _RESOURCE_ORDER: Final = {"runs": -2, "pods": -2, "cpu": -1, "ephemeral-storage": 1}
-"""Other resources rank 0, and are sorted by name."""
+"""The sort rank of each resource. Other resources have rank 0, and equal ranks are sorted by name."""
 PAGE: Final = 1000
 READER: Final = "console"
 _WHERE_OR_WHY: Final = "WHERE IT WOULD GO, OR WHY IT WAITS"
@@ -78,7 +79,7 @@ class Console:
     async def run(self, *, driven: bool) -> None:
         """Print the tables once the queue is idle. If the console is live, keep printing changes.
 
-        `driven` is true if a driver runs. Without a driver, the tables show where each pending Run would go.
+        `driven` is true if the scheduling loop runs. If it does not, the tables show where each pending Run would go.
         """
         if driven:
             await self._quiet()
@@ -136,7 +137,7 @@ class Console:
         rows, total = await self._placements(kind, items)
         self._table((candidate, "USE", many), rows, left_out=total - len(rows))
         waiting = [item for item in items if item.phase == "Pending" and item.assigned is None]
-        # The Pods of other schedulers may fit and still be pending, even if a driver runs.
+        # Even if Berth's scheduling loop runs, a Pod of another scheduler may fit and still be pending.
         why = "WHY IT WAITS" if driven and kind == RUN else _WHERE_OR_WHY
         verdicts = [(_key(item), await self._verdict(item)) for item in waiting[:ROWS]]
         self._table((f"WAITING {one}", why), verdicts, left_out=len(waiting) - len(verdicts))
@@ -226,7 +227,7 @@ class Console:
 
 
 def news(before: Items, after: Items, clock: str) -> Iterator[str]:
-    """Yield lines with the count of each phase and the items that were placed or ended, if anything changed."""
+    """If anything changed, yield lines with the number of items in each phase and those just placed or ended."""
     known = {item.uid: item for item in before}
     changed = [item for item in after if item.uid not in known or known[item.uid].phase != item.phase]
     if not changed and len(before) == len(after):
@@ -248,7 +249,7 @@ def news(before: Items, after: Items, clock: str) -> Iterator[str]:
 
 
 def _use(row: results.CandidateSummary) -> str:
-    """Format the use and capacity of each resource: `runs 2/4, memory 16Gi/64Gi`."""
+    """Format the usage and capacity of each resource: `runs 2/4, memory 16Gi/64Gi`."""
     resources = sorted(row.resources.items(), key=lambda entry: (_RESOURCE_ORDER.get(entry[0], 0), entry[0]))
     return ", ".join(
         f"{name} {rounded(row.pool.kind, name, used)}/{rounded(row.pool.kind, name, capacity)}"

@@ -1,4 +1,7 @@
-"""Builds the lines of `--show` about groups: which trees wait and why, and which have started."""
+"""Builds the lines of `--show` about groups: which trees wait and why, and which have started.
+
+A tree is a root PodGroup or CompositePodGroup with all the groups below it. Its members are Pods or Runs.
+"""
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -40,7 +43,7 @@ async def waiting_row(service: PlacementService, row: GroupSummary) -> tuple[str
 
 
 def started(before: Sequence[GroupSummary], after: Sequence[GroupSummary]) -> Iterator[str]:
-    """Yield a line for each tree that reached its minimum between the two lists."""
+    """Yield a line for each tree that is scheduled (has its minimum of members) in `after` but not in `before`."""
     had_it = {row.group.uid for row in before if row.state is GroupState.SCHEDULED}
     for row in after:
         if row.state is GroupState.SCHEDULED and row.group.uid not in had_it:

@@ -1,8 +1,8 @@
 """Simulates the other components of kruntimes on an embedded store, for `--play`.
 
-Runtime Pods with a fresh heartbeat keep sending heartbeats. A Scheduled Run is claimed, runs and succeeds. Like
-runtimed, the simulation only makes conditional status writes, so Berth sees what a real cluster would show. It makes no
-placement decisions, and must not be used on a real cluster.
+Runtime Pods with a fresh heartbeat keep sending heartbeats. A Scheduled Run becomes Running and then Succeeded. Like
+runtimed, the kruntimes agent in each Runtime Pod, the simulation only makes conditional status writes, so Berth sees
+what a real cluster would show. The simulation makes no placement decisions, and must not be used on a real cluster.
 """
 
 import asyncio
@@ -51,7 +51,10 @@ class _Life:
 
 
 class Play:
-    """Runs the simulation on the store's event loop. A Run without a valid annotation takes `duration` seconds."""
+    """Runs the simulation on the store's event loop.
+
+    A Run takes `duration` seconds unless it has a valid DURATION_ANNOTATION.
+    """
 
     def __init__(
         self, store: EmbeddedStore, clock: Clock, *, duration: float = DEFAULT_DURATION, sleep: Sleep = asyncio.sleep
@@ -63,7 +66,7 @@ class Play:
         self._lives: dict[str, _Life] = {}
 
     async def run(self) -> None:
-        """Run until cancelled. Only Pods that are fresh at the start get heartbeats."""
+        """Run until cancelled. Only Runtime Pods whose heartbeat is fresh at the start get new heartbeats."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._beat())
             await self._follow(tasks)

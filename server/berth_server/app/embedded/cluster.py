@@ -18,7 +18,10 @@ _POLL_SECONDS: Final = 0.01
 
 
 class EmbeddedCluster:
-    """Use it only on the server's event loop. Its methods raise ValueError where an API server would refuse."""
+    """Reads and changes the objects of an embedded server. Use it only on the server's event loop.
+
+    Its methods raise ValueError where an API server would reject the request.
+    """
 
     def __init__(self, target: str, service: PlacementService, *, driver: bool) -> None:
         assert isinstance(service.api.store, EmbeddedStore)
@@ -29,7 +32,7 @@ class EmbeddedCluster:
         self._driver = driver
 
     async def get(self, manifest: Manifest) -> dict[str, Any]:
-        """Return the stored object of the same kind, namespace and name."""
+        """Return the stored object that has the manifest's kind, namespace and name."""
         with _refusals():
             return self._store.get(self._ref(manifest))
 
@@ -57,7 +60,7 @@ class EmbeddedCluster:
         await self._reacted(ref.kind, version)
 
     async def until_idle(self, *states: str) -> None:
-        """Wait until the queue has no item that is active, in flight, or in one of `states`."""
+        """Wait until no entry of the scheduling queue is active, in flight, or in one of `states`."""
         while True:
             await asyncio.sleep(_POLL_SECONDS)
             counts = self._service.work.counts()

@@ -106,7 +106,7 @@ def _reading(source: str) -> Iterator[None]:
     except (DumpError, ConfigError, PlacementError) as error:
         raise StartError(f"{name}: {error}") from None
     except (AttributeError, LookupError, TypeError, ValueError, PluginError) as error:
-        # Decoding does not check the types of fields, or that records agree with each other.
+        # Decoding checks neither field types nor consistency between records, so a bad dump can raise any of these.
         raise StartError(f"{name}: the dump is inconsistent ({error!r}); was it edited?") from error
 
 

@@ -1,4 +1,11 @@
-"""Turns the resources that are missing from a cluster snapshot into errors or warnings for a command."""
+"""Turns the resources that are missing from a cluster snapshot into errors or warnings for a command.
+
+A "subject" is what the command asks about:
+
+- `Run` or `Pod`: where objects of that kind can be placed.
+- `runs`, `pods` or `groups`: a list of those objects.
+- `members`, or no subject at all: the placement of both Runs and Pods, as far as the cluster serves them.
+"""
 
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final
@@ -11,7 +18,7 @@ from berth_server.objects.group import POD_GROUP
 _POD: Final = "Pod"
 _MEMBERS: Final = "members"
 _LISTS: Final = {"runs": "Run", "pods": _POD, "groups": POD_GROUP}
-"""Subjects that need one resource only."""
+"""The subjects that only list objects, and the one kind that each of them requires."""
 _PURPOSES: Final = {
     "Run": "to see where Runs fit, Berth needs the Runs and the Runtime Pods of their namespace",
     _POD: "to compute the free resources of Nodes, Berth needs all Nodes and the Pods of all namespaces",
@@ -41,11 +48,7 @@ class Gaps:
         self._listed = listed
 
     def warnings(self, subjects: Collection[str]) -> list[str]:
-        """Return one line for each limitation of the answer. Raises GapError if there is no useful answer.
-
-        A subject is a kind of item whose placement is asked about (`Run`, `Pod`), or a list (`runs`, `pods`, `groups`).
-        `members`, or no subject at all, stands for every kind of item that the cluster serves.
-        """
+        """Return a warning for each way in which the answer is incomplete. Raises GapError if it would be useless."""
         for subject in subjects:
             if subject != _MEMBERS and (problem := self._problem(subject)):
                 raise GapError(problem)
@@ -63,7 +66,7 @@ class Gaps:
         return [*wrong, *self._incomplete(usable), *self._confined(usable)]
 
     def _problem(self, subject: str) -> str:
-        """Return why a subject cannot be answered; empty if it can."""
+        """Return why the snapshot cannot answer a question about the subject, or an empty string if it can."""
         kind = _LISTS.get(subject, subject)
         resource = self._resource(kind)
         if self._listed[kind].absent is Absence.NOT_SERVED:

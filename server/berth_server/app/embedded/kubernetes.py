@@ -29,7 +29,7 @@ from berth_server.objects.timestamps import instant
 
 _USER_AGENT: Final = f"berth/{version_of('berth-scheduler')}"
 _SETTINGS: Final = Settings(cluster="-", metrics_listen=None, driver="off")
-"""The settings of a cluster from files, so that every kind is evaluated and there is no election."""
+"""The settings for a cluster from files. They enable both Runs and Pods, and disable leader election."""
 
 
 def namespace_of(kubeconfig: str, context: str) -> str:
@@ -75,7 +75,8 @@ async def serving(
         fix = "log in again" if is_unauthorized else "check that kubectl reaches it"
         raise StartError(f"cannot read the cluster of {source}: {error}; {fix}") from None
     progress(f"evaluating {total:,} objects")
-    # Heartbeats must not expire while a large cluster is listed, or because this machine's clock is wrong.
+    # Stop the clock at the API server's time. Otherwise heartbeats could expire while a large cluster is listed, or
+    # appear expired because this machine's clock is wrong.
     as_of = datetime.now(UTC) if server_time is None else instant(server_time)
     parts = build_parts(_SETTINGS, config, StdlibLog(), cluster=Cluster(store, f"a snapshot of {source}", as_of))
     try:
@@ -88,7 +89,7 @@ async def serving(
 
 
 async def _served_groups(connection: Connection) -> GroupsConfig:
-    """Return the newest served version of each kind of group; None for a kind that is not served."""
+    """Return the newest served API versions of PodGroup and CompositePodGroup; None for one that is not served."""
 
     async def newest(field: str) -> str | None:
         for version in VERSIONS[field]:

@@ -49,8 +49,8 @@ class StdlibLog:
 async def serving(cluster: str, *, driver: bool = False) -> AsyncIterator[EmbeddedCluster]:
     """Serve a cluster from files (a path, or `-` for standard input) until the block ends.
 
-    With `driver`, every item that fits is placed before the block starts, and scheduling continues inside it. Raises
-    StartError if the files cannot be read.
+    With `driver`, the scheduling loop runs too: every Pod and Run that fits is placed before the block starts, and
+    scheduling continues inside the block. Raises StartError if the files cannot be read.
     """
     parts = _build(cluster, driver=driver)
     tasks: list[asyncio.Task[None]] = []

@@ -19,7 +19,7 @@ from berth_server.api.ports import (
 )
 
 REFUSALS: Final = frozenset({400, 401, 403, 405, 413, 415, 422})
-"""Codes which, like 404, 409 and 429, mean that the request was rejected and nothing was written."""
+"""Codes that mean that the request was rejected and nothing was written. 404, 409 and 429 have their own errors."""
 DEFAULT_RETRY_AFTER: Final = 1.0
 MAX_RETRY_AFTER: Final = 60.0
 """The upper limit on a Retry-After, in seconds."""

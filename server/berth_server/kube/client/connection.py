@@ -23,19 +23,20 @@ from berth_server.kube.client.outages import outage
 from berth_server.kube.client.tls import TlsError
 
 CONNECTIONS: Final = 256
-"""The size of the connection pool: well above the needs of watches, 64 binds, status messages and Events."""
+"""The size of the connection pool: well above what the watches, 64 binds, status patches and Events need."""
 RESERVED_CONNECTIONS: Final = 4
 """A separate pool for the Lease, so that a renewal never waits for a connection behind other requests."""
 CONNECT_SECONDS: Final = 5.0
 WRITE_CONNECT_SECONDS: Final = 2.0
 """How long a leader's write may wait for a connection after the leadership check.
 
-`election.Timing.write` must cover this, UNACKNOWLEDGED_SECONDS, and the API server's timeout for a write.
+`election.Timing.write` must be at least the sum of this, UNACKNOWLEDGED_SECONDS and the API server's write timeout.
 """
 UNACKNOWLEDGED_SECONDS: Final = 2.0
 """The kernel drops a connection whose data is unacknowledged for this long.
 
-By default it retransmits for 15 minutes, even after a close, so a former leader's write could arrive after a partition.
+Without this limit, the kernel would retransmit for 15 minutes, even after the socket is closed. A former leader's write
+could then arrive when a network partition heals.
 """
 READ_BUFFER_BYTES: Final = 2**21
 """Larger than etcd's limit on an object, so that a watch event fits in the buffer."""
@@ -119,7 +120,7 @@ def _socket(address: tuple[Any, ...]) -> socket.socket:
 def _abort(response: aiohttp.ClientResponse) -> None:
     """Abort the connection of a response that was not read completely.
 
-    aiohttp would start a graceful TLS shutdown, which neither `close` nor the event loop waits for.
+    Otherwise aiohttp would start a graceful TLS shutdown, which neither `close` nor the event loop waits for.
     """
     connection = response.connection  # None if the response was read and the connection released
     if connection is not None and connection.transport is not None:
@@ -134,8 +135,8 @@ def _always() -> bool:
 class Connection:
     """Sends requests to the API server. Open it with `async with`, and use it on one event loop.
 
-    `trace_headers` returns the trace context for each request. `may_write` is checked twice for each write: before it
-    waits for a connection, and again when it is written to the socket.
+    `trace_headers` returns the trace context for each request. `may_write` is the leadership check, or "fence". It is
+    called twice for each write: before the write waits for a connection, and again when it is sent on the socket.
     """
 
     def __init__(
@@ -209,7 +210,10 @@ class Connection:
     async def stream(
         self, path: str, *, params: Mapping[str, str], accept: str, silence: float
     ) -> AsyncIterator[aiohttp.ClientResponse]:
-        """Open a streaming GET, whatever its code. Raises like `request`, also after `silence` idle seconds."""
+        """Open a streaming GET and yield the response, whatever its status code.
+
+        Raises the same errors as `request`. A stream that receives nothing for `silence` seconds times out.
+        """
         # `sock_connect` ends once a proxy is connected, so `connect` must limit the wait for the proxy's response.
         limits = aiohttp.ClientTimeout(total=None, connect=silence, sock_connect=CONNECT_SECONDS, sock_read=silence)
         async with self._exchange(_Request("GET", path, params, {"Accept": accept}, limits)) as response:
@@ -217,7 +221,7 @@ class Connection:
 
     @asynccontextmanager
     async def _exchange(self, request: _Request) -> AsyncIterator[aiohttp.ClientResponse]:
-        """Send the request. A 401 or a TLS error means that it had no effect, so retry once with new credentials."""
+        """Send the request. After a 401 or a TLS error, which had no effect, retry once with new credentials."""
         aged_at = self._current.credentials.aged_at
         if aged_at is not None and datetime.now(UTC) >= aged_at:
             await self._renew()
@@ -292,7 +296,7 @@ class Connection:
                 self._not_renewed = f"cannot load cluster credentials from {self._source}: timed out"
 
     async def _load(self) -> None:
-        """Load the credentials. A new token reuses the current session; new TLS settings need a new session."""
+        """Load the credentials. If only the token changed, keep the session; new TLS settings need a new session."""
         fresh = await self._source.read()
         old = self._session
         if old is None:

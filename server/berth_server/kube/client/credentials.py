@@ -18,7 +18,7 @@ from berth_server.kube.client.proxies import proxy_of
 from berth_server.kube.client.tls import Tls
 
 FILES_AGE: Final = timedelta(minutes=1)
-"""How often credentials in files are reloaded, since they are rotated. client-go reloads tokens as often."""
+"""How often credential files are reloaded, since they are rotated. client-go uses the same interval for tokens."""
 _POD_NAMESPACE: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
 EXPIRES_AHEAD: Final = timedelta(minutes=1)
 
@@ -198,7 +198,7 @@ def _impersonation(user: User) -> tuple[tuple[str, str], ...]:
 
 
 def _content(name: str, file: str, data: str = "") -> bytes | None:
-    """Return the decoded `data` of the field `name`, else the content of its `file`, else None."""
+    """Return the bytes of the kubeconfig field `name`: base64 `data` if set, else the content of `file`, else None."""
     try:
         if data:
             return base64.b64decode(data)

@@ -33,7 +33,8 @@ async def serves(connection: Connection, api: Api) -> bool:
 async def absence(connection: Connection, followed: Followed, error: KubeError) -> Absence | None:
     """Return why a resource counts as empty after its list failed with `error`, or None to retry the list.
 
-    Discovery decides whether an API is served, because RBAC answers 403 for an API that does not exist.
+    A 403 does not show whether the API exists, because RBAC also denies requests for missing APIs. So this function
+    asks API discovery.
     """
     forbidden = isinstance(error, RefusedError) and error.code == 403
     if followed.addon and (forbidden or isinstance(error, NotFoundError)):

@@ -1,7 +1,7 @@
 """Reads and merges kubeconfig files by the rules of kubectl.
 
-The first file that sets `current-context`, or that defines a cluster, user or context of some name, wins. Entries are
-never merged field by field. Relative paths are resolved against the file that defines the entry.
+If several files set `current-context`, or define a cluster, user or context with the same name, the first file wins.
+Entries are never merged field by field. Relative paths are resolved against the file that defines the entry.
 """
 
 import os
@@ -148,7 +148,7 @@ def _first_wins(entries: Iterable[tuple[str, _T]]) -> dict[str, _T]:
 
 def _read(path: Path) -> _File:
     try:
-        # Given a stream and not a string, PyYAML does not quote the faulty line, which may hold a token.
+        # Pass a stream: with a string, PyYAML's errors would quote the faulty line, which may hold a token.
         with path.open("rb") as stream:
             file = msgspec.convert(_without_nulls(yaml.safe_load(stream) or {}), _File)
     except (OSError, yaml.YAMLError, msgspec.ValidationError) as error:

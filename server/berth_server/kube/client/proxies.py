@@ -17,8 +17,8 @@ _PORTS: Final = {"http": 80, "https": 443}
 def proxy_of(server: str, configured: str | None) -> str | None:
     """Return the URL of the proxy for that server, or None.
 
-    `configured` is the kubeconfig's `proxy-url`, to which NO_PROXY does not apply. Raises ValueError if the URL is not
-    that of an HTTP proxy; the message omits the password.
+    `configured` is the kubeconfig's `proxy-url`, to which NO_PROXY does not apply. Raises ValueError if the proxy URL
+    is not a valid HTTP or HTTPS URL; the message omits the password.
     """
     target = urlsplit(server)
     found = configured or (_variable(f"{target.scheme}_proxy") if _proxied(target) else "")

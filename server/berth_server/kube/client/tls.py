@@ -1,6 +1,6 @@
 """The TLS settings for the API server: the CA bundle and the client certificate.
 
-They hold the contents of the files and not the paths, because certificates are rotated in place.
+The settings hold the contents of the files and not their paths, because a rotated certificate keeps its path.
 """
 
 import ssl
@@ -26,8 +26,8 @@ class Tls:
 
     def context(self) -> ssl.SSLContext:
         """Return a new SSL context that is exactly as strict as client-go. Raises TlsError."""
-        # From Python 3.13, `create_default_context` rejects CAs without a key identifier, which some Kubernetes
-        # clusters use.
+        # Avoid `create_default_context`: from Python 3.13 it rejects CAs without a key identifier, and some Kubernetes
+        # clusters have such CAs.
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         if not self.verify:

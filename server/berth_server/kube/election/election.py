@@ -1,8 +1,8 @@
 """The state machine of leader election for one replica. It does no I/O.
 
 All times come from this machine's monotonic clock. The timestamps in a Lease come from other clocks, so they are only
-compared for equality. The leader measures the lease from when it sent its last renewal, and other replicas from when
-they saw that renewal. So the leader gives up before another replica can take over.
+compared for equality. The leader counts the lease duration from when it sent its last renewal. Other replicas count it
+from when they saw that renewal, which is later. So the leader gives up before another replica can take over.
 """
 
 from collections import OrderedDict
@@ -12,7 +12,7 @@ from math import inf
 from typing import Final
 
 _KEPT_RENEWALS: Final = 64
-"""How many sent renewals are remembered. An older one can no longer appear in the Lease."""
+"""How many sent renewals are remembered. A renewal older than these can no longer appear in the Lease."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +46,7 @@ class LeaseRecord:
     duration: float = 0.0
     """The lease duration in seconds."""
     renewed: str = ""
-    """The renewTime as written. Like `acquired`, it is never parsed."""
+    """The renewTime as a string. Like `acquired`, it is never parsed by the election."""
     acquired: str = ""
     transitions: int = 0
     address: str = ""
@@ -73,7 +73,7 @@ class Election:
         self.candidate = candidate
         self.state = LeaderState.WAITING
         self.record: LeaseRecord | None = None
-        """The last Lease that was seen. It is kept after a deletion, because the holder may not have noticed yet."""
+        """The last Lease that was seen. It is kept if the Lease is deleted, because its holder may still be leading."""
         self.absent = True
         """Whether the last read found no Lease."""
         self._seen_at = 0.0
@@ -112,7 +112,7 @@ class Election:
     # --- queries --------------------------------------------------------------------------------------------------
 
     def proposal(self, now: float, stamp: str, address: str) -> LeaseRecord | None:
-        """Return the Lease to write now over the last seen version, or None if this replica must not write it."""
+        """Return the Lease that this replica should write now, or None if it must not write the Lease."""
         mine = LeaseRecord(self.identity, self.timing.lease, stamp, stamp, 0, address)
         known = self.record
         if self.state is LeaderState.LOST or not self.candidate:
@@ -150,7 +150,7 @@ class Election:
         return min(timing.poll, self._free_at(known) - now)
 
     def left(self, now: float) -> float:
-        """Return the timeout for a request in seconds. For a leader, it ends at the renew deadline at the latest."""
+        """Return the timeout for a request in seconds. A leader's timeout never extends past its renew deadline."""
         if self.state is LeaderState.LEADING:
             return max(0.0, min(self.timing.request, self._gives_up_at - now))
         return self.timing.request

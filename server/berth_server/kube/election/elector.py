@@ -1,7 +1,7 @@
 """Runs the election loop: reads, acquires, renews and releases the Lease.
 
-Every request has a timeout, so that a hanging request cannot stop a leader from giving up. `election` interprets the
-results.
+Every request has a timeout, so that a hanging request cannot stop a leader from giving up. The state machine in the
+`election` module interprets the results.
 """
 
 import asyncio
@@ -111,8 +111,9 @@ class Elector:
                 election.sends(stamp, self._clock.monotonic())
                 election.sees(await self._write(proposal, version), self._clock.monotonic())
         except (ConflictError, NotFoundError) as error:
-            # Another replica changed the Lease, or one of our renewals was applied late: read it again at once. A
-            # second failure in a row is an error, because a missing namespace or a webhook would fail forever.
+            # Another replica changed the Lease, or one of our renewals was applied late, so read the Lease again at
+            # once. A second failure in a row is logged and retried after a delay, because its cause may be permanent,
+            # such as a missing namespace or a webhook.
             again, self._beaten = self._beaten, True
             return self._failed(error) if again else self._look_again()
         except KubeError as error:
@@ -125,7 +126,7 @@ class Elector:
         return 0.0
 
     def _failed(self, error: KubeError) -> float:
-        """Log a new error and return the delay before a retry, which ends no later than the renew deadline."""
+        """Log the error unless it repeats, and return the retry delay, which never passes the renew deadline."""
         self._look_again()
         self._log_error(str(error))
         election = self.election
@@ -135,7 +136,7 @@ class Elector:
         return await self._in_time(lambda seconds: self._lease.write(record, version, seconds))
 
     async def _in_time(self, ask: Callable[[float], Awaitable[T]]) -> T:
-        """Run a request with a timeout. It can hang before it is sent, where its own timeout does not apply."""
+        """Run a request with an outer timeout. Its own timeout does not cover a hang before the request is sent."""
         seconds = self.election.left(self._clock.monotonic())
         try:
             async with asyncio.timeout(seconds):

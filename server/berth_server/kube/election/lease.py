@@ -1,8 +1,9 @@
 """Reads, creates and updates the leader election Lease. Every update is conditional on the version that was seen.
 
-Updates are PUT requests, because the API server's built-in FlowSchema for leader election does not match PATCH. With a
-role that grants `patch` but not `update`, they are merge patches. Both keep the fields that others have set. The HTTP
-client may resend a PUT after a lost connection; if the first one succeeded, the second gets a conflict.
+Updates are PUT requests, because the API server's built-in FlowSchema for leader election does not match PATCH. If
+Berth's role grants `patch` but not `update`, updates are merge patches instead. Both methods keep the fields that
+others have set. The HTTP client may resend a PUT after a lost connection; if the first PUT succeeded, the second gets a
+conflict.
 """
 
 from typing import Any, Final
@@ -82,8 +83,8 @@ class LeaseClient:
         return self._remember(answer)
 
     async def _update(self, changes: dict[str, Any], seconds: float) -> Response:
-        """Send the changes by the method that was last allowed, and by the other one if that is forbidden."""
-        # The whole object has the UID, so a PUT conflicts and does not recreate a Lease that was deleted.
+        """Send the changes by PUT or PATCH, whichever was last allowed. If it is forbidden, try the other method."""
+        # The PUT body includes the UID, so if the Lease was deleted, the PUT conflicts instead of recreating it.
         bodies = {"PUT": merge_patch(msgspec.json.decode(self._seen), changes), "PATCH": changes}
         first, second = self._methods
         answer = await self._send(first, self._path, bodies[first], seconds)

@@ -1,7 +1,11 @@
-"""Lists one kind in pages and then watches it, resuming each watch where the previous one ended.
+"""Lists one Kubernetes kind in pages and then watches it, resuming each watch where the previous one ended.
 
-The informer reconnects after errors and reports the age of its data. Only an expired resource version reaches the
-caller, which then lists again. The informer does not store or interpret objects.
+The informer reconnects after errors and reports the age of its data. The only error that reaches the caller is
+GoneError, such as for an expired resource version; the caller then lists again. The informer does not store or
+interpret objects.
+
+A resource is "absent", and counts as empty, in two cases: it is an add-on API that the cluster does not serve, or it is
+optional and Berth is forbidden to list it.
 """
 
 import asyncio
@@ -25,16 +29,16 @@ from berth_server.observability.metrics import Metrics
 
 PAGE: Final = 500
 PART: Final = 100
-"""Objects that are decoded and applied in one turn of the event loop. A Node with its images takes 0.2 ms."""
+"""The number of objects to decode and apply in one turn of the event loop. A Node with its images takes 0.2 ms."""
 MAX_EMPTY_PAGES: Final = 3
 """The limit on consecutive empty pages. An empty page is valid, but an endless series of them is not."""
 TURN: Final = 16
 """After this many events, a watch yields to the other tasks of the event loop."""
 WATCH_SECONDS: Final = 30
-"""The timeout of a watch, which varies by up to a sixth.
+"""The timeout of a watch. Jitter varies it by up to a sixth.
 
-The server sends a bookmark before it ends a watch. So an idle view is at most about this old, and its resource version
-does not expire.
+The server sends a bookmark before it ends a watch. So even if no object changes, the data is at most about this old,
+and the resource version does not expire.
 """
 SILENCE_SECONDS: Final = 45.0
 """A watch that is silent for this long has outlived its timeout, so its connection is considered dead."""
@@ -94,7 +98,7 @@ class Informer:
     async def list(self) -> AsyncIterator[Listing]:
         """Yield all objects from a consistent read. After a failure, retry from the first page until it succeeds.
 
-        An add-on that is not served, or an optional resource that is forbidden, yields one empty page with the reason.
+        For an absent resource, yield one empty page that says why it is absent.
         """
         while True:
             await asyncio.sleep(self._reconnect.wait(self._monotonic()))
@@ -116,7 +120,8 @@ class Informer:
     async def watch(self, since: int) -> AsyncIterator[WatchEvent]:
         """Yield all changes after `since`, over any number of watches.
 
-        Raises GoneError when the server no longer has them, or when the resource becomes absent or available.
+        Raises GoneError when the server no longer has those changes, or when the resource becomes absent or stops being
+        absent.
         """
         if self._absent:
             await self._poll_while_absent()
@@ -132,7 +137,7 @@ class Informer:
                 async for event in self._stream(version):
                     version = max(version, event.version)
                     yield event
-                # A watch that made progress until its timeout shows that etcd was not restored meanwhile.
+                # If the watch advanced and ran until its timeout, etcd was not restored, so skip the next check.
                 sure = version > before and self._monotonic() - opened >= _FULL_SECONDS
             except NotFoundError as error:
                 # The list that follows logs why the resource is missing.
@@ -167,7 +172,7 @@ class Informer:
             raise
 
     async def _poll_while_absent(self) -> None:
-        """Return when the resource is no longer absent for the same reason. The pauses grow to ten seconds."""
+        """Poll until the resource is available, or absent for another reason. The interval grows to ten seconds."""
         polls = Reconnect()
         while True:
             polls.failed(self._monotonic(), chance=_chance())
@@ -181,7 +186,7 @@ class Informer:
                 self._succeed()
 
     async def _check(self, version: int) -> None:
-        """Raise GoneError if etcd was restored to before `version`. A watch from that version would miss events.
+        """Raise GoneError if etcd was restored to before `version`, because a watch from there would miss events.
 
         A restore restarts the API server and so ends every watch, which is why a check between watches is enough.
         """
@@ -249,7 +254,10 @@ class Informer:
                 looked_at = self._monotonic()
 
     async def _let_more_come(self, response: aiohttp.ClientResponse) -> None:
-        """Pause a busy stream so that events arrive in batches. A wake-up costs twice as much as handling an event."""
+        """Pause a busy stream so that events arrive in batches.
+
+        Waking up to read the socket costs twice as much as handling an event.
+        """
         transport = None if response.connection is None else response.connection.transport
         if transport is not None:
             transport.pause_reading()

@@ -1,7 +1,8 @@
 """Parses the bytes of a watch stream into events.
 
-The stream consists of JSON lines, and a chunk may end anywhere. Objects are decoded directly into partial structs, and
-their bytes are not kept. Bookmarks and Status errors are never passed on as objects.
+The stream consists of JSON lines, and a chunk may end anywhere. Objects are decoded directly into structs that have
+only the fields that Berth reads, and their bytes are not kept. Bookmarks and Status errors are never passed on as
+objects.
 """
 
 from collections.abc import Iterator

@@ -15,7 +15,7 @@ class ManifestError(Exception):
 def read_documents(source: str, stdin: BinaryIO) -> Iterator[Document]:
     """Yield the documents of a file, of stdin (`-`), or of all YAML and JSON files below a folder in path order.
 
-    Empty documents and hidden files in a folder are skipped. Raises ManifestError for the first error.
+    It skips empty documents, and hidden files inside a folder. Raises ManifestError for the first error.
     """
     for each in read(source, stdin):
         if isinstance(each, Fault):

@@ -1,8 +1,8 @@
 """Loads a cluster from manifests, for `--cluster FILE|DIR|-`.
 
 It loads all objects in order or fails, because a silently skipped manifest would cause wrong answers. Missing UIDs and
-creation times are filled in. The cluster's clock stops at its newest timestamp, so that old heartbeats do not expire.
-Specs are not validated here, and the store assigns the resource versions.
+creation times are filled in. By default the cluster's clock is stopped at a time taken from the manifests, so that the
+heartbeats of Runtime Pods do not expire. Specs are not validated here, and the store assigns the resource versions.
 """
 
 import sys
@@ -23,9 +23,9 @@ _UIDS: Final = uuid.uuid5(uuid.NAMESPACE_DNS, "berth.dev")
 
 @dataclass(frozen=True, slots=True)
 class _AsOf:
-    """The wall time against which timestamps are compared, and a description of its origin.
+    """The cluster's current time, against which timestamps are compared. `origin` says how it was chosen.
 
-    If `live` is true, the clock starts at this time and runs. Otherwise it is stopped.
+    If `live` is true, the cluster's clock starts at this time and runs. Otherwise the clock is stopped.
     """
 
     instant: datetime
@@ -35,7 +35,7 @@ class _AsOf:
 
 @dataclass(frozen=True, slots=True)
 class LoadedCluster:
-    """The objects of a cluster as JSON in input order, without resource versions, and the time of that state."""
+    """A cluster's objects as JSON, in input order and without resource versions, and the cluster's current time."""
 
     objects: list[JSON]
     as_of: datetime
@@ -48,8 +48,9 @@ def load_cluster(
 ) -> LoadedCluster:
     """Load a file, a folder (recursively, in path order) or stdin (`-`). Raises ManifestError.
 
-    `as_of` is an RFC 3339 time or "now". If it is empty, the time is the newest heartbeat, else the newest
-    creationTimestamp, else the current time. `now` and `stdin` default to those of the process.
+    `as_of` sets the cluster's current time: an RFC 3339 time or "now". If it is empty, the first of these that exists
+    is used: the newest heartbeat, the newest creationTimestamp, `now`. `now` defaults to the system time, and `stdin`
+    to standard input.
     """
     now = now or datetime.now(UTC)
     given = _given(as_of, now) if as_of else None

@@ -1,7 +1,8 @@
 """An in-memory store, for clusters from files, dumps, `--play` and tests.
 
-Versions, conflicts, the status subresource, merge patches and watches behave as in Kubernetes, and one contract test
-suite runs against both. Objects are stored as JSON bytes, so unknown fields survive and callers cannot mutate them.
+Versions, conflicts, the status subresource, merge patches and watches behave as in Kubernetes. The same contract tests
+run against this store and a real API server. Objects are stored as JSON bytes, so unknown fields survive and callers
+cannot mutate the objects.
 """
 
 import asyncio
@@ -63,7 +64,7 @@ class EmbeddedStore:
 
     @property
     def version(self) -> int:
-        """The version of the last write of any kind."""
+        """The resource version of the last write to any object."""
         return self._version
 
     # --- api.ports.Store ---------------------------------------------------------------------------------------
@@ -143,7 +144,7 @@ class EmbeddedStore:
             self._record(ref, EventType.ADDED, stored)
 
     async def create(self, raw: JSON) -> JSON:
-        """Create an object as POST does: with a new UID, and without its status if that is a subresource.
+        """Create an object as POST does: assign a new UID, and drop the status if the kind has a status subresource.
 
         Returns the stored object. Raises ConflictError if the name is taken.
         """

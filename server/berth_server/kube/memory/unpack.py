@@ -1,6 +1,6 @@
 """Converts documents to objects: flattens lists, validates metadata, and normalizes objects for the store.
 
-An error names the file, the object and the field. Specs are validated later, by the kind that schedules them.
+An error names the file, the object and the field. Specs are validated later, by the adapters in the `kinds` package.
 """
 
 from collections.abc import Iterator
@@ -31,7 +31,7 @@ class Found:
     place: str
     """The file and document, for messages."""
     kind: str
-    """The store name of the kind."""
+    """The kind, as `Scheme.store_name` returns it."""
     namespace: str
     name: str
     raw: JSON

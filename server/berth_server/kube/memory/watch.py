@@ -47,7 +47,10 @@ class Watch(AsyncIterator[WatchEvent]):
         self._history.wake()
 
     def _take(self) -> StoredChange | None:
-        """Return the next change, or None if there is none yet. No await follows, so cancellation loses no event."""
+        """Return the next change, or None if there is none yet.
+
+        The caller must return the change without awaiting, so that a cancellation cannot lose it.
+        """
         try:
             place = self._start() if self._place is None else self._place
             change = self._history.at(place)
