@@ -1,4 +1,4 @@
-"""Runs a Berth server in this process, for querying a cluster that has none and for `berth.testing`.
+"""Runs a Berth server in this process, for `berth.testing` and for querying a cluster without a deployed server.
 
 This is the only SDK module that imports the server's package, which must be installed.
 """
@@ -62,9 +62,9 @@ async def snapshot(
     Args:
         kubeconfig: The kubeconfig file; empty for the one that kubectl would use.
         context: The kubeconfig context; empty for the current one.
-        namespace: Where to list a resource that the user may not list in all namespaces; empty for no fallback.
-        subjects: What the caller will query: the placement of a `Run`, a `Pod` or group `members`, or the list of
-            `runs`, `pods` or `groups`. Raises EmbeddedError if the user lacks a permission that a subject needs.
+        namespace: The namespace to list instead if the user may not list a resource cluster-wide; empty for none.
+        subjects: What the caller will query. `Run`, `Pod` and `members` (of a group) mean their placement; `runs`,
+            `pods` and `groups` mean a list. Raises EmbeddedError if the user lacks a permission that one needs.
         seconds: The timeout of each list request.
         progress: Called with a line that describes the current step, or with "" to clear that line.
     """

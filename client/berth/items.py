@@ -1,4 +1,4 @@
-"""Builds the messages that identify items and groups from names, manifests and stored objects."""
+"""Builds the messages that identify items (Runs or Pods) and groups, from names, manifests or stored objects."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -54,9 +54,10 @@ def composite_pod_group(
 
 
 def inline_group(*objects: Mapping[str, Any] | tuple[Mapping[str, Any], int]) -> group_pb.PlanGroupRequest:
-    """Describe a hypothetical tree by its manifests: the groups, and their Runs, Pods or objects with a Pod template.
+    """Describe a tree of groups that need not exist, from the manifests of the groups and of their members.
 
-    `(manifest, 8)` means eight copies of a member. Raises ValueError as `manifest` does.
+    A member is a Run, a Pod or an object with a Pod template. `(manifest, 8)` means eight copies of a member. Raises
+    ValueError for a value that JSON cannot represent.
     """
     request = group_pb.PlanGroupRequest(inline_group=group_pb.InlineGroup())
     for each in objects:

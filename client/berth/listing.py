@@ -131,9 +131,9 @@ def pending(
 def verdicts(
     client: "Client", item: "ItemLike", *, all_plugins: bool = False, profile: str = ""
 ) -> "AsyncIterator[placement_pb.FilterRow]":
-    """Yield the filter result of every candidate, in name order.
+    """Yield the filter result of every candidate (Node or Runtime Pod), in name order.
 
-    Raises BerthError with the reason STALE_EPOCH if candidates join or leave the pool between two pages.
+    Raises BerthError with the reason STALE_EPOCH if a candidate is added or removed between two pages.
     """
     return _rows(
         lambda token: client.filter(item, all_plugins=all_plugins, profile=profile, page_size=PAGE, page_token=token),

@@ -23,7 +23,7 @@ class Reserved:
 
 @dataclass(frozen=True, slots=True)
 class AlreadyReserved:
-    """This owner already held a reservation for the item."""
+    """The item already had a reservation, made with the same caller identity and owner token."""
 
     reservation: pb.Reservation
 
@@ -44,7 +44,7 @@ class Fits:
 
 @dataclass(frozen=True, slots=True)
 class Unschedulable:
-    """Nothing fits at present; the response's `diagnosis` has the reasons. The fields are those of Fits."""
+    """Nothing fits at present; the response's `diagnosis` has the reasons. See Fits for the attributes."""
 
     reservation: pb.Reservation | None = None
     group: str = ""

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 MAX_CALLS: Final = 64
 """The most calls in one message. The server accepts 256, but a smaller batch gets its first answer sooner."""
 LATE_SECONDS: Final = 1.0
-"""Grace after a call's timeout. The server reports timeouts itself, so a longer silence means it is unreachable."""
+"""The extra wait after a call's timeout. The server reports timeouts itself, unless it is unreachable."""
 _NANO: Final = 10**9
 _Call = grpc.aio.StreamStreamCall[pb.DriveRequest, pb.DriveResponse]
 

@@ -1,10 +1,10 @@
-"""An async client that sends its calls over one stream, for drivers and other busy callers.
+"""An async client that sends its calls over one stream, for external scheduling loops and other busy callers.
 
     async with berth.StreamClient("127.0.0.1:50051") as client:
         answers = await asyncio.gather(*(client.plan(run) for run in runs))
 
-It has the methods, responses and errors of `Client`. A call costs a fraction of a unary call, and less the more calls
-are concurrent.
+It has the methods, responses and errors of `Client`. A call is much cheaper than a unary call, and concurrent calls are
+cheaper still, because they share one message.
 """
 
 from collections.abc import Awaitable, Callable
@@ -35,8 +35,8 @@ VERBS: Final = MappingProxyType(
 class StreamClient(Client):
     """A Client whose QueueService and PlacementService calls share one stream, which the first call opens.
 
-    Calls for one item are answered in the order sent. When the stream ends, its open calls raise BerthError, the leases
-    of the items popped on it end, and the next call opens a new stream.
+    Calls for one Run or Pod are answered in the order sent. When the stream ends, its unanswered calls raise
+    BerthError, and everything that was popped on it loses its lease. The next call opens a new stream.
 
     Cancelling a call does not cancel it on the server. The items of a cancelled `pop` stay leased until the lease or
     the stream ends.

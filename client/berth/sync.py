@@ -83,7 +83,7 @@ class SyncClient:
     def each(
         self, rows: Callable[Concatenate[Client, P], AsyncIterator[R]], *args: P.args, **kwargs: P.kwargs
     ) -> Iterator[R]:
-        """Iterate over a function of `berth.listing` or a streaming method. Leaving the loop early closes it."""
+        """Iterate over a `berth.listing` function or a streaming method. Leaving the loop early closes the stream."""
         found = rows(self._client, *args, **kwargs)
 
         async def following(_: Client) -> tuple[R, ...]:

@@ -8,7 +8,7 @@ from typing import Final
 import grpc
 
 READ_AGAIN_SECONDS: Final = 60.0
-"""The kubelet renews a token when a fifth of its lifetime is left, which is at least two minutes."""
+"""How often the token file is reread. The kubelet renews a token at least two minutes before it expires."""
 
 
 class _Token(grpc.AuthMetadataPlugin):
@@ -33,7 +33,7 @@ class _Token(grpc.AuthMetadataPlugin):
 
     def _fresh(self) -> str:
         if self._now() - self._read_at >= READ_AGAIN_SECONDS:
-            # Update the time only after a successful read, so that the next call retries a failed one.
+            # Update the time only after a successful read, so that the next call retries a failed read.
             self._token = self._path.read_text(encoding="utf-8").strip()
             self._read_at = self._now()
         return self._token

@@ -1,7 +1,9 @@
 """Builds the steps and hypothetical changes that `Client.simulate` takes. Nothing here calls a server.
 
-more = whatif.add(whatif.node("worker-1"), 2)
-answer = client.simulate(whatif.step(manifest, "max"), changes=[more])
+A step places one item (a Run or Pod) or one tree of groups. A candidate is a Runtime Pod or a Node.
+
+    more = whatif.add(whatif.node("worker-1"), 2)
+    answer = client.simulate(whatif.step(manifest, "max"), changes=[more])
 """
 
 from collections.abc import Mapping
@@ -32,12 +34,15 @@ def step(what: ItemLike | PlanGroupRequest, count: int | Literal["max"] | None =
 
 
 def node(name: str = "") -> pb.CandidateKey:
-    """Refer to a Node. Without a name, `add` copies a typical Node."""
+    """Refer to a Node. Without a name, `add` copies a Node that has the most common capacity."""
     return pb.CandidateKey(kind="Pod", name=name)
 
 
 def runtime_pod(name: str = "", *, namespace: str = "") -> pb.CandidateKey:
-    """Refer to a Runtime Pod. Without a name, `add` copies a typical Runtime Pod of the runtime that the steps use."""
+    """Refer to a Runtime Pod.
+
+    Without a name, `add` copies a Runtime Pod that has the most common capacity in the runtime that the steps use.
+    """
     return pb.CandidateKey(kind="Run", namespace=namespace, name=name)
 
 
@@ -52,7 +57,7 @@ def resize(candidate: pb.CandidateKey, capacity: Quantities) -> pb.ClusterChange
 
 
 def cordon(candidate: pb.CandidateKey) -> pb.ClusterChange:
-    """Mark a candidate unschedulable. Its items stay."""
+    """Mark a candidate unschedulable. The Runs or Pods already on it stay there."""
     return pb.ClusterChange(cordon=candidate)
 
 

@@ -54,13 +54,20 @@ def serve(**flags: Any) -> None:
 
 @main.command(cls=_Serve, params=_flags(Settings))
 def doctor(**flags: Any) -> None:
-    """Check the cluster for a server with these flags. Each problem comes with a suggested fix."""
+    """Check that `serve` would work with the same flags.
+
+    Pass the flags and credentials that the server uses. Each problem comes with a suggested fix.
+    """
     _run(flags, "doctor")
 
 
 @main.command(params=_flags(drive_settings.DriveSettings))
 def drive(**flags: Any) -> None:
-    """Schedule from a server's queue until Ctrl-C. Drivers can share a server and need no cluster access."""
+    """Run the scheduling loop for a separate Berth server.
+
+    This process, a driver, takes pending Runs and Pods from the server's queue and asks the server to place and bind
+    them, until Ctrl-C. Several drivers can share one server. A driver needs no access to Kubernetes.
+    """
     _end_at_once_on_signals()
     try:
         settings = drive_settings.resolve(flags, os.environ)

@@ -16,7 +16,7 @@ def amount(value: int) -> str:
 
 
 def of_item(kind: str, resource: str, value: int) -> str:
-    """Format an amount of a resource. A Pod's cpu is given in millicores."""
+    """Format an amount of a resource for an item of `kind` (Run or Pod). For a Pod's cpu, `value` is in millicores."""
     if kind == "Pod" and resource == "cpu":
         return f"{value // 1000}" if not value % 1000 else f"{value}m"
     return amount(value)

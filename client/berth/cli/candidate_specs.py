@@ -1,4 +1,4 @@
-"""Parses the candidate arguments of `berth simulate`, such as `node/n1=2:cpu=8`.
+"""Parses the arguments of `berth simulate` that name a candidate (Node or Runtime Pod), such as `node/n1=2:cpu=8`.
 
 Bad syntax raises BadParameter. The server validates the quantities.
 """
@@ -20,7 +20,7 @@ _ONE: Final = "node/NAME or candidate/NAME"
 
 @dataclass(frozen=True, slots=True)
 class CandidateSpec:
-    """A Node or a Runtime Pod. An empty name means a typical candidate of the pool."""
+    """A Node or a Runtime Pod. If the name is empty, the server picks one that has the most common capacity."""
 
     is_node: bool
     name: str

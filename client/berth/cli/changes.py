@@ -17,8 +17,8 @@ INTERVAL_SECONDS: Final = 2.0
 class Changes:
     """Compares each list with the previous one.
 
-    A row is modified if any of its columns changed, including wide ones. Columns with `ticks`, such as AGE, are
-    ignored.
+    A row is modified if any of its columns changed, including those that only -o wide shows. Columns that change with
+    time alone (`Column.ticks`), such as AGE, are ignored.
     """
 
     def __init__(

@@ -115,7 +115,7 @@ async def _candidate(client: "Client", namespace: str, kind: str, name: str) -> 
     if found is None:
         raise CliError(f"there is no {kind} {name}{f' in namespace {namespace}' if namespace else ''}")
     every: Any = listing.pods(client) if kind == "node" else listing.runs(client, namespace=namespace)
-    # A Pod names its Node without a uid.
+    # A Pod records only the name of its Node, so no uid is compared for a Node.
     here = (found.candidate.name, found.candidate.uid if kind == "candidate" else "")
     items = [row async for row in every if (row.assigned.name, row.assigned.uid) == here]
     fields = [

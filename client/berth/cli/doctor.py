@@ -36,9 +36,10 @@ Examples:
 @options.namespaced
 @options.reads
 def doctor(session: Session) -> None:
-    """Check the connection, the server's health, the clocks, and your read access.
+    """Check the connection, the server's health, clock skew, and your read access.
 
-    With --cluster, check what can be read without a server instead. Exits with 1 if a check fails.
+    With --cluster, no server is called: it checks only that the cluster or the files can be read. Exits with 1 if a
+    check fails.
     """
     gaps: list[str] = []
     if session.kubernetes is not None:
@@ -52,7 +53,10 @@ def doctor(session: Session) -> None:
 
 
 async def _examine_snapshot(session: Session, client: "Client", gaps: Sequence[str]) -> AsyncIterator[Finding]:
-    """Check what --cluster has read. The in-process server's version, clock, leader and rights would mean nothing."""
+    """Check the data that --cluster has read.
+
+    Version, clock, leader and rights are not checked, because they would describe only the in-process server.
+    """
     info = await client.server_info()
     if session.kubernetes is None:
         yield Finding("source", State.OK, f"read {printable(session.cluster)}; no Berth server was checked")
@@ -124,7 +128,7 @@ def _capacity(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
 
 
 async def _probe(session: Session, client: "Client", kind: str) -> AsyncIterator[Finding]:
-    """Test each read right with one small call. Only the leader answers some calls, so this tests the leader too."""
+    """Test each read permission with one small call. Some of the calls need the leader, so it is tested too."""
     from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
 
     namespace = session.settings.namespace

@@ -41,7 +41,10 @@ _PARTIAL: Final = {"feasible": "checked by the filters only", "skipped": "skippe
 @click.option("--no-redact", is_flag=True, help="Do not redact labels, selectors, images and messages.")
 @options.reads
 def dump(session: Session, path: str, *, no_redact: bool) -> None:
-    """Save the server's whole state and its recent decisions, for `berth replay` and --cluster."""
+    """Save the server's whole state and its recent decisions to a file.
+
+    Read the file with `berth replay`, or pass it to another command with --cluster.
+    """
     progress = Progress("dumping")
 
     async def save(client: "Client") -> None:
@@ -56,7 +59,7 @@ def dump(session: Session, path: str, *, no_redact: bool) -> None:
 
 @contextmanager
 def _output(path: str) -> Iterator[IO[bytes]]:
-    """Open the destination. A regular file is private to its owner, and appears only when it is complete."""
+    """Open the destination. A regular file is readable only by its owner, and appears only once it is complete."""
     if path == "-":
         yield sys.stdout.buffer
         return
@@ -82,7 +85,7 @@ def _output(path: str) -> Iterator[IO[bytes]]:
 @click.option("--config", default="", metavar="FILE", help="Use the profiles of this server configuration.")
 @options.output("text", "json", "yaml", default="text")
 def replay(path: str, config: str, form: str) -> None:
-    """Replay each decision in a dump against the state at its time, and show any differences.
+    """Make each decision in a dump again, from the state in which it was made, and show any differences.
 
     Calls no server. Exits with 1 if any decision differs.
     """

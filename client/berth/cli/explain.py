@@ -36,7 +36,7 @@ Examples:
     default=20,
     show_default=True,
     metavar="N",
-    help="Maximum number of candidates.",
+    help="Maximum number of candidates to show.",
 )
 @click.option("--html", is_flag=True, help="Print one self-contained HTML page.")
 @options.profile_option

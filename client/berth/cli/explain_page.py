@@ -1,4 +1,7 @@
-"""Renders an Explain response as one HTML file, without scripts or external resources. Cluster text is escaped."""
+"""Renders an Explain response as one HTML file, without scripts or external resources.
+
+Names and messages come from objects that users write, so they are HTML-escaped.
+"""
 
 import re
 from collections.abc import Iterable
@@ -40,7 +43,7 @@ _LEGEND: Final = (
 
 
 def page(answer: "inspection_pb.ExplainResponse", paragraph: Iterable[str]) -> str:
-    """Return the document: the reason, the lines of `berth why`, and the matrices with every plugin."""
+    """Return the HTML page: the reason, the output of `berth why`, and the tables of every plugin's results."""
     reason, text = (
         escape(answer.reason),
         escape("\n".join(line for line in paragraph if not line.endswith(answer.message))),

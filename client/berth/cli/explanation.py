@@ -1,4 +1,4 @@
-"""Makes the calls behind `berth why`. A group member is explained by the result of its group.
+"""Makes the calls behind `berth why`. For a Run or Pod in a group, the answer is the plan of the whole group.
 
 This module imports gRPC, so verbs import it only when they are about to call a server.
 """
@@ -30,7 +30,7 @@ class Explanation:
 async def explained(
     client: Client, session: Session, what: pb.Item | groups.Named | PlanGroupRequest, profile: str = ""
 ) -> Explanation:
-    """Explain an item, a group of the cluster or an inline group."""
+    """Explain a Run or Pod, a group that exists in the cluster, or a group given as manifests."""
     if not isinstance(what, pb.Item):
         return await _of_group(client, session, what, profile)
     answer = await session.explain(client, what, profile=profile)
@@ -71,6 +71,6 @@ async def _of_group(
 
 
 def _framed(lines: Sequence[str], member: ExplainResponse) -> list[str]:
-    """Put a member's status after the group's lines, and its scheduler before them if that is not Berth."""
+    """Append a member's status to the group's lines. If it uses another scheduler, say so in a first line."""
     scheduler = [verdict(member)] if member.reason == OTHER_SCHEDULER else []
     return [*scheduler, *lines, *status(member)]

@@ -30,7 +30,7 @@ class CommandLineError(CliError):
 
 
 class ServerError(CliError):
-    """An error that the server returned. `reason` is its reason word, or else the name of the gRPC code."""
+    """An error that the server returned. `reason` is Berth's code, such as UNKNOWN_ITEM, or else the gRPC code."""
 
     def __init__(self, reason: str, message: str) -> None:
         super().__init__(message)

@@ -1,4 +1,8 @@
-"""Formats the plan of a group tree as text. It must not call a server or print."""
+"""Formats the plan of a tree of groups as text. It must not call a server or print.
+
+A tree is a root group with its descendants, and its members are Runs or Pods. A domain is one value of a topology
+label, such as one rack. A nearest miss describes how close a group came to fitting.
+"""
 
 from collections.abc import Iterator
 from typing import Final
@@ -53,7 +57,7 @@ def where(group: pb.GroupResult) -> str:
 
 
 def paragraph(plan: pb.PlanGroupResponse, *, most: int | None = MOST_DOMAINS) -> Iterator[str]:
-    """Yield the lines of `berth why` for a tree: the outcome, what the tree needs, and the caveats."""
+    """Yield the lines of `berth why` for a tree: the outcome, its minimum, and any constraints not evaluated."""
     if not plan.HasField("root"):
         yield verdict(plan)
         return
@@ -63,7 +67,7 @@ def paragraph(plan: pb.PlanGroupResponse, *, most: int | None = MOST_DOMAINS) ->
 
 
 def outcome(plan: pb.PlanGroupResponse, *, most: int | None) -> Iterator[str]:
-    """Yield where the tree would go, or what it lacks in the `most` nearest domains."""
+    """Yield where the tree would go, or what it lacks in each domain, closest fit first, up to `most` domains."""
     root = plan.root
     if root.HasField("nearest_miss"):
         yield from _misses(root, most)
@@ -116,14 +120,14 @@ def _misses(root: pb.GroupResult, most: int | None) -> Iterator[str]:
             yield f"  and {len(ranked) - most} more"
     else:
         yield f"The group does not fit: {nearest.message}"
-    # No remedy for a composite: once this child fits, the next one may still fail.
+    # Suggest no fix for a CompositePodGroup: even if the failing child fitted, the next child might not.
     if root.kind == "PodGroup":
         place = f" in {_domain(root, nearest.domain)}" if nearest.domain else ""
         yield from remedies([f"capacity for {counted(nearest.members, 'more member')}{place}"])
 
 
 def _obstacle(plan: pb.PlanGroupResponse) -> Iterator[str]:
-    """Yield the cause of a failure without a nearest miss: a missing label, or a rejected or ineligible member."""
+    """Yield why a tree without a nearest miss failed: a missing topology label, or a member that cannot be placed."""
     for group in groups_of(plan.root):
         if group.message == _NO_DOMAIN:
             yield f"  no candidate that {group.name} may use has the label {group.topology_key}"
@@ -137,7 +141,7 @@ def _obstacle(plan: pb.PlanGroupResponse) -> Iterator[str]:
 
 
 def _domain(group: pb.GroupResult, value: str) -> str:
-    """Format a domain as `rack r7`, or as `rack-7` if its value already starts with the level's name."""
+    """Format a domain as `rack r7`, or just `rack-7` if the value already starts with the topology label's name."""
     return value if value.startswith(_level(group)) else f"{_level(group)} {value}"
 
 

@@ -1,6 +1,7 @@
 """Looks up groups by name, and implements `plan`, `reserve`, `bind` and `release` for them.
 
-This module imports gRPC, so verbs import it only when they are about to call a server.
+Each verb acts on the whole tree that contains the named group. This module imports gRPC, so verbs import it only when
+they are about to call a server.
 """
 
 from collections.abc import Callable, Sequence
@@ -32,7 +33,7 @@ _REQUESTS: Final[dict[str, Callable[..., pb.PlanGroupRequest]]] = {
 async def planned(
     client: Client, session: Session, what: Named | pb.PlanGroupRequest, profile: str
 ) -> pb.PlanGroupResponse:
-    """Return the dry run of a tree, without needing the right to list groups. Raises ServerError UNKNOWN_ITEM."""
+    """Plan a tree as a dry run. This needs no permission to list groups. Raises ServerError UNKNOWN_ITEM."""
     if not isinstance(what, tuple):
         return await client.plan_group(what, profile=profile)
     for kind in _kinds(what):
@@ -87,7 +88,7 @@ def reserve(
 
 
 def bind(session: Session, named: Named, *, owner_token: str, form: str) -> None:
-    """Bind the tree, reserving it first if need be. Raises CliError unless every member of the hold is bound."""
+    """Bind the tree, reserving it first if necessary. Raises CliError unless every reserved member is bound."""
     answer = session.call(lambda client: _bound(client, session, named, owner_token))
     again = all(each.bound.outcome == placement_pb.BIND_OUTCOME_ALREADY_BOUND for each in answer.members)
     count = group_text.counted(len(answer.members) - answer.failed)

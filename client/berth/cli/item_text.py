@@ -1,4 +1,4 @@
-"""Formats the Explain response for one item as text. It must not call a server or print."""
+"""Formats the Explain response for one item (a Run or Pod) as text. It must not call a server or print."""
 
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
@@ -15,7 +15,7 @@ _CANDIDATE: Final = {"Pod": "node"}
 
 
 def paragraph(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
-    """Yield the lines of `berth why`: the verdict, its reasons, the remedies, and last the item's status."""
+    """Yield the lines of `berth why`: the verdict, its reasons, the suggested fixes, and the item's status."""
     from berth import outcomes  # noqa: PLC0415 - imports protobuf
 
     diagnosis, outcome = answer.plan.diagnosis, outcomes.outcome(answer.plan)
@@ -42,7 +42,7 @@ def paragraph(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
 
 
 def verdict(answer: "inspection_pb.ExplainResponse") -> str:
-    """Format the reason and its message. A Pod of another scheduler is not a problem, so it gets no reason word."""
+    """Format `Reason: message`. For a Pod of another scheduler, which is not a problem, return only the message."""
     return answer.message if answer.reason == OTHER_SCHEDULER else f"{answer.reason}: {answer.message}"
 
 
@@ -63,7 +63,7 @@ def caveat(text: str) -> str:
 
 
 def status(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
-    """Yield the phase, age and queue position of an existing item, and the age of the server's view if it lags."""
+    """Yield an existing item's phase, age and queue position, and a note if the server's cluster state is stale."""
     if answer.phase:
         parts = [answer.phase]
         if answer.HasField("created_at"):
@@ -96,7 +96,7 @@ def _queued(queue: "inspection_pb.QueuePlace", pool: "pb.Pool") -> Iterator[str]
 
 
 def reasons_of(diagnosis: "pb.Diagnosis") -> Iterator[str]:
-    """Yield a line for each rejection reason: the number of candidates, the reason, and the nearest miss."""
+    """Yield a line for each rejection reason, with its number of candidates and the one that came closest."""
     counts = max((len(str(each.count)) for each in diagnosis.reasons), default=0)
     words = max((len(each.reason) for each in diagnosis.reasons), default=0)
     for each in diagnosis.reasons:

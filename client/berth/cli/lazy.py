@@ -21,7 +21,10 @@ class LazyGroup(click.Group):
         self._verbs = verbs
 
     def __call__(self, *arguments: Any, **named: Any) -> Any:
-        """Run as the program. Garbage collections during imports and at exit would take a sixth of a short command."""
+        """Run as the program, with less garbage collection.
+
+        With the default settings, collections during imports and at exit take a sixth of a short command's run time.
+        """
         gc.set_threshold(_YOUNG)
         try:
             return super().__call__(*arguments, **named)

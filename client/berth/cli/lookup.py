@@ -1,4 +1,4 @@
-"""Looks up the UIDs of items and candidates, which the calls that reserve or bind require."""
+"""Looks up the UIDs that reserve and bind calls need, for items (Runs, Pods) and candidates (Runtime Pods, Nodes)."""
 
 from typing import TYPE_CHECKING
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 async def with_uid(client: "Client", item: "pb.Item") -> "pb.Item":
     """Fill in the item's UID if it is missing, and return the item. Raises ServerError UNKNOWN_ITEM.
 
-    The UID is that of the object that has the name now, which is the object that a CLI user means.
+    A CLI user means whichever object currently has the name, so that object's UID is used.
     """
     kind = item.WhichOneof("item") or ""
     key = getattr(item, kind)
@@ -29,7 +29,7 @@ async def with_uid(client: "Client", item: "pb.Item") -> "pb.Item":
 
 
 async def candidate_for(client: "Client", item: "pb.Item", name: str) -> "pb.CandidateRef":
-    """Return the name and UID of a candidate in the item's pool. Raises ServerError UNKNOWN_CANDIDATE."""
+    """Return the name and UID of a Node or Runtime Pod for the item. Raises ServerError UNKNOWN_CANDIDATE."""
     answer = await client.score(item, candidates=[name])
     for row in answer.rows:
         if row.candidate.name == name:

@@ -1,4 +1,4 @@
-"""Turns a command's arguments into items: existing objects by name, or manifests from a file."""
+"""Turns a command's arguments into items (Runs or Pods): existing objects by name, or manifests from a file."""
 
 import sys
 from collections.abc import Mapping
@@ -25,13 +25,13 @@ def one_item(session: Session, item: tuple[str, str] | None, filename: str | Non
 def one_item_or_tree(
     session: Session, item: tuple[str, str] | None, filename: str | None
 ) -> "pb.Item | PlanGroupRequest":
-    """Like `one_item`, but return an inline group if the file defines a group."""
+    """Like `one_item`, but if the file defines a group, return a request to plan all its manifests together."""
     found = _given(session, item, filename)
     return tree_of(found) or _only(found, filename)
 
 
 def subjects_of(*asked: "pb.Item | PlanGroupRequest | tuple[str, str] | Mapping[str, Any]") -> list[str]:
-    """Return the subjects to pass to `Session.about` for the given items, groups, manifests or (kind, name) pairs."""
+    """Return the resource types that a query about these objects must read, as arguments for `Session.about`."""
     from berth.v1.resources_pb2 import Item  # noqa: PLC0415 - imports protobuf
 
     found = []
@@ -51,7 +51,10 @@ def subjects_of(*asked: "pb.Item | PlanGroupRequest | tuple[str, str] | Mapping[
 
 
 def tree_of(items: "list[pb.Item]") -> "PlanGroupRequest | None":
-    """Return the manifests as an inline group, or None unless one is a group or a Job with spec.scheduling."""
+    """Return a request to plan the manifests as one tree of groups, or None if they define no group.
+
+    A group is defined by a PodGroup, a CompositePodGroup, or a Job or CronJob that sets the Job's spec.scheduling.
+    """
     from berth.items import inline_group  # noqa: PLC0415 - imports protobuf
 
     bodies = [fields_of(each.manifest) for each in items]

@@ -1,4 +1,7 @@
-"""Builds the three matrices of `berth explain` (filters, raw scores, weighted scores). It prints nothing."""
+"""Builds the three matrices of `berth explain` (filters, raw scores, weighted scores). It prints nothing.
+
+Each matrix has one row for each candidate (a Node or Runtime Pod) and one column for each plugin.
+"""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

@@ -17,7 +17,7 @@ KINDS: Final = {
 }
 _PLUGIN: Final = "kubectl-berth"
 _CONTEXT: Final = "Context in Berth's configuration file."
-_CONTEXT_OF_READS: Final = "Context in Berth's configuration file or, with --cluster kubernetes, in the kubeconfig."
+_CONTEXT_OF_READS: Final = "Context in Berth's configuration file (with --cluster kubernetes: in the kubeconfig)."
 ANY_GROUP: Final = "group"
 GROUP_KINDS: Final = {
     prefix: kind
@@ -80,7 +80,7 @@ def _with_session(command: F, *, is_read: bool) -> F:
         default="",
         hidden=not is_read,
         metavar="kubernetes|FILE|DIR|-",
-        help="Read your cluster, manifests or a dump, without a server.",
+        help="Read your cluster, manifests or a dump directly, instead of calling a server.",
     )
     @click.option(
         "--kubeconfig",
@@ -104,7 +104,8 @@ def _with_session(command: F, *, is_read: bool) -> F:
         if not is_read and (cluster or kubeconfig):
             flag = "--cluster" if cluster else "--kubeconfig"
             raise click.UsageError(f"{invoked.info_name} needs a Berth server, and {flag} only reads: use --server")
-        # `dump` and `version`, the verbs without a namespace, are about the server, so they never fall back.
+        # Only verbs with a namespace fall back to reading the cluster directly. The others, `dump` and `version`, are
+        # about the server itself.
         is_plugin = (invoked.find_root().info_name or "").startswith(_PLUGIN)
         may_fall_back = is_read and is_plugin and "namespace" in kwargs
         target = Target(cluster, kubeconfig, server, context, kwargs.pop("namespace", None))
@@ -117,7 +118,7 @@ def _with_session(command: F, *, is_read: bool) -> F:
 
 
 def namespaced(command: F) -> F:
-    """Add -n. Put it above `connected` or `reads`, which consume its value."""
+    """Add -n. Place this decorator above `connected` or `reads`, which consume the option's value."""
     return click.option("-n", "--namespace", metavar="NAME", help="Namespace to use.  [default: default]")(command)
 
 
@@ -129,6 +130,13 @@ def output(*forms: str, default: str) -> Callable[[F], F]:
 
 
 optional_item = click.argument("item", type=item_name, metavar="[[run/|pod/]NAME]", required=False)
+owner_token_option = click.option(
+    "--owner-token",
+    default="",
+    metavar="WORD",
+    help="Keeps your reservations apart from those of others who use the same credentials."
+    " Use the same word to reserve, bind and release.",
+)
 profile_option = click.option("--profile", default="", metavar="NAME", help="Scheduling profile to use.")
 file_option = click.option(
     "-f", "--filename", metavar="FILE|-", help="Evaluate a manifest instead of an existing object."

@@ -1,4 +1,7 @@
-"""`berth plan`: chooses candidates and reserves them. With --dry-run it reserves nothing and accepts manifests."""
+"""`berth plan`: chooses a Node or Runtime Pod for each Pod or Run, and reserves capacity on it.
+
+With --dry-run, the command reserves nothing and also accepts manifests.
+"""
 
 from typing import TYPE_CHECKING, Final
 
@@ -31,9 +34,11 @@ _FORMS: Final = ("text", "json", "yaml", "name")
 @click.argument("items", type=options.item_or_group, nargs=-1, metavar="[[run/|pod/|group/]NAME]...")
 @options.file_option
 @options.namespaced
-@click.option("--dry-run", is_flag=True, help="Reserve nothing; evaluate each item as if the earlier ones were placed.")
+@click.option(
+    "--dry-run", is_flag=True, help="Reserve nothing; plan each Run or Pod as if the earlier ones were placed."
+)
 @click.option("--hold", type=options.seconds, metavar="TIME", help="How long the reservation lasts.  [default: 30s]")
-@click.option("--owner-token", default="", metavar="WORD", help="Distinguishes callers that share an identity.")
+@options.owner_token_option
 @options.profile_option
 @options.output(*_FORMS, default="text")
 @options.exit_code_option
@@ -50,7 +55,7 @@ def plan(
     dry_run: bool,
     exit_code: bool,
 ) -> None:
-    """Choose a candidate for each Run or Pod in turn, or for a whole group, and reserve the capacity."""
+    """Choose where Runs, Pods or a whole group go, and reserve the capacity."""
     if bool(items) == (filename is not None):
         raise click.UsageError("name items, or give manifests with -f")
     if filename is not None and not dry_run:

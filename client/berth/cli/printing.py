@@ -22,7 +22,7 @@ def fields_of(message: "Message") -> dict[str, Any]:
 
 
 def _sort_maps(content: dict[str, Any], descriptor: Any) -> None:
-    """Sort the keys of every map in place, because protobuf's map order varies between messages."""
+    """Sort the keys of every protobuf map field in place, because their order varies between messages."""
     if descriptor.file.package == "google.protobuf":
         return  # Struct, Timestamp and the like have JSON forms of their own
     for name, value in content.items():

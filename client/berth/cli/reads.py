@@ -1,4 +1,4 @@
-"""`berth filter` shows the candidates that an item fits on, and `berth score` ranks them."""
+"""`berth filter` shows the candidates (Nodes, Runtime Pods) that a Pod or Run fits on; `berth score` ranks them."""
 
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final
@@ -52,7 +52,7 @@ def filter_(
     all_plugins: bool,
     exit_code: bool,
 ) -> None:
-    """Show whether a Run or Pod fits on each candidate, and if not, why. Changes nothing."""
+    """Show whether a Run or Pod fits on each Runtime Pod or Node, and if not, why. Changes nothing."""
     asked = one_item(session, item, filename)
     session = session.about(*subjects_of(asked))
     answer = session.call(lambda client: _all_verdicts(client, asked, profile, all_plugins=all_plugins))
@@ -104,9 +104,10 @@ def score(
     *,
     exit_code: bool,
 ) -> None:
-    """Rank the candidates that fit, or the named ones, with each plugin's score. Changes nothing.
+    """Rank the Runtime Pods or Nodes that a Run or Pod fits on, with each plugin's score.
 
-    Berth would choose the first row. -o wide adds the raw scores.
+    If you name candidates, only those are ranked. Berth would choose the first row. -o wide adds the raw scores.
+    Changes nothing.
     """
     item = None
     if filename is None and words:

@@ -1,4 +1,7 @@
-"""Builds the request of `berth simulate`: groups manifests into steps, and orders the cluster changes."""
+"""Builds the request of `berth simulate`: divides the manifests into steps, and orders the cluster changes.
+
+A step is one thing to place: a Run, a Pod, a workload such as a Deployment, or a whole tree of groups.
+"""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -51,7 +54,7 @@ class Scenario:
         given = list(_steps([fields_of(each.manifest) for name in self.files for each in items_of(self.session, name)]))
         if not self.names and not given:
             raise CliError(f"{', '.join(self.files)}: found no objects to place")
-        # If only manifests are given, `--add pods=2` applies to the namespace of the first one.
+        # If no existing object is named, `--add pods=2` adds Runtime Pods to the namespace of the first manifest.
         namespace = self.session.settings.namespace if self.names else given[0][0]
 
         async def ask(client: Client) -> pb.SimulateResponse:
@@ -86,7 +89,7 @@ class Scenario:
 
 
 def _steps(manifests: Sequence[Manifest]) -> Iterator[tuple[str, Manifest | PlanGroupRequest]]:
-    """Yield each step's namespace and subject. A group tree is one step, at the position of its first object."""
+    """Yield each step's namespace and what it places. A tree of groups is one step, ordered by its first manifest."""
     manifests = [each for each in manifests if each.get("kind") not in _SKIPPED_KINDS]
     parents = {own: _parent(each) for each in manifests if (own := _own(each))}
     steps: dict[_Group | int, list[Manifest]] = {}

@@ -34,12 +34,12 @@ class Kubernetes:
     """The real cluster that a command reads without a server.
 
     Attributes:
-        kubeconfig: The file; empty for the one that kubectl would use.
-        context: Its context; empty for the current one.
-        everywhere: The command is about all namespaces, so the rights in one namespace are not enough.
-        is_fallback: The user did not ask for this; the kubectl plugin found no server.
-        subjects: See `berth.embedded.snapshot`.
-        warn: Receives each limitation of the snapshot; None prints it on standard error.
+        kubeconfig: The kubeconfig file; empty for the one that kubectl would use.
+        context: The kubeconfig context; empty for the current one.
+        everywhere: The command covers all namespaces, so permissions in one namespace are not enough.
+        is_fallback: The cluster is read because the kubectl plugin found no server, not because the user chose it.
+        subjects: What the command will query. See `berth.embedded.snapshot`.
+        warn: Called with each warning about data that could not be read; None prints it on standard error.
     """
 
     kubeconfig: str = ""
@@ -52,7 +52,7 @@ class Kubernetes:
 
 @dataclass(frozen=True, slots=True)
 class Session:
-    """The target of a command.
+    """What a command talks to, and how.
 
     Attributes:
         settings: The server address, namespace and credentials.
@@ -67,13 +67,16 @@ class Session:
     kubernetes: Kubernetes | None = None
 
     def about(self, *subjects: str) -> Self:
-        """Return a session for these subjects, which decide the rights needed. See `berth.embedded.snapshot`."""
+        """Return a session that knows what the command will query, and so which permissions a direct read needs.
+
+        See `berth.embedded.snapshot` for the possible `subjects`.
+        """
         if self.kubernetes is None:
             return self
         return replace(self, kubernetes=replace(self.kubernetes, subjects=subjects))
 
     def without_fallback(self) -> Self:
-        """Return the session without the kubectl plugin's fallback to the cluster. An explicit --cluster is kept."""
+        """Return a session that calls a server even if the kubectl plugin found none. An explicit --cluster is kept."""
         is_fallback = self.kubernetes is not None and self.kubernetes.is_fallback
         return replace(self, cluster="", kubernetes=None) if is_fallback else self
 
@@ -101,7 +104,7 @@ class Session:
                 return None
 
     async def in_time(self, stream: "AsyncGenerator[T, None]", pause: float = 0.0) -> "AsyncIterator[T]":
-        """Apply --timeout to each message of a stream, plus `pause` seconds for each message after the first."""
+        """Yield a stream's messages, waiting up to --timeout for the first and `pause` seconds longer for the rest."""
         import grpc  # noqa: PLC0415 - takes 80 ms
 
         from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
@@ -163,7 +166,7 @@ class Session:
         return target
 
     async def explain(self, client: "Client", item: "pb.Item", **options: Any) -> "ExplainResponse":
-        """Call Explain. For a snapshot, drop the queue position, because the real scheduler's queue is unknown."""
+        """Call Explain. With `--cluster kubernetes`, omit the queue position, because the real queue is unknown."""
         answer = await client.explain(item, **options)
         if self.kubernetes is not None:
             answer.ClearField("queue")
@@ -181,7 +184,7 @@ class Session:
 
 
 async def now(client: "Client") -> datetime:
-    """Return the current time for computing ages, or the frozen time of a cluster from files."""
+    """Return the time from which ages are computed: now, unless the server's clock is stopped (`--as-of`)."""
     info = await client.server_info()
     return info.as_of.ToDatetime(UTC) if info.HasField("as_of") else datetime.now(UTC)
 

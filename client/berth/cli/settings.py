@@ -1,4 +1,7 @@
-"""Resolves connection settings. Options override the environment, then the file's context, then the defaults.
+"""Resolves connection settings.
+
+Each setting comes from the first of these that has it: a command-line option, an environment variable, the selected
+context in the configuration file, or the default.
 
 The configuration file has contexts, like a kubeconfig. It is YAML at BERTH_CONFIG, or at `berth/config.yaml` in
 XDG_CONFIG_HOME (`~/.config`):
@@ -59,7 +62,10 @@ def settings_from(environment: Mapping[str, str], given: Mapping[str, str | None
 
 
 def names_server(environment: Mapping[str, str], context: str | None) -> bool:
-    """Return whether the environment or the file selects a server, or the file defines `context`. Raises CliError."""
+    """Return whether the user has configured a Berth server. Raises CliError.
+
+    That is the case if the environment or the configuration file selects a server, or if the file defines `context`.
+    """
     if environment.get("BERTH_SERVER") or environment.get("BERTH_CONTEXT"):
         return True
     path = config_path(environment)
@@ -71,7 +77,7 @@ def names_server(environment: Mapping[str, str], context: str | None) -> bool:
         return True
     current = content.get("current-context")
     values = contexts.get(current) if isinstance(current, str) else None
-    # A malformed context counts as a choice, so that `settings_from` reports it.
+    # A malformed context counts as a configured server, so that `settings_from` runs and reports the error.
     return current is not None and (not isinstance(values, dict) or "server" in values)
 
 

@@ -32,23 +32,24 @@ def _count(value: str) -> int | Literal["max"]:
 @click.command(epilog=_EXAMPLES)
 @click.argument("names", type=options.item_or_group, nargs=-1, metavar="[[run/|pod/|group/]NAME]...")
 @click.option(
-    "-f", "--filename", "files", multiple=True, metavar="FILE|-", help="Manifests to place after the named items."
+    "-f", "--filename", "files", multiple=True, metavar="FILE|-", help="Manifests to place after any named objects."
 )
 @options.namespaced
-@click.option("--count", type=_count, metavar="N|max", help="Place this many new copies of each item or group.")
+@click.option("--count", type=_count, metavar="N|max", help="Place this many new copies of each Run, Pod or group.")
 @click.option(
     "--add",
     type=specs.added,
     multiple=True,
     metavar="WHAT=N[:CAPACITY]",
-    help="Add Runtime Pods (pods=N), Nodes (nodes=N) or copies of one (node/NAME=N).",
+    help="Add N Runtime Pods (pods=N), N Nodes (nodes=N), or N copies of node/NAME or candidate/NAME."
+    " CAPACITY sets their resources, as in gpu=8,runs=4.",
 )
 @click.option(
     "--resize",
     type=specs.resized,
     multiple=True,
     metavar="WHAT:CAPACITY",
-    help="Change a capacity, as in candidate/gpu-1:gpu=8,runs=4.",
+    help="Set the resources of a Node or Runtime Pod, as in candidate/gpu-1:gpu=8,runs=4.",
 )
 @click.option(
     "--cordon", type=specs.candidate, multiple=True, metavar="WHAT", help="Cordon node/NAME or candidate/NAME."
@@ -65,7 +66,7 @@ def _count(value: str) -> int | Literal["max"]:
 @click.option("--exit-code", is_flag=True, help="Exit with 3 unless everything fits.")
 @options.reads
 def simulate(session: Session, profile: str, form: str, *, exit_code: bool, **given: Any) -> None:
-    """Place items and groups one after another on a copy of the cluster."""
+    """Place Runs, Pods and groups one after another on a copy of the cluster."""
     from berth.cli.scenario import Scenario  # noqa: PLC0415 - imports gRPC
     from berth.cli.simulation_text import lines  # noqa: PLC0415 - imports protobuf
 

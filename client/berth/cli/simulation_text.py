@@ -1,4 +1,4 @@
-"""The result of one step of a simulation as text for a terminal. It must not call a server or print."""
+"""Formats the result of simulating one Run, Pod or group as text. It must not call a server or print."""
 
 from collections.abc import Iterator
 from typing import Final

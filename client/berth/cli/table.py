@@ -38,7 +38,7 @@ class RollingTable:
 
 
 def printable(text: str) -> str:
-    """Replace line breaks and control characters with spaces, so that cluster text cannot control the terminal."""
+    """Replace line breaks and control characters with spaces, so that untrusted text cannot control the terminal."""
     return text if text.isprintable() else "".join(char if char.isprintable() else " " for char in text)
 
 

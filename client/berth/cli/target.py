@@ -51,7 +51,8 @@ class Target:
     def _has_no_server(self, environment: Mapping[str, str]) -> bool:
         if self.cluster or self.server or settings.names_server(environment, self.context):
             return False
-        # A --context that Berth does not define is kubectl's. Skip the local server, which may serve another cluster.
+        # A --context that Berth's configuration does not define names a kubeconfig context. In that case do not try the
+        # local server, because it may serve a different cluster.
         return bool(self.context) or not _accepts(settings.DEFAULT_SERVER)
 
 
@@ -65,7 +66,7 @@ def _context_namespace(source: Kubernetes) -> str:
 
 
 def _accepts(address: str) -> bool:
-    """Return whether `address` accepts TCP connections. gRPC would take most of a second to give up."""
+    """Return whether `address` accepts TCP connections. A socket fails at once, while gRPC takes most of a second."""
     host, _, port = address.rpartition(":")
     try:
         socket.create_connection((host, int(port)), _PROBE_SECONDS).close()

@@ -38,10 +38,13 @@ Examples:
 @click.option(
     "--interval", type=options.seconds, default="2s", metavar="TIME", help="Time between updates.  [default: 2s]"
 )
-@click.option("--once", is_flag=True, help="Print one screen and exit; the default in a pipe.")
+@click.option("--once", is_flag=True, help="Print one screen and exit (the default if output is piped).")
 @options.reads
 def top(session: Session, interval: float, *, everywhere: bool, once: bool) -> None:
-    """Show how full each pool is, why items wait, and the latest decisions. Press q to quit."""
+    """Show resource use, why Runs and Pods wait, and the latest decisions. Press q to quit.
+
+    Resource use is totalled by pool: all Nodes, or the Runtime Pods of one runtime in one namespace.
+    """
     if interval < _SHORTEST_INTERVAL:
         raise click.UsageError(f"--interval must be at least {_SHORTEST_INTERVAL}s")
     sampler = _Sampler(session, "" if everywhere else session.settings.namespace)
@@ -53,7 +56,7 @@ def top(session: Session, interval: float, *, everywhere: bool, once: bool) -> N
 
 
 class _Sampler:
-    """Fetches successive frames. Each call transfers only the new decisions."""
+    """Fetches the data for successive screens. Each fetch transfers only the decisions made since the last one."""
 
     def __init__(self, session: Session, namespace: str) -> None:
         self._session = session
@@ -62,7 +65,7 @@ class _Sampler:
         self._decisions: deque[history_pb.Decision] = deque(maxlen=_DECISIONS)
 
     async def frame(self, client: "Client") -> Frame:
-        """Fetch a frame. Parts that the user may not read, or that need a leader, are named in `Frame.notes`."""
+        """Fetch one screen's data. Parts that lack a permission or a leader are left out and named in `Frame.notes`."""
         from berth import listing  # noqa: PLC0415 - used when a server is called
 
         frame, namespace = Frame(await client.server_info(), self._namespace), self._namespace

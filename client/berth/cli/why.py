@@ -31,7 +31,7 @@ def why(
 ) -> None:
     """Show why a Run, Pod or group is pending, what would help, and its position in the queue.
 
-    Berth does not preempt, so the answer never counts on evicting anything.
+    Berth does not preempt, so the answer assumes that nothing is evicted.
     """
     named = item if item is not None and filename is None and options.is_group(item) else None
     asked = named or one_item_or_tree(session, item, filename)

@@ -51,7 +51,11 @@ def workload() -> None:
     show_default=True,
     help="Output format.",
 )
-@click.option("--strict", is_flag=True, help="Fail on other kinds too. Unknown fields always fail.")
+@click.option(
+    "--strict",
+    is_flag=True,
+    help="Fail on kinds that the linter has no rules for, such as Service, instead of skipping them.",
+)
 @click.option(
     "--kubernetes-version",
     "kubernetes",
@@ -70,14 +74,15 @@ def workload() -> None:
     type=click.Choice(["documented", "server"]),
     default="documented",
     show_default=True,
-    help="`server` applies only the rules of the target version. `documented` also applies the rules new in 1.38.",
+    help="`server` rejects only what the target version rejects. `documented` also rejects what 1.38 does, even if"
+    " the target is older, and warns about unknown PriorityClasses.",
 )
 @click.option(
     "--skip",
     multiple=True,
     type=click.Choice(_RULES),
     metavar="RULE",
-    help=f"Disable a `documented` rule. Repeatable: {', '.join(_RULES)}.",
+    help=f"Disable one rule that `--rules documented` adds. Repeatable: {', '.join(_RULES)}.",
 )
 def lint(
     paths: tuple[str, ...],
@@ -94,8 +99,8 @@ def lint(
     """Report the errors that an API server would return, each with its file, line, object and field.
 
     Checks Workload, PodGroup, CompositePodGroup, PriorityClass and a Pod's link to its group; other kinds are skipped
-    and counted. A PriorityClass that is not in the input is assumed to exist. Errors go to stdout, one per line;
-    warnings and the summary go to stderr.
+    and counted. Unknown fields are errors. A PriorityClass that is not in the input is assumed to exist. Errors go to
+    stdout, one per line; warnings and the summary go to stderr.
     """
     sources = (*paths, *more)
     if not sources:

@@ -31,9 +31,6 @@ Examples:
   berth bind --reservation 7d2a4e5e-2f5c-4a0e-9b53-1f4f5f0f8a11
 """
 _FORMS: Final = ("text", "json", "yaml", "name")
-_owner_token = click.option(
-    "--owner-token", default="", metavar="WORD", help="Distinguishes callers that share an identity."
-)
 
 
 @click.command(epilog=_RESERVE_EXAMPLES)
@@ -41,7 +38,7 @@ _owner_token = click.option(
 @click.argument("candidate", metavar="CANDIDATE | group/NAME", default="")
 @options.namespaced
 @click.option("--hold", type=options.seconds, metavar="TIME", help="How long the reservation lasts.  [default: 30s]")
-@_owner_token
+@options.owner_token_option
 @options.profile_option
 @options.output(*_FORMS, default="text")
 @options.connected
@@ -54,7 +51,10 @@ def reserve(
     profile: str,
     form: str,
 ) -> None:
-    """Reserve capacity for a Run or Pod on the named candidate, or for a group. Repeat it to extend the hold."""
+    """Reserve capacity for a Run or Pod on the named Runtime Pod or Node.
+
+    For a group, Berth chooses where each member goes. Repeat the command to extend the reservation.
+    """
     if options.is_group(item) == bool(candidate):
         raise click.UsageError("name an item and a candidate, or a group alone")
     if options.is_group(item):
@@ -81,7 +81,7 @@ def reserve(
 @click.command(epilog=_RELEASE_EXAMPLES)
 @click.argument("reservation", metavar="ID | group/NAME")
 @options.namespaced
-@_owner_token
+@options.owner_token_option
 @options.connected
 def release(session: Session, reservation: str, owner_token: str) -> None:
     """Release a reservation, or all reservations of a group. Succeeds even if there is nothing to release."""
@@ -98,9 +98,9 @@ def release(session: Session, reservation: str, owner_token: str) -> None:
 @click.command(epilog=_BIND_EXAMPLES)
 @click.argument("item", type=options.item_or_group, metavar="[[run/|pod/]NAME", required=False)
 @click.argument("candidate", metavar="CANDIDATE | group/NAME]", required=False)
-@click.option("--reservation", metavar="ID", help="Bind the item and candidate of this reservation.")
+@click.option("--reservation", metavar="ID", help="Bind the Run or Pod that has this reservation.")
 @options.namespaced
-@_owner_token
+@options.owner_token_option
 @options.output("text", "json", "yaml", default="text")
 @options.connected
 def bind(
@@ -111,9 +111,12 @@ def bind(
     owner_token: str,
     form: str,
 ) -> None:
-    """Assign a Run or Pod to a candidate, or bind a reservation or all members of a group.
+    """Assign a Run to a Runtime Pod, or a Pod to a Node.
 
-    Checks the placement again before writing, and returns once the outcome is known. It is safe to repeat.
+    With --reservation, it binds what was reserved. With group/NAME, it binds all members of the group.
+
+    Berth checks the placement again before writing. The command returns once the outcome is known, and is safe to
+    repeat.
     """
     if item is not None and options.is_group(item):
         if candidate is not None or reservation is not None:

@@ -16,6 +16,8 @@ from berth.client.queue import QueueCalls
 class Client(PlacementCalls, GroupCalls, InspectionCalls, QueueCalls):
     """A connection to one server. Open it with `async with`; concurrent calls on one event loop are safe.
 
+    An item is a Run or a Pod. A candidate is where an item can go: a Runtime Pod for a Run, a Node for a Pod.
+
     A failed call always raises BerthError. If a replica that is not the leader redirects a call, the client follows the
     redirect once.
 

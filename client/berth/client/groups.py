@@ -1,4 +1,7 @@
-"""The methods of `berth.Client` for GroupService. They build requests; `transport` sends them."""
+"""The methods of `berth.Client` for GroupService. They build requests; `transport` sends them.
+
+Each call acts on a whole tree: a root group and its descendants. The members of a group are Runs or Pods.
+"""
 
 from typing import Any
 
@@ -32,10 +35,10 @@ class GroupCalls(Transport):
         profile: str = "",
         brief: bool = False,
     ) -> group_pb.ReserveGroupResponse:
-        """Reserve capacity for a whole tree for `hold` seconds (default 30). Repeating the call renews the hold.
+        """Reserve capacity for a whole tree for `hold` seconds (default 30). Repeating the call restarts that time.
 
-        The group needs its uid. If the tree does not fit, the response's `held` is 0 and its `plan` has the reason.
-        `brief` omits the tree and the reservations from the response.
+        `group` must include its uid. If the tree does not fit, the response's `held` is 0 and its `plan` has the
+        reason. `brief` omits the tree and the reservations from the response.
         """
         request = group_pb.ReserveGroupRequest(
             **_named(group), attempt_id=attempt_id, owner_token=owner_token, brief=brief
@@ -50,7 +53,7 @@ class GroupCalls(Transport):
     ) -> group_pb.BindGroupResponse:
         """Assign the members that `reserve_group` reserved. A failed write does not raise, so check `failed`.
 
-        The writes continue after the deadline, and a repeated call waits for the same writes.
+        The server continues the writes after the call's deadline, and a repeated call waits for the same writes.
         """
         request = group_pb.BindGroupRequest(**_named(group), attempt_id=attempt_id, owner_token=owner_token)
         return await self._call(lambda to: to.groups.BindGroup, request)

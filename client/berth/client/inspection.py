@@ -1,4 +1,7 @@
-"""The methods of `berth.Client` for InspectionService. They build requests; `transport` sends them."""
+"""The methods of `berth.Client` for InspectionService. They build requests; `transport` sends them.
+
+An item is a Run or a Pod. A candidate is where an item can go: a Runtime Pod for a Run, a Node for a Pod.
+"""
 
 from collections.abc import AsyncGenerator, Sequence
 
@@ -22,10 +25,10 @@ class InspectionCalls(Transport):
         max_view_age: float | None = None,
         any_replica: bool = False,
     ) -> inspection_pb.ExplainResponse:
-        """Explain the scheduling status of an item or manifest: one reason, its queue position, and remedies.
+        """Explain the scheduling status of an item or manifest: the main reason, queue position and suggested fixes.
 
-        `berth.outcome(answer.plan)` gives the result of the dry run. `matrix_rows` adds each plugin's result for that
-        many candidates.
+        The response includes a dry run of `plan`; read it with `berth.outcome(answer.plan)`. `matrix_rows` adds each
+        plugin's result for that many candidates.
         """
         request = inspection_pb.ExplainRequest(
             item=to_item(item),
@@ -44,7 +47,8 @@ class InspectionCalls(Transport):
     ) -> simulation_pb.SimulateResponse:
         """Place items and groups one after another on a copy of the cluster. Changes nothing.
 
-        `berth.whatif` builds steps with a count, and the `changes` that are applied to the copy first.
+        `changes` are applied to the copy first. Use `berth.whatif` to build them, and to build a step that places
+        several copies of an item or group.
         """
         request = simulation_pb.SimulateRequest(
             steps=[each if isinstance(each, simulation_pb.SimulationStep) else whatif.step(each) for each in steps],
@@ -155,16 +159,16 @@ class InspectionCalls(Transport):
         return await self._call(lambda to: to.inspection.ListPending, request)
 
     async def server_info(self) -> inspection_pb.GetServerInfoResponse:
-        """Return the server's version, role, view ages, profiles and counts."""
+        """Return the server's version, role, profiles and object counts, and how old its cluster state is."""
         return await self._call(lambda to: to.inspection.GetServerInfo, inspection_pb.GetServerInfoRequest())
 
     def watch_decisions(
         self, *, since_id: str = "", namespace: str = "", once: bool = False
     ) -> AsyncGenerator[history_pb.WatchDecisionsResponse, None]:
-        """Yield the decisions after `since_id` (empty: all that the server keeps), gaps and heartbeats.
+        """Yield events with the decisions after `since_id`, or with all retained decisions if it is empty.
 
-        With `once` the stream ends after the decisions that exist now. After an error, call again with the last
-        `resume_id`.
+        Other events are heartbeats, or report that decisions were missed. With `once` the stream ends after the
+        decisions that exist now. After an error, call again with the last `resume_id`.
         """
         request = history_pb.WatchDecisionsRequest(since_id=since_id, namespace=namespace, once=once)
         return self._stream(lambda to: to.inspection.WatchDecisions, request)

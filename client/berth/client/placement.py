@@ -1,4 +1,7 @@
-"""The methods of `berth.Client` for PlacementService. They build requests; `transport` sends them."""
+"""The methods of `berth.Client` for PlacementService. They build requests; `transport` sends them.
+
+An item is a Run or a Pod. A candidate is where an item can go: a Runtime Pod for a Run, a Node for a Pod.
+"""
 
 from collections.abc import Sequence
 
@@ -97,9 +100,9 @@ class PlacementCalls(Transport):
         owner_token: str = "",
         profile: str = "",
     ) -> placement_pb.ReserveResponse:
-        """Reserve capacity on a candidate for `hold` seconds (default 30). Repeating the call renews the hold.
+        """Reserve capacity on a candidate for `hold` seconds (default 30). Repeating the call restarts that time.
 
-        Both the item and the candidate need their uid. `score` and `filter` return the candidate's.
+        Both the item and the candidate must include their uid. `score` and `filter` return the candidate's uid.
         """
         request = placement_pb.ReserveRequest(
             item=to_item(item), candidate=candidate, owner_token=owner_token, profile=profile
@@ -120,7 +123,7 @@ class PlacementCalls(Transport):
         attempt_id: str = "",
         owner_token: str = "",
     ) -> placement_pb.BindResponse:
-        """Assign an item. `what` is a reservation ID, or an item and a candidate, which are reserved first.
+        """Assign an item. `what` is a reservation ID, or an (item, candidate) pair to reserve and then bind.
 
         Returns when the outcome is known. The server continues the write after the deadline, and a repeated call waits
         for the same write.

@@ -1,4 +1,7 @@
-"""The methods of `berth.Client` for QueueService. They build requests; `transport` sends them."""
+"""The methods of `berth.Client` for QueueService. They build requests; `transport` sends them.
+
+An item is a Run or a Pod. An attempt is one try at scheduling an item, from `pop` to `done`.
+"""
 
 from collections.abc import AsyncGenerator, Sequence
 
@@ -24,7 +27,10 @@ class QueueCalls(Transport):
         await self._call(lambda to: to.queue.Done, queue_pb.DoneRequest(attempt_id=attempt_id))
 
     def watch_queue_stats(self, *, interval: float = 0.0) -> AsyncGenerator[queue_pb.WatchQueueStatsResponse, None]:
-        """Yield the number of items in each state: now, and on change at most every `interval` seconds (default 1)."""
+        """Yield the number of items in each queue state, at once and then after each change.
+
+        Updates are at least `interval` seconds apart (default 1).
+        """
         request = queue_pb.WatchQueueStatsRequest()
         request.interval.FromNanoseconds(round(interval * NANO))
         return self._stream(lambda to: to.queue.WatchQueueStats, request)

@@ -88,7 +88,7 @@ class Transport:
     async def _stream(self, method: "_Stream[Request, Response]", request: Request) -> AsyncGenerator[Response, None]:
         """Yield the messages of a stream, which has no deadline. Closing or dropping the generator cancels the call.
 
-        A redirect to the leader is followed once, and only before the first message, so that none is repeated.
+        A redirect to the leader is followed once, and only before the first message, so that no message is repeated.
         """
         connection, may_follow = self._opened(), True
         while True:
@@ -128,7 +128,8 @@ class Transport:
     def _connect(self, target: str) -> "Connection":
         options = [*self._options]
         if target != self.target and self._credentials is not None:
-            # The replicas share a certificate for the target's name, which does not cover the leader's own address.
+            # All replicas share one certificate, issued for the host in `self.target`. It does not list the leader's
+            # own address, so verify it against that host.
             options.append(("grpc.ssl_target_name_override", host_of(self.target)))
         return Connection(open_channel(target, credentials=self._credentials, options=options))
 

@@ -1,6 +1,7 @@
 """Decodes the input's PriorityClasses once, and selects the ones that each object needs.
 
-A class that is not in the input is assumed to exist, with the priority and preemption policy that the group states.
+A PriorityClass that is not in the input is assumed to exist, and to have the priority and preemption policy that the
+referring object states.
 """
 
 from collections.abc import Iterable
@@ -13,7 +14,7 @@ _SYSTEM: Final = frozenset(item.name for item in SYSTEM_CLASSES)
 
 
 class Classes:
-    """The input's PriorityClasses, indexed by name, and its global defaults."""
+    """The input's PriorityClasses, indexed by name, and a list of those that set `globalDefault`."""
 
     __slots__ = ("_by_name", "_defaults")
 

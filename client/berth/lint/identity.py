@@ -1,7 +1,8 @@
 """Identifies an object's kind and apiVersion, and detects typos in them.
 
-An object is skipped only if it clearly is of a kind without rules. Otherwise a typo in one of these two fields would
-hide every other error in the object: an API server returns only 404, and kubectl does not even send the request.
+The linter skips kinds that it has no rules for, so a misspelled kind or apiVersion would hide every other error in the
+object. A cluster is no help either: an API server returns only 404, and kubectl does not even send the request. Near
+matches are therefore reported as errors instead of being skipped.
 """
 
 from collections.abc import Iterator
@@ -71,8 +72,8 @@ def _in_group(kind: str, api_version: str, group: str, target: Target) -> Identi
         return _core(kind, api_version, target)
     if group not in _OTHERS and (distance(group, GROUP) < 3 or group.casefold() == "scheduling"):
         return Mistake("apiVersion", f"no API group {_quoted(group)}{_write(kind, target, GROUP)}")
-    # Groups without a dot or under k8s.io belong to Kubernetes, and no other of them has these kinds. A third-party
-    # group may.
+    # An API group without a dot or under k8s.io belongs to Kubernetes, which has these kinds nowhere else, so this is a
+    # mistake. A third-party API group may define a kind with the same name.
     if ("." not in group or group.endswith(".k8s.io")) and nearest(kind, OURS):
         return Mistake("apiVersion", f"{_quoted(group)} has no kind {_quoted(kind)}{_write(kind, target)}")
     return Identity(f"{kind}.{group}" if kind in OURS else kind, api_version, known=False)

@@ -71,7 +71,10 @@ def _dropped(one: Object, identity: Identity, answer: Answer, classes: list[Any]
 
 
 def _lost(sent: Any, whole: Any, left: Any, path: str) -> Iterator[str]:
-    """Yield the paths of the fields that are set in `sent` and in `whole`, but not in `left`."""
+    """Yield the paths of the fields that disabled feature gates drop.
+
+    `sent` is the input. `whole` is the object as stored with all gates enabled, and `left` with the target's gates.
+    """
     if isinstance(sent, dict) and isinstance(whole, dict) and isinstance(left, dict):
         for name, value in sent.items():
             below = f"{path}.{name}" if path else str(name)

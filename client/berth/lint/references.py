@@ -1,4 +1,4 @@
-"""Checks the references between the input's objects: what a group, Pod or Job names must exist and be consistent.
+"""Checks that the objects that a group, Pod or Job refers to exist in the input and are consistent with it.
 
 An object missing from the input is only a warning, because it may exist in the cluster. An API server makes none of
 these checks: it accepts the objects, and the Pods wait forever.

@@ -18,7 +18,7 @@ class Target:
     gates: frozenset[Gate] | None = None
 
     def served(self, kind: str) -> tuple[str, ...]:
-        """Return the apiVersions in which the cluster serves a kind, or none if its feature gate is disabled."""
+        """Return the apiVersions in which the cluster serves a kind. The result is empty if the kind's gate is off."""
         resource = RESOURCES[kind]
         if resource.api_version is not None:
             return (resource.api_version,)

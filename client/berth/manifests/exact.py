@@ -1,7 +1,7 @@
 """Normalizes decoded YAML, JSON or a protobuf Struct to plain JSON values, with exact numbers and string keys.
 
-A double is exact only up to 2^53. A larger one may differ from the integer that the user wrote, and a capacity must not
-be off by a few bytes, so it is rejected. This module treats all fields alike.
+A double of 2^53 or more is rejected in every field. It may differ from the integer that the user wrote, and a resource
+capacity must not be off by even a few bytes.
 """
 
 import math
@@ -28,7 +28,7 @@ def plain(value: Any, path: str = "") -> Any:
 
 
 def half_of_a_pair(value: Any) -> str | None:
-    """Return the path of a string or key with a lone surrogate, which Unicode encodings cannot represent, or None."""
+    """Return the path of a string or key that has a lone surrogate, or None. UTF-8 cannot encode such a string."""
     pending: list[tuple[str, Any]] = [("", value)]
     while pending:
         path, each = pending.pop()

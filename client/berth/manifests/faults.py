@@ -4,7 +4,10 @@ from dataclasses import dataclass
 
 
 class UnreadableError(ValueError):
-    """A text cannot be parsed. `line` starts at 1 within that text, and is 0 if unknown. `problem` is one clause."""
+    """A text cannot be parsed.
+
+    `line` counts from 1 within that text, and is 0 if unknown. `problem` is a short phrase without the location.
+    """
 
     def __init__(self, line: int, problem: str) -> None:
         self.line = line
@@ -14,7 +17,7 @@ class UnreadableError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """A read error: the source's name, the line (0 for the whole source), and a one-clause description."""
+    """A read error: the source's name, the line (0 for the whole source), and a short description."""
 
     source: str
     line: int

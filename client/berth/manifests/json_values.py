@@ -53,7 +53,7 @@ def _after_space(text: str, position: int) -> int:
 
 
 class DuplicateKeyError(UnreadableError):
-    """An object has a duplicate key. The JSON parser knows the key's name, but not its lines."""
+    """An object has a duplicate key. The JSON parser reports the key, but not the lines on which it occurs."""
 
 
 class _TwiceError(Exception):
@@ -65,7 +65,7 @@ class _RefusedError(Exception):
 
 
 class _ConstantError(Exception):
-    """The text has NaN or Infinity, which Python's parser would accept and YAML reads as a string."""
+    """The text has NaN or Infinity. These are not JSON, although Python accepts them; in YAML they are strings."""
 
 
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:

@@ -42,7 +42,7 @@ class Object(Struct, frozen=True):
 
     @property
     def label(self) -> str:
-        """A one-line label for messages: `Kind/name`, with the position in the source if there is no name."""
+        """A label for messages: `Kind/name`. An object without a name is identified by its position in the source."""
         place = f"#{self.document.number}" + "".join(f"[{each}]" for each in self.path if isinstance(each, int))
         return shown(f"{self.kind}/{self.name or place}") if self.kind else place
 

@@ -22,8 +22,8 @@ _NO_KEY: Final[Any] = object()
 def lines_of(text: str) -> dict[Path, int]:
     """Return the line, starting at 0, of every field of the first YAML or JSON document in `text`.
 
-    A field's line is the line of its key. Fields that come from an alias are not listed, so they get their ancestor's
-    line.
+    A field's line is the line of its key. Fields that come from a YAML alias are not listed, so `line_at` returns the
+    line of their nearest listed ancestor.
     """
     found: dict[Path, int] = {}
     try:

@@ -17,10 +17,13 @@ _NODE: Final = {"cpu": "4", "memory": "16Gi", "pods": "110"}
 
 
 class Cluster:
-    """A server with an in-memory cluster, running inside `with`. Heartbeats never expire, and Runs and Pods never run.
+    """A server with an in-memory cluster. Start it with `with`.
 
-    A method that changes an object returns once the server has seen the change and its driver, if any, is idle, so
-    tests need no polling. These methods raise ValueError if the object is malformed, is missing, or already exists.
+    Runtime Pod heartbeats never expire, and nothing executes the Runs and Pods.
+
+    A method that changes an object returns once the server has seen the change and, with `driver`, has finished
+    scheduling. Tests therefore need no polling. These methods raise ValueError if the object is malformed, is missing,
+    or already exists.
     """
 
     target: str
@@ -72,7 +75,7 @@ class Cluster:
     def add_runtime_pod(
         self, name: str, *, runtime: str, namespace: str = "default", capacity: Manifest | None = None, node: str = ""
     ) -> dict[str, Any]:
-        """Create a ready Runtime Pod with a fresh heartbeat. It takes two Runs unless `capacity` sets `runs`."""
+        """Create a ready Runtime Pod with a fresh heartbeat. It can hold two Runs unless `capacity` sets `runs`."""
         annotations = {f"kruntimes.io/capacity.{key}": str(value) for key, value in (capacity or {}).items()}
         metadata = {"name": name, "namespace": namespace, "labels": {"runtime": runtime}, "annotations": annotations}
         now = self.client.server_info().as_of.ToJsonString()

@@ -1,7 +1,7 @@
 """Admission of groups: resolves their PriorityClass and adds the protection finalizer.
 
-Admission runs on create, after defaulting and before validation, so its errors (403, without causes) hide all field
-errors. The templates of a Workload are never resolved.
+Admission runs on create, after defaulting and before validation. If it rejects an object (403, without causes), no
+field errors are reported. It never resolves the PriorityClass of a Workload's templates.
 """
 
 from collections.abc import Iterable
@@ -28,7 +28,7 @@ def _class(name: str, value: int) -> PriorityClass:
     return PriorityClass(metadata=ObjectMeta(name=name), value=value, preemption_policy=PREEMPT_LOWER_PRIORITY)
 
 
-# Every cluster has these. Their values exceed the limit for user classes, so in v1.37 only Pods can use them.
+# Every cluster has these classes. In v1.37 only Pods can use them, because their values exceed a group's limit.
 SYSTEM_CLASSES = (_class("system-cluster-critical", 2_000_000_000), _class("system-node-critical", 2_000_001_000))
 
 # Used when an object names no class and there is no default class.
@@ -46,7 +46,7 @@ class PriorityClasses:
             return
         self._by_name = _OF_THE_SYSTEM | {item.name: item for item in own}
         defaults = [item for item in self._by_name.values() if item.global_default]
-        # A race can leave two defaults. The lowest value wins, and then the first name.
+        # A race can leave two default classes. The lower value wins, and the name breaks a tie.
         self.default = min(defaults, key=lambda item: (item.value, item.name), default=_NO_CLASS)
 
     def __contains__(self, name: object) -> bool:
@@ -95,8 +95,8 @@ def admit_update(new: AnyObject, old: AnyObject) -> AnyObject:
 def resolve_priority(group: ResolvedT, classes: PriorityClasses, gates: frozenset[Gate]) -> ResolvedT:
     """Fill in the group's class name, priority and preemption policy from its PriorityClass.
 
-    In v1.37, defaulting has already set an omitted policy to PreemptLowerPriority, so a class with the policy Never
-    rejects such a group, even if it is the default class.
+    In v1.37, defaulting has already set an omitted policy to PreemptLowerPriority. A group that omits the policy is
+    therefore rejected if its class, named or default, has the policy Never.
 
     Raises:
         Forbidden: the class is unknown, or the group sets a priority (even 0) or policy that differs from the class's.

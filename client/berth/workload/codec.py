@@ -117,7 +117,7 @@ def encode(model: Model, *, served: bool = False) -> dict[str, Any]:
 
 
 def wrong_type(value: object, kind: Any, path: str) -> DecodeError | None:
-    """Return an error for the first value in a model that has the wrong type, or None. Models do not check types."""
+    """Return an error for the first wrongly typed value in a model, or None. Model constructors check no types."""
     kind = _without_none(kind)
     origin = typing.get_origin(kind)
     if origin is tuple:

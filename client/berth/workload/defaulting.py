@@ -22,7 +22,8 @@ _SINGLE = DisruptionMode(single=Empty())
 def default(new: AnyObject, release: Release, gates: frozenset[Gate]) -> AnyObject:
     """Fill in unset fields. A group gets `disruptionMode: {single: {}}` and, in v1.37, `PreemptLowerPriority`.
 
-    Updates and stored objects are defaulted too, so an update may omit such a field if its stored value is the default.
+    Defaults apply to updates and stored objects too. An update may therefore omit a field whose stored value is the
+    default.
     """
     if isinstance(new, Workload | Pod):
         return new

@@ -16,7 +16,7 @@ class Gate(StrEnum):
     PREEMPTION_POLICY = "PodGroupPreemptionPolicy"
     RESOURCE_CLAIMS = "DRAWorkloadResourceClaims"
     WORKLOAD_WITH_JOB = "WorkloadWithJob"
-    # Not a group feature, but it lets a Pod have eviction responders, and such a Pod cannot be in a group.
+    # Not a group feature. It enables a Pod's `evictionResponders`, and a Pod that sets them cannot be in a group.
     EVICTION_REQUESTS = "EvictionRequestAPI"
 
 

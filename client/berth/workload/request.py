@@ -36,7 +36,10 @@ class Request(Struct, frozen=True):
 
 
 class StoredUnder(Struct, frozen=True):
-    """The server that stored the old object. If `hides` is set, it dropped the fields of its disabled gates."""
+    """The release and gates of the API server that stored the old object.
+
+    If `hides` is set, the fields of its disabled gates are dropped from an old object that is given as a manifest.
+    """
 
     release: Release
     gates: frozenset[Gate]
@@ -69,8 +72,9 @@ def read_new(
 def read_stored(stored: object, resource: Resource, request: Request, under: StoredUnder) -> AnyObject | None:
     """Decode and default the stored object as an API server does, ignoring unknown fields.
 
-    An object with no resourceVersion (and, for a group, no priority) is treated as a manifest, and completed as if it
-    had been created on the server that `under` describes.
+    The caller may pass the original manifest instead of the stored object. A manifest is recognized by its missing
+    resourceVersion and, for a group, its missing priority. It is completed as if it had been created on the server that
+    `under` describes.
 
     Raises:
         Refusal: 400 if it is not an object of the resource's kind.

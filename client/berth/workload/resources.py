@@ -67,7 +67,8 @@ def without_status(new: AnyObject) -> AnyObject:
 def without_system_fields(new: AnyObject) -> AnyObject:
     """Clear the server-set metadata of a new object (apiserver's WipeObjectMetaSystemFields).
 
-    The API server does not manage the generation of group kinds, so it is kept. A PriorityClass loses its namespace.
+    Workloads and groups keep the `generation` that was sent, because the API server does not manage it for these kinds.
+    A PriorityClass loses its namespace.
     """
     meta = replace(
         new.metadata,

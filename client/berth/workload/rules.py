@@ -1,7 +1,7 @@
 """Validation rules that only some releases enforce, each with its own switch.
 
-The rules that the selected release enforces are always on. `rules="documented"` adds warnings and the rules of the next
-release. To choose single rules, use `dataclasses.replace(DOCUMENTED, all_needs_gang=False)`.
+The rules that the selected Kubernetes release enforces are always on. `rules="documented"` adds warnings and the rules
+of the next release. To turn off one of these, use `dataclasses.replace(DOCUMENTED, all_needs_gang=False)`.
 """
 
 from dataclasses import dataclass, fields
@@ -12,10 +12,11 @@ class Rules:
     """A set of rules beyond those that every release enforces.
 
     Attributes:
-        all_needs_gang: the mode `all` requires the policy `gang`, in templates and groups. Checked on create.
-        gang_needs_gang: each direct child of a composite template with the policy `gang` must also have it. Checked on
-            create and on every update.
-        all_needs_all: each direct child of a composite template with the mode `all` must also have it. Checked on
+        all_needs_gang: the disruption mode `all` requires the policy `gang`, in templates and groups. Checked on
+            create.
+        gang_needs_gang: if a composite template has the policy `gang`, so must its direct children. Checked on create
+            and on every update.
+        all_needs_all: if a composite template has the disruption mode `all`, so must its direct children. Checked on
             create and on every update.
         one_preemption_policy: all templates of a Workload must have the same `preemptionPolicy`, or none. Checked on
             create.

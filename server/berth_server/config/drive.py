@@ -40,7 +40,7 @@ class DriveSettings:
         "127.0.0.1:50051", _target, "ADDRESS", "The server's host:port or unix:///path (default 127.0.0.1:50051)."
     )
     lease: float = option(
-        30.0, _lease, "SECONDS", "Requeue a Run or Pod if this driver does not finish it in this time (default 30)."
+        30.0, _lease, "SECONDS", "Time allowed to schedule a Run or Pod before the server requeues it (default 30)."
     )
     log_format: Literal["json", "text"] | None = choice(None, "json|text", LOG_FORMAT_HELP)
     tls_ca_file: Path | None = option(None, _file, "FILE", "Use TLS, and verify the server with these CAs (PEM).")

@@ -103,7 +103,7 @@ class Settings:
     """How the server runs. The fields are in the order of `--help`."""
 
     cluster: str = option(
-        KUBERNETES, parse_text, "kubernetes|FILE|DIR|-", "The cluster: a live one (default), or manifests; - is stdin."
+        KUBERNETES, parse_text, "kubernetes|FILE|DIR|-", "A live cluster (default), or manifests to load; - is stdin."
     )
     listen: tuple[ListenAddress, ...] = option(
         (TcpAddress("127.0.0.1", 50051),),
@@ -119,7 +119,7 @@ class Settings:
         "Serve Prometheus metrics on host:port (default 127.0.0.1:9464).",
     )
     driver: Literal["in-process", "off"] = choice(
-        "in-process", "in-process|off", "Schedule Runs and Pods in this process (default), or leave it to clients."
+        "in-process", "in-process|off", "Run the scheduling loop in this process (default), or leave it to clients."
     )
     role: Literal["scheduler", "reader"] = choice(
         "scheduler", "scheduler|reader", "A reader answers queries but never writes to the cluster (default scheduler)."
@@ -128,7 +128,8 @@ class Settings:
         None,
         _as_of,
         "INSTANT",
-        "Evaluate manifests at this RFC 3339 time, or at `now` (default: their newest heartbeat).",
+        "The time at which manifests given with --cluster are evaluated: RFC 3339, or `now`"
+        " (default: the latest Runtime Pod heartbeat in the manifests).",
     )
     play: float | None = option(
         None,
@@ -147,14 +148,14 @@ class Settings:
     context: str = option("", parse_text, "NAME", "The kubeconfig context (default: the current context).")
     events: bool = _on_off("Write Kubernetes Events", default=True)
     log_decisions: bool = _on_off("Log every scheduling decision with its ID", default=False)
-    rescue_scheduled: bool = _on_off("Requeue Runs whose Runtime Pod is gone before they start", default=True)
+    rescue_scheduled: bool = _on_off("Requeue a Run if its Runtime Pod disappears before the Run starts", default=True)
     traces: Literal["otlp", "off"] = choice(
         "off", "otlp|off", "Export OTLP traces; needs the otel extra (default off)."
     )
     leader_elect: bool = _on_off("Elect a leader among the replicas on a live cluster", default=True)
     lease_name: str = option("berth", _object_name, "NAME", "Name of the leader election Lease (default berth).")
     lease_namespace: str = option(
-        "", _object_name, "NAME", "Namespace of the leader election Lease (default: the Pod's namespace, or default)."
+        "", _object_name, "NAME", "Namespace of the leader election Lease (default: this Pod's, else `default`)."
     )
     advertise: TcpAddress | None = option(
         None, _advertise, "ADDRESS", "The host:port at which clients reach this replica (default: its listen address)."

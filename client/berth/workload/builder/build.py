@@ -1,4 +1,7 @@
-"""Builder: turns a controller's tree of items into a Workload, and a Workload into groups. It makes no API calls."""
+"""Builder: turns a controller's tree of items into a Workload, and a Workload into groups. It makes no API calls.
+
+An item (`WorkloadItem`) is one part of the controller's workload, such as its workers, and becomes one template.
+"""
 
 from berth.workload.builder.compile import compile_tree
 from berth.workload.builder.errors import BuilderError

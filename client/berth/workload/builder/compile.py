@@ -1,7 +1,7 @@
-"""Compiles resolved configs to templates.
+"""Compiles each WorkloadItem to a template, after its defaults and callbacks are applied.
 
-Counts and keys are not validated here; `Builder.validate` and the API server do that. Compiling fails only for a gang
-without a count, or for a preemption policy that cannot be resolved.
+Gang counts and topology keys are not validated here; `Builder.validate` and the API server do that. Compiling fails
+only for a gang without a count, or for a preemption policy that cannot be resolved.
 """
 
 from berth.workload.admission import PriorityClasses
@@ -70,7 +70,7 @@ def preemption_policy_of(item: WorkloadItem, config: SchedulingConfig, classes: 
     """Return the preemption policy for an item's template.
 
     Raises:
-        BuilderError: as `agreed_policy` does, with the item's path.
+        BuilderError: the PriorityClass is unknown or conflicts with the policy. The error has the item's path.
     """
     try:
         return agreed_policy(config.priority_class_name, config.preemption_policy, classes)

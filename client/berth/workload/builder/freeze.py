@@ -1,4 +1,4 @@
-"""Detects changes to immutable parts on update. Each API that embeds the building blocks chooses which are immutable.
+"""Detects an update that changes an immutable scheduling setting. Each controller chooses which are immutable.
 
 Only the user's old and new input is compared, because the old item's defaults and callbacks are unknown.
 """

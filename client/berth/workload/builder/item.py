@@ -1,7 +1,10 @@
 """The builder's input: a tree of items, each with defaults, the user's blocks, and callbacks.
 
-An item records the path of each block in the controller's own API, so that an error names the field that the user
-wrote. These types are immutable and check only the types of their fields.
+An item is one part of a workload, such as its workers, and becomes one template. A block (building block) is one
+scheduling setting that the controller's own API embeds, such as the policy or the disruption mode.
+
+An item records the path of each block in that API, so that an error names the field that the user wrote. These types
+are immutable and check only the types of their fields.
 """
 
 from collections.abc import Callable, Sequence
@@ -52,7 +55,7 @@ class SchedulingConfig:
         expect_claims("resource_claims", self.resource_claims)
 
     def with_min_count(self, count: int) -> "SchedulingConfig":
-        """Return the config with `count` as its gang's count. Nothing changes if it has no gang or has a count."""
+        """Return the config with `count` filled in, if its policy is a gang without a count; otherwise unchanged."""
         if self.policy is None or self.policy.gang is None or self.policy.gang.min_count is not None:
             return self
         filled = GangSchedulingPolicy(min_count=count)

@@ -1,8 +1,8 @@
 """Deterministic names for Workloads and PodGroups, as Kubernetes' own controllers generate them.
 
-With such names a controller needs no index to find its objects, even after a crash. They match k8s.io/component-helpers
-(v0.38) byte for byte, so they also find a Job's objects. For that reason, a truncated part that ends in a dot or dash
-is not corrected.
+With such names a controller needs no index to find its objects, even after a crash. The names match those of
+k8s.io/component-helpers (v0.38) byte for byte, so they also locate the objects that the Job controller creates. To keep
+that match, a trailing dot or dash left by truncation is not removed.
 """
 
 from berth.workload.validation.formats import MAX_LONG_NAME

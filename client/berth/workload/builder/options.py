@@ -23,7 +23,7 @@ class ModeOption(StrEnum):
 
 
 class Frozen(StrEnum):
-    """A part of an item that may not change after creation. Setting, unsetting and reordering are changes."""
+    """A setting that may not change after creation. Setting it, unsetting it or reordering it counts as a change."""
 
     POLICY_VARIANT = "policyVariant"
     CONSTRAINTS = "constraints"

@@ -1,8 +1,9 @@
 """Chooses a preemption policy that matches the PriorityClass of a template or group.
 
-Admission rejects a group whose policy differs from that of its class. An omitted policy is normally taken from the
-class, but v1.37 defaults it to PreemptLowerPriority, so a group with a Never class must set Never itself. A caller that
-knows the classes can set the policy before the template is stored and becomes immutable.
+Admission rejects a group whose policy differs from its class's policy. An omitted policy is normally taken from the
+class, but v1.37 defaults it to PreemptLowerPriority. There, a group whose class has the policy Never must set Never
+itself. If the caller passes the classes, the builder sets the policy before the template is stored and becomes
+immutable.
 """
 
 from berth.workload.admission import Forbidden, PriorityClasses
@@ -11,7 +12,7 @@ from berth.workload.validation.priority import PREEMPT_LOWER_PRIORITY
 
 
 def agreed_policy(class_name: str, policy: str | None, classes: PriorityClasses | None) -> str | None:
-    """Return the policy to write: the given one, else that of the class, else None.
+    """Return the policy to write: `policy` if it is set, else the class's policy, else None.
 
     Args:
         class_name: the PriorityClass; empty for the cluster's default class, if there is one.

@@ -1,9 +1,9 @@
-"""The rules that relate an item to its ancestors and to the other items of its tree.
+"""The rules that relate a WorkloadItem to its ancestors and to the other items of its tree.
 
-Two rules come from KEP-6012: the children of a gang must be gangs, and the children of an item with the mode `all` must
-have that mode. The API server checks only direct children. This module checks all descendants, which rejects the same
-trees but reports every needed change at once. The third rule is that all templates share one class and one preemption
-policy.
+Two rules come from KEP-6012: the children of a gang must be gangs, and the children of an item with the disruption mode
+`all` must have that mode. The API server checks only direct children. This module checks all descendants, which rejects
+the same trees but reports every needed change at once. The third rule is that all templates share one PriorityClass and
+one preemption policy.
 """
 
 from collections.abc import Iterator, Mapping
@@ -19,14 +19,14 @@ from berth.workload.errors import FieldError, invalid
 
 
 class Above(NamedTuple):
-    """The names of the nearest ancestor that is a gang and of the nearest with the mode `all`; "" if there is none."""
+    """The names of an item's nearest ancestors with the policy `gang` and with the mode `all`; "" for none."""
 
     gang: str = ""
     all: str = ""
 
 
 def parents_of(root: WorkloadItem, above: Above | None = None) -> Mapping[str, Above]:
-    """Return the Above of each item, by item name. The tree must have passed `check_tree`."""
+    """Return each item's nearest `gang` and `all` ancestors, by item name. The tree must have passed `check_tree`."""
     here = above or Above()
     config = resolve(root)
     below = Above(
@@ -40,7 +40,7 @@ def parents_of(root: WorkloadItem, above: Above | None = None) -> Mapping[str, A
 
 
 def unlike_parents(item: WorkloadItem, config: SchedulingConfig, above: Above) -> Iterator[FieldError]:
-    """Yield an error for a policy or mode that an ancestor forbids. Like the API server, check on update too."""
+    """Yield an error for a policy or mode that an ancestor forbids. This applies on both create and update."""
     if above.gang and (config.policy is None or config.policy.gang is None):
         yield invalid(item.at(item.input.policy), None, f"must be `gang`, as of {above.gang!r} above")
     if above.all and (config.disruption_mode is None or config.disruption_mode.all is None):

@@ -1,7 +1,8 @@
-"""Resolves an item's config: the user's blocks override the controller's defaults, and then the callbacks run.
+"""Resolves a WorkloadItem's config: the user's blocks override the controller's defaults, then the callbacks run.
 
-A block replaces its default as a whole, not field by field. The user's `gang: {}` replaces a default gang of 8, so a
-callback must fill in the count. An empty block counts as omitted.
+A block is one scheduling setting, such as the policy. It replaces its default as a whole, not field by field. For
+example, the user's `gang: {}` replaces a default gang of 8, so a callback must fill in the count. An empty block counts
+as omitted.
 """
 
 from dataclasses import replace
@@ -59,7 +60,10 @@ def _over(default: SchedulingConfig, user: SchedulingConfig) -> SchedulingConfig
 
 
 def policy_of(data: PolicyData | None) -> PodGroupSchedulingPolicy | None:
-    """Convert a policy block to a leaf policy. If both members are set, basic wins; validation reports the error."""
+    """Convert a policy block to a leaf policy.
+
+    If both `basic` and `gang` are set, `basic` wins; validation reports that error.
+    """
     if data is None or (data.basic is None and data.gang is None):
         return None
     if data.basic is not None or data.gang is None:
@@ -76,7 +80,7 @@ def _constraints(data: SchedulingConstraints | None) -> SchedulingConstraints | 
 
 
 def _mode(data: DisruptionMode | None) -> DisruptionMode | None:
-    """Normalise a disruption mode block. If both members are set, single wins."""
+    """Normalise a disruption mode block. If both `single` and `all` are set, `single` wins."""
     if data is None or (data.single is None and data.all is None):
         return None
     return whole() if data.single is None else single()

@@ -1,7 +1,7 @@
-"""Checks the structure of a tree of items, and the API server's limits on a Workload.
+"""Checks the structure of a tree of WorkloadItems, and the API server's limits on a Workload.
 
-A malformed tree is a bug in the controller, so it raises. An exceeded limit is reported at the item's path, because the
-user usually causes it through the number of roles, their names or the claims.
+A malformed tree is a bug in the controller, so it raises BuilderError. An exceeded limit is returned as a field error
+at the item's path, because the user usually causes it, with too many roles or claims or an invalid role name.
 """
 
 from collections.abc import Iterator, Sequence
@@ -60,7 +60,10 @@ def _faults(item: WorkloadItem | None, names: set[str]) -> Iterator[str]:
 
 
 def _mixed_blocks(item: WorkloadItem) -> Iterator[str]:
-    """Yield misplaced policies and claims. Constraints and modes have one type for leaves and composites."""
+    """Yield an error if a leaf has a composite's policy, or a composite has a leaf's policy or resource claims.
+
+    Constraints and disruption modes need no check, because leaves and composites use the same types for them.
+    """
     policy = item.input.policy.data
     if item.is_composite and isinstance(policy, PodGroupSchedulingPolicy):
         yield f"composite item {item.name!r} has the policy of a leaf"

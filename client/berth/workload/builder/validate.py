@@ -1,10 +1,17 @@
 """Validates the user's object, and reports each error at the field that the user wrote.
 
-Each item is checked, parents first, for immutable parts (on update), block structure, template limits, choices that the
-controller does not allow, and conflicting settings. The last three checks use the resolved config, so a value from a
-default or callback is reported at the block's path too.
+An item is a WorkloadItem, and a block is one of its scheduling settings. Each item is checked, parents first, for:
 
-The rules across the tree come next. If a new tree passes everything, its Workload goes through `review`.
+1. changes to immutable settings, on update;
+2. the structure of its blocks;
+3. the API server's limits on a template;
+4. policies and disruption modes that the controller does not allow;
+5. conflicting settings.
+
+Checks 3 to 5 use the config after defaults and callbacks. An error in a value that they supplied is also reported at
+the block's path.
+
+The rules that span the tree come next. If a new tree passes everything, its Workload is checked with `review`.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -80,7 +87,7 @@ def _frozen(item: WorkloadItem, parts: frozenset[Frozen]) -> Errors:
 
 
 def _structure(item: WorkloadItem, old: WorkloadInput, fixed: frozenset[Frozen]) -> Errors:
-    """Validate each block's structure, skipping blocks already reported as immutable and changed."""
+    """Validate each block's structure. `fixed` has the immutable blocks that changed, which are already reported."""
     new = item.input
     if not fixed & {Frozen.POLICY_VARIANT, Frozen.MIN_GROUP_COUNT}:
         yield from _policy(item, old.policy.data)

@@ -32,7 +32,7 @@ def server_errors(root: WorkloadItem, classes: PriorityClasses | None) -> Iterat
 
 
 def _places(item: WorkloadItem, above: str, index: int = 0) -> Iterator[tuple[str, WorkloadItem]]:
-    """Yield the template path and the item for each item, in compiled order."""
+    """Yield each item with the field path of its template in the compiled Workload."""
     path = f"{above}.{'compositePodGroupTemplates' if item.is_composite else 'podGroupTemplates'}[{index}]"
     yield path, item
     for composite in (False, True):

@@ -29,7 +29,7 @@ class PodGroupSpec(Model, frozen=True):
 
 
 class PodGroupResourceClaimStatus(Model, frozen=True):
-    """The ResourceClaim for the entry `name` of `spec.resourceClaims`. Its name is None while there is no claim."""
+    """The ResourceClaim for the entry `name` of `spec.resourceClaims`; `resource_claim_name` is None without one."""
 
     name: str = ""
     resource_claim_name: str | None = None
@@ -53,7 +53,7 @@ class PodGroup(Model, frozen=True):
 
 
 class CompositePodGroupSpec(Model, frozen=True):
-    """The spec of a CompositePodGroup. Only `min_group_count` may change, and only since v1.38.
+    """The spec of a CompositePodGroup. It is immutable, except that `min_group_count` may change in v1.38 and later.
 
     It does not list its children: each child names its parent.
     """
@@ -75,7 +75,7 @@ class CompositePodGroupStatus(Model, frozen=True):
 
 
 class CompositePodGroup(Model, frozen=True):
-    """scheduling.k8s.io CompositePodGroup: groups that are scheduled together. In v1beta1 since Kubernetes v1.38."""
+    """scheduling.k8s.io CompositePodGroup: groups that are scheduled together. Kubernetes v1.38 adds it to v1beta1."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: CompositePodGroupSpec = CompositePodGroupSpec()

@@ -1,7 +1,7 @@
 """The base of all models: frozen, snake_case in Python, camelCase in JSON, and able to keep unknown fields.
 
-Models hold invalid values too, such as an empty name or a policy with no member, so that validation can report them.
-They must not validate, default or normalise.
+Models can hold invalid values, such as an empty name or a policy with neither `basic` nor `gang`, so that validation
+can report them. Models must not validate, default or normalise.
 """
 
 from collections.abc import Mapping

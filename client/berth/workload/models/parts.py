@@ -22,7 +22,7 @@ class PodGroupSchedulingPolicy(Model, frozen=True):
 
 
 class CompositeGangSchedulingPolicy(Model, frozen=True):
-    """All or nothing over groups: at least `min_group_count` child groups at the same time, or none."""
+    """All or nothing for groups: at least `min_group_count` child groups at the same time, or none."""
 
     min_group_count: Int32 | None = None
 
@@ -54,7 +54,7 @@ class DisruptionMode(Model, frozen=True):
 
 
 class PodGroupResourceClaim(Model, frozen=True):
-    """A ResourceClaim that the Pods of a group share, named directly or by its template, never both (KEP-5729)."""
+    """A ResourceClaim that a group's Pods share (KEP-5729). It names a claim or a claim template, never both."""
 
     name: str = ""
     resource_claim_name: str | None = None

@@ -19,7 +19,10 @@ def basic() -> PodGroupSchedulingPolicy:
 
 
 def gang(min_count: int | None = None) -> PodGroupSchedulingPolicy:
-    """Return a policy that schedules at least `min_count` Pods or none. Only a building block may omit the count."""
+    """Return a policy that schedules at least `min_count` Pods or none.
+
+    The count may be omitted only where another API embeds the policy and its controller fills in the count.
+    """
     return PodGroupSchedulingPolicy(gang=GangSchedulingPolicy(min_count=min_count))
 
 
@@ -29,7 +32,10 @@ def composite_basic() -> CompositePodGroupSchedulingPolicy:
 
 
 def composite_gang(min_group_count: int | None = None) -> CompositePodGroupSchedulingPolicy:
-    """Return a policy that schedules at least `min_group_count` children or none. Only a building block may omit it."""
+    """Return a policy that schedules at least `min_group_count` children or none.
+
+    The count may be omitted only where another API embeds the policy and its controller fills in the count.
+    """
     return CompositePodGroupSchedulingPolicy(gang=CompositeGangSchedulingPolicy(min_group_count=min_group_count))
 
 

@@ -16,7 +16,10 @@ from berth.workload.validation.shapes import exactly_one
 
 
 def validate_policy_block(policy: Policy, path: str) -> list[FieldError]:
-    """Require exactly one member, and a count of at least 1 if it is set. Here 0 is Invalid, not Required."""
+    """Require exactly one of `basic` and `gang`, and a count of at least 1 if it is set.
+
+    A count of 0 is reported as Invalid here, whereas a group or template reports it as Required.
+    """
     return list(_policy(policy, path))
 
 
@@ -31,7 +34,7 @@ def validate_disruption_mode_block(mode: DisruptionMode, path: str) -> list[Fiel
 
 
 def validate_claim_blocks(claims: Sequence[PodGroupResourceClaim], path: str) -> list[FieldError]:
-    """Require a short name and exactly one source in each claim. Their number and uniqueness are not checked."""
+    """Require a DNS label as name and exactly one source in each claim. Count and duplicates are not checked."""
     return [error for index, item in enumerate(claims) for error in resource_claim(item, f"{path}[{index}]", CREATION)]
 
 

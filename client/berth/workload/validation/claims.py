@@ -15,7 +15,10 @@ Statuses = Sequence[PodGroupResourceClaimStatus]
 
 
 def resource_claims(new: Claims, old: Claims, path: str, case: Case) -> Errors:
-    """Validate `resourceClaims`: immutable (order included), at most 4, with unique names. Sources may repeat."""
+    """Validate `resourceClaims`: immutable (order included), at most 4, with unique names.
+
+    Several entries may refer to the same ResourceClaim or ResourceClaimTemplate.
+    """
     if case.same(new, old):
         return
     if case.update:
@@ -29,7 +32,10 @@ def resource_claims(new: Claims, old: Claims, path: str, case: Case) -> Errors:
 
 
 def resource_claim(new: PodGroupResourceClaim, path: str, case: Case) -> Errors:
-    """Require a short name and exactly one source. An empty source counts as set, and is invalid."""
+    """Require a DNS label as name, and exactly one of `resourceClaimName` and `resourceClaimTemplateName`.
+
+    An empty string in one of these two fields counts as set, and is invalid.
+    """
     sources = {
         "resourceClaimName": new.resource_claim_name,
         "resourceClaimTemplateName": new.resource_claim_template_name,

@@ -1,7 +1,8 @@
-"""Consistency rules: between a group's policy and mode, a template and its children, and a Workload's priorities.
+"""Rules that compare fields: policy with disruption mode, a template with its children, and templates' priorities.
 
-The rules that v1.38 added (KEP-6012) each have a switch in `Rules`. Like the rules in `tree`, these also check lists
-that are too long. They check invalid unions too, by looking only at which members are set.
+The rules that v1.38 added (KEP-6012) each have a switch in `Rules`. They also run on template lists that exceed the
+length limit, as the rules in `tree` do. They run on invalid policies and modes too, such as a policy with both `basic`
+and `gang`, because they only test whether `gang` or `all` is set.
 """
 
 from collections.abc import Container, Iterator
@@ -27,14 +28,17 @@ def all_needs_gang(policy: Policy, mode: DisruptionMode | None, path: str, case:
 
 
 def consistent_templates(spec: WorkloadSpec, path: str, case: Case) -> Errors:
-    """Check each template's own consistency on create, and its consistency with its parent on every request."""
+    """Check each template's mode against its policy on create, and against its parent template on every request.
+
+    The comparison with the parent covers both the disruption mode and the policy.
+    """
     for item, where in _below(spec, path):
         yield from all_needs_gang(item.scheduling_policy, item.disruption_mode, where, case)
     yield from _parents(spec, path, case)
 
 
 def stuck(spec: WorkloadSpec, case: Case) -> FieldError | None:
-    """Return the first error for which the rules of `case` reject every update of a stored Workload, or None."""
+    """Return the first error that would block every update of a stored Workload under `case`, or None."""
     return next(_parents(spec, "spec", case), None)
 
 
@@ -58,7 +62,10 @@ def _child(parent: CompositePodGroupTemplate, child: _Template, path: str, case:
 
 
 def one_priority(spec: WorkloadSpec, path: str, case: Case) -> Errors:
-    """Require one class and priority in all templates and, on create, one preemption policy. Unset is a value too."""
+    """Require the same PriorityClass and priority in all templates and, on create, the same preemption policy.
+
+    A template that leaves one of these fields unset differs from a template that sets it.
+    """
     found = set(priorities(spec))
     if len({(name, number) for name, number, _ in found}) > 1:
         yield invalid(path, None, "priority and priorityClassName must be the same in all templates")
@@ -96,7 +103,7 @@ def _below(item: WorkloadSpec | CompositePodGroupTemplate, path: str) -> Iterato
 
 
 def _refused(rule: str, field: str, value: str | None, problem: str, case: Case) -> FieldError:
-    """Return the rule's error. If the selected release does not enforce the rule, name the first one that does."""
+    """Return the rule's error. If the selected release does not enforce it, the message names the first that does."""
     if getattr(case.release.rules, rule):
         return invalid(field, value, problem)
     since = next(release.name for release in RELEASES.values() if getattr(release.rules, rule))

@@ -19,7 +19,7 @@ _STANDARD = ("kubernetes", *_EXCLUSIVE)
 
 
 def new_metadata(new: ObjectMeta, path: str = "metadata") -> Errors:
-    """Validate the metadata of a new object. Every kind uses long names."""
+    """Validate the metadata of a new object. For every kind, the name must be a DNS subdomain."""
     if new.generate_name:
         yield from formatted(new.generate_name, f"{path}.generateName", _long_name_prefix)
     yield from required_name(new.name or generated_name(new.generate_name), f"{path}.name", long_name)
@@ -72,7 +72,7 @@ def _labels(labels: Mapping[str, str], path: str) -> Errors:
 
 
 def _annotations(annotations: Mapping[str, str], path: str) -> Errors:
-    """Validate annotations: keys are label keys in any case, and the total size is at most 256 KiB."""
+    """Validate annotations: each key must be a label key once lowercased, and the total size at most 256 KiB."""
     size = 0
     for key, value in annotations.items():
         yield from formatted(key.lower(), path, label_key)

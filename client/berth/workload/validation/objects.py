@@ -79,7 +79,10 @@ def pod_group(new: PodGroup, old: PodGroup | None, case: Case) -> Errors:
 
 
 def _parent_needs_workload(new: PodGroupSpec, old: PodGroupSpec | None, case: Case) -> Errors:
-    """Require `workloadRef` in a group with a parent. On update, check only if either was added or removed."""
+    """Require `workloadRef` in a group that has a parent.
+
+    An update is exempt if the stored group already had a parent and no `workloadRef`. In v1.37, all updates are exempt.
+    """
     if new.parent_composite_pod_group_name is None or new.workload_ref is not None:
         return
     if old is not None:
@@ -90,7 +93,10 @@ def _parent_needs_workload(new: PodGroupSpec, old: PodGroupSpec | None, case: Ca
 
 
 def composite_pod_group(new: CompositePodGroup, old: CompositePodGroup | None, case: Case) -> Errors:
-    """Validate a CompositePodGroup. It needs `workloadRef`; only `gang.minGroupCount` may change, since v1.38."""
+    """Validate a CompositePodGroup, which requires `workloadRef`.
+
+    Its spec is immutable, except that `gang.minGroupCount` may change in v1.38 and later.
+    """
     yield from _metadata(new.metadata, old.metadata if old else None)
     spec, was = new.spec, old.spec if old else CompositePodGroupSpec()
     yield from parent(

@@ -24,7 +24,7 @@ def leaf_template_constraints(new: Constraints, old: Constraints, path: str, cas
 
 
 def pod_group_constraints(new: Constraints, old: Constraints, path: str, case: Case) -> Errors:
-    """Validate a PodGroup's constraints: immutable if their gate is enabled; otherwise they may only be removed."""
+    """Validate a PodGroup's constraints. They are immutable, but may be removed while their gate is disabled."""
     if case.same(new, old):
         return
     if Gate.TOPOLOGY not in case.gates:
@@ -46,7 +46,7 @@ def composite_constraints(new: Constraints, old: Constraints, path: str, case: C
 
 
 def topology(new: SchedulingConstraints, path: str) -> Errors:
-    """Allow at most one topology constraint, with a label key. The items of a longer list are not validated."""
+    """Allow at most one topology constraint, whose key is a label key. A longer list gets only the length error."""
     if len(new.topology) > MAX_TOPOLOGY:
         yield too_many(f"{path}.topology", len(new.topology), MAX_TOPOLOGY)
         return

@@ -12,7 +12,10 @@ Policy = PodGroupSchedulingPolicy | CompositePodGroupSchedulingPolicy
 
 
 def scheduling_policy(new: Policy, old: Policy | None, path: str, case: Case) -> Errors:
-    """Validate a PodGroup's or template's policy: exactly one member, which is immutable, and a count of at least 1."""
+    """Validate a PodGroup's or template's policy.
+
+    Exactly one of `basic` and `gang` must be set, that choice is immutable, and a gang's count must be at least 1.
+    """
     if case.same(new, old):
         return
     yield from exactly_one(_members(new), _members(old) if old else None, path, case)
@@ -46,7 +49,7 @@ def _count(new: Policy, old: Policy | None, path: str, case: Case) -> Errors:
 
 
 def min_count(policy: Policy) -> tuple[str, int | None]:
-    """Return the JSON name and the value of a policy's count. The value is None for basic or if it is omitted."""
+    """Return the JSON name and the value of a policy's count. The value is None unless a gang sets it."""
     if isinstance(policy, PodGroupSchedulingPolicy):
         return "minCount", policy.gang.min_count if policy.gang else None
     return "minGroupCount", policy.gang.min_group_count if policy.gang else None

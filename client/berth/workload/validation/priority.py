@@ -16,7 +16,7 @@ PREEMPTION_POLICIES = (NEVER, PREEMPT_LOWER_PRIORITY)
 
 
 def priority_class_name(new: str, old: str, path: str, case: Case) -> Errors:
-    """Validate `priorityClassName`: a long name, or empty."""
+    """Validate `priorityClassName`: a DNS subdomain, or empty."""
     if case.same(new, old):
         return
     if case.update:

@@ -10,7 +10,10 @@ from berth.workload.validation.formats import long_name, path_segment, short_nam
 def controller_ref(
     new: TypedLocalObjectReference | None, old: TypedLocalObjectReference | None, path: str, case: Case
 ) -> Errors:
-    """Validate `controllerRef`: immutable, with path segments as kind and name. An empty apiGroup means core."""
+    """Validate `controllerRef`. It is immutable, and its kind and name must be valid URL path segments.
+
+    An empty apiGroup means the core API group.
+    """
     if case.same(new, old):
         return
     if case.update:
@@ -36,14 +39,14 @@ def workload_ref(new: WorkloadReference | None, old: WorkloadReference | None, p
 def required_workload_ref(
     new: WorkloadReference | None, old: WorkloadReference | None, path: str, case: Case
 ) -> Errors:
-    """Validate a CompositePodGroup's `workloadRef`, which is also required. Removing it yields both errors."""
+    """Validate a CompositePodGroup's required `workloadRef`. Removing it yields two errors: immutable and required."""
     yield from workload_ref(new, old, path, case)
     if new is None and not case.same(new, old):
         yield required(path)
 
 
 def parent(new: str | None, old: str | None, path: str, case: Case, *, gated: bool) -> Errors:
-    """Validate `parentCompositePodGroupName`: an immutable long name. A group may even name itself.
+    """Validate `parentCompositePodGroupName`: an immutable DNS subdomain. A group may even name itself.
 
     With `gated`, as in a PodGroup, the field is forbidden while the feature gate CompositePodGroup is disabled.
     """

@@ -7,7 +7,9 @@ from berth.workload.validation.case import Case, Errors
 
 
 def exactly_one(new: dict[str, bool], old: dict[str, bool] | None, path: str, case: Case) -> Errors:
-    """Require exactly one member of a union (`+k8s:unionMember`). On update, check only if the set members changed.
+    """Require that exactly one member of a union is set (`+k8s:unionMember`).
+
+    An update that sets the same members as the stored object is not checked.
 
     Args:
         new: whether each member is set.

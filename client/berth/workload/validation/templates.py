@@ -74,7 +74,7 @@ def _templates(
 
 
 def _fixed_names(new: Sequence[TemplateT], stored: dict[str, TemplateT], path: str) -> Errors:
-    """Report each added item at its index, and each removed item at the list. A rename is both."""
+    """Report each added item at its index, and each removed item at the list's path. A rename gets both errors."""
     for index, item in enumerate(new):
         if item.name not in stored:
             yield forbidden(f"{path}[{index}]", "item may not be added")

@@ -1,6 +1,6 @@
 """Rules for a Workload's whole tree of templates, checked on create and on every update.
 
-Unlike the rules for single fields, these also check lists that are too long and values that are unchanged.
+Unlike the rules for single fields, these also run on lists that exceed the length limit and on unchanged values.
 """
 
 from collections.abc import Iterator, Sequence
@@ -24,10 +24,11 @@ def template_tree(spec: WorkloadSpec, path: str, max_depth: int) -> Errors:
 
 
 def _names_across_lists(items: Composites, path: str, names: set[str]) -> Errors:
-    """Report template names that another list already uses, because names are unique within a Workload.
+    """Report template names that another list already uses, because names must be unique within a Workload.
 
-    A list of composites registers all its names before its children are visited, and a composite's leaves are visited
-    before its composites. `unique` reports duplicates within one list.
+    The order of traversal decides which of two equal names is reported. All names in a list of composites are recorded
+    before their children are visited, and a composite's leaves come before its nested composites. `unique` reports
+    duplicates within one list.
     """
     for index, item in enumerate(items):
         if item.name in names:
