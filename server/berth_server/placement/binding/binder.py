@@ -37,7 +37,7 @@ from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.cycle.descriptions import check_owner, check_single, conflict, not_eligible
-from berth_server.placement.cycle.reserve import Reserver, stale_target
+from berth_server.placement.cycle.reserve import Reserver, blocked, stale_target
 from berth_server.placement.cycle.rows import rejection_at
 from berth_server.state.reservations import End, Reservation, Reservations, State
 
@@ -150,6 +150,8 @@ class Binder:
             # Nothing has changed since the filters accepted it.
             return None
         cycle = reader.new_cycle(item, reservation.profile)
+        if why := blocked(reader.kind(item), cycle):
+            return End.REJECTED, not_eligible(item, why)
         row = cycle.view.columns.row_of_uid.get(candidate.uid)
         if row is None:
             now = reader.state.candidate_named(item.pool, candidate.name)

@@ -107,7 +107,10 @@ class Ingest:
 
         Waiting alone might never end, because a healthy watch with no events looks the same as a watch that lags.
         """
+        view, absent_lists = self.views[kind], self.views[kind].absent_lists
         while not await self.wait_for(kind, version, self._clock.monotonic() + patience):
+            if view.absent_lists > absent_lists:
+                return  # the API has gone since, so the view will never reach that version
             watch = self._watches.pop(kind, None)  # None while the kind is being listed
             if watch is not None:
                 watch.reschedule(0.0)
@@ -206,6 +209,7 @@ class Ingest:
         """Apply one page of a list, or return False if it is outdated. The last page removes unlisted objects."""
         view = self.views[page.kind]
         if page.absent:
+            view.absent_lists += 1
             self._set_absence(page.kind, page.absent)
         elif view.listed and page.version < view.version:
             # Ignore a list from a lagging API server. It may lack recent assignments, whose capacity would look free.

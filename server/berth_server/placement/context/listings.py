@@ -30,6 +30,8 @@ class KindView:
     """The number of objects with unreadable metadata, counted from the start of the last list."""
     absent: Absence | None = None
     """Why the kind could not be listed and is treated as empty. None if it could be listed."""
+    absent_lists: int = 0
+    """How many lists have found the resource absent."""
 
     def shows(self, found: Resource | Undecodable) -> bool:
         """Whether the state already has this exact version, as is true for most objects in a relist."""

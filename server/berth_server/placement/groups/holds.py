@@ -18,6 +18,7 @@ from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.context.telemetry import Telemetry
+from berth_server.placement.cycle.reserve import blocked
 from berth_server.placement.cycle.rows import rejection_at
 from berth_server.placement.groups.trees import Trees
 from berth_server.state.reservations import End, Reservation, Reservations, State
@@ -90,6 +91,8 @@ class GroupHolds:
         if item is None or self._reader.member_ineligibility(item) is not None:
             raise _OutdatedError(f"{held.item.title} can't be placed any more")
         cycle = self._reader.new_cycle(item, held.profile)
+        if why := blocked(self._reader.kind(item), cycle):
+            raise _OutdatedError(f"{item.title} has a constraint that is {why.detail}")
         row = cycle.view.columns.row_of_uid.get(held.candidate.uid)
         if row is None:
             raise _OutdatedError(f"{held.candidate.name} is gone")

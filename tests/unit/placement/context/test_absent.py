@@ -6,10 +6,13 @@ from dataclasses import replace
 import pytest
 
 from berth_server.api import results
+from berth_server.api.errors import PlacementError
 from berth_server.api.ports import Listing
-from berth_server.api.requests import PlanRequest
+from berth_server.api.requests import BindGroupRequest, BindRequest, GroupRef, PlanRequest, ReserveGroupRequest
 from berth_server.objects.followed import Absence
 from testkit.builders import metadata, pod, run
+from testkit.group_objects import pod_group
+from testkit.group_objects import stage as stage_groups
 from testkit.harness import Harness
 from testkit.listing import listed
 from testkit.pods import claim_json, condition_of, named, node_json, node_of, pod_json, stage
@@ -128,3 +131,48 @@ async def test_an_api_that_appears_is_not_scheduled_from_half_a_list(monkeypatch
     await harness.drive()
     assert harness.placements() == {"ns/b": "ns/p1"}
     assert harness.item("a").message == "0/1 runtime pods: 1 InsufficientCapacity"
+
+
+@pytest.mark.parametrize("in_group", [False, True], ids=["alone", "in a group"])
+@pytest.mark.parametrize("change", ["a neighbour's term", "a revoked right"])
+async def test_a_caveat_that_comes_after_the_reservation_stops_the_bind(change, in_group):
+    member = {"schedulingGroup": {"podGroupName": "g"}} if in_group else {}
+    web = pod_json(labels={"app": "web"}, **CLAIMED, **member)
+    harness = await stage_groups(node_json(), web, pod_group(minimum=1), *STORAGE)
+    make_absent(harness, "Namespace")
+    group = GroupRef("PodGroup", "ns", "g", harness.service.state.groups.named("PodGroup", "ns", "g").uid)
+    if in_group:
+        await harness.service.reserve_group(ReserveGroupRequest(group, "test"))
+    else:
+        await harness.service.plan(PlanRequest(named("a"), "test"))
+    (held,) = harness.reservations
+    if change == "a revoked right":
+        make_absent(harness, "PersistentVolume")
+    else:
+        harness.put(*neighbour(**avoids({"team": "a"})))
+        harness.pump()
+    bind = harness.service.bind_group if in_group else harness.service.bind
+    with pytest.raises(PlacementError, match="cannot list"):
+        await bind(BindGroupRequest(group, "test") if in_group else BindRequest(held.id, "test"))
+    assert (node_of(harness, "a"), harness.reservations) == ("", [])
+
+
+async def test_a_pod_is_woken_when_the_neighbour_that_blocked_it_goes():
+    harness = await stage(node_json(), pod_json(labels={"app": "web"}), *neighbour(**avoids({"team": "a"})))
+    make_absent(harness, "Namespace")
+    await harness.drive()
+    await harness.delete("Pod", "other")
+    harness.pump()
+    await harness.advance(10)
+    await harness.drive()
+    assert node_of(harness, "a") == "n1"
+
+
+async def test_a_new_leader_does_not_wait_for_an_api_that_has_gone():
+    harness = await Harness(run("a")).start()
+    waiting = asyncio.create_task(harness.service.ingest.catch_up("Run", 10**6, patience=1.0))
+    await harness.rest()
+    assert not waiting.done()
+    make_absent(harness, "Run", Absence.NOT_SERVED)
+    await harness.advance(1)
+    await asyncio.wait_for(waiting, 5)
