@@ -205,6 +205,7 @@ RIGHTS = {
     "no-runs": (FOR_PODS, [], "why job", None, "error: you may not list runs.kruntimes.io"),
     "no-runs-in-an-overview": (FOR_PODS, [], "top", "nodes", "warning: what is shown of Runs may be wrong"),
     "no-groups": (FOR_PODS, [], "why group/g", None, "error: you may not list podgroups.scheduling.k8s.io"),
+    "no-members": (GROUPS, [], "get groups", "PodGroup", "so the members of groups are not counted"),
     "no-volumes": (["pods", "nodes"], [], "why pod/web", NO_FIT, "so the volumes of Pods are not evaluated"),
     "no-nodes": (["pods"], [], "why pod/web", None, "error: you may not list nodes: to compute the free resources"),
     "pods-of-one-namespace": (["nodes"], ["pods"], "why pod/web", None, "may not list pods outside namespace shop"),

@@ -139,8 +139,12 @@ async def _probe(session: Session, client: "Client", kind: str) -> AsyncIterator
 
     probes: dict[str, Callable[[], Awaitable[object]]] = {
         "get placements": lambda: _clock(client, kind, namespace),
-        "list items": lambda: client.list_runs(namespace=namespace, page_size=1),
-        "list candidates": lambda: client.list_candidates(namespace=namespace, page_size=1),
+        "list items": lambda: (client.list_runs if kind == "Run" else client.list_pods)(
+            namespace=namespace, page_size=1
+        ),
+        "list candidates": lambda: client.list_candidates(
+            kind=kind, namespace=namespace if kind == "Run" else "", page_size=1
+        ),
         "list reservations": lambda: client.list_reservations(namespace=namespace, page_size=1),
         "list pending": lambda: client.list_pending(namespace=namespace, page_size=1),
         "watch decisions": decisions,

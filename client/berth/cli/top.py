@@ -69,8 +69,9 @@ class _Sampler:
         from berth import listing  # noqa: PLC0415 - used when a server is called
 
         frame, namespace = Frame(await client.server_info(), self._namespace), self._namespace
-        with _optional(frame, "Runtime Pods"):
-            frame.candidates += [each async for each in listing.candidates(client, namespace=namespace)]
+        if any(each.kind == "Run" for each in frame.info.views):
+            with _optional(frame, "Runtime Pods"):
+                frame.candidates += [each async for each in listing.candidates(client, namespace=namespace)]
         if "pods" in frame.info.counts:
             with _optional(frame, "Nodes"):
                 frame.candidates += [each async for each in listing.candidates(client, kind="Pod")]

@@ -99,8 +99,11 @@ class Lister:
         try:
             async with asyncio.TaskGroup() as group:
                 tasks = {kind: group.create_task(self._listed(each)) for kind, each in self.scheme.followed.items()}
-        except* KubeError as errors:
-            raise errors.exceptions[0] from None
+        except ExceptionGroup as errors:
+            # Not `except*`: before Python 3.11.4, it wraps what its handler raises in another group.
+            if all(isinstance(each, KubeError) for each in errors.exceptions):
+                raise errors.exceptions[0] from None
+            raise
         return SnapshotStore({kind: task.result() for kind, task in tasks.items()})
 
     async def _listed(self, followed: Followed) -> Listed:

@@ -13,10 +13,15 @@ from berth.cli.dashboard import Frame, lines_of
 from berth.cli.doctor import health
 from berth.v1 import inspection_service_pb2 as pb
 from berth_server.api.errors import PlacementError, Reason
+from berth_server.framework.kinds import Kinds
+from berth_server.kinds.pod.kind import PodKind
 from testkit.builders import pod, run
+from testkit.harness import new_metrics
+from testkit.pods import ENGINES, POD_PROFILE, SCHEDULING, node_json, pod_json
 from tests.unit.cli.asking import Cluster, berth
 from tests.unit.cli.test_writes import Terminal
 from tests.unit.rpc.rig import serving
+from tests.unit.rpc.test_remote import served
 
 
 def test_top_sums_the_candidates_that_are_ready(tmp_path: Path) -> None:
@@ -118,3 +123,14 @@ def test_a_watch_prints_only_changes(capsys: pytest.CaptureFixture[str]) -> None
         )
     got = [line.split()[:2] for line in capsys.readouterr().out.splitlines()]
     assert got == [["ADDED", "x"], ["ADDED", "y"], ["MODIFIED", "y"], ["DELETED", "x"]]
+
+
+@pytest.mark.parametrize("verb", ["top", "doctor", "version", "get nodes", "get pods", "get pending", "why pod/a"])
+async def test_a_server_without_runs(verb):
+    """With `kinds.run.mode: off`, no verb asks about Runs unless the user does."""
+    kinds = Kinds([PodKind(SCHEDULING)])
+    options = {"kinds": kinds, "engines": {"Pod": ENGINES["Pod"]}, "metrics": new_metrics(kinds, POD_PROFILE)}
+    async with served(node_json(), pod_json(namespace="ns"), **options) as (_, server):
+        await server.set_synced(synced=True)
+        result = await Terminal(str(server.addresses[0]))(*verb.split())
+    assert result.exit_code == 0, result.output

@@ -30,6 +30,8 @@ _EFFECTS: Final = {
     "PersistentVolume": "the volumes of Pods are not evaluated",
     "PersistentVolumeClaim": "the volumes of Pods are not evaluated",
     "PersistentWorkspace": "Runs that use a workspace appear not to fit",
+    "Pod": "the members of groups are not counted",
+    "Run": "the members of groups are not counted",
     "PodGroup": "members of groups appear to wait for their group",
     "CompositePodGroup": "members of groups appear to wait for their group",
 }
@@ -54,7 +56,9 @@ class Gaps:
                 raise GapError(problem)
         if subjects and all(each in _LISTS for each in subjects):
             followed = [self._kinds.followed[_LISTS[each]] for each in subjects]
-            return list(self._incomplete(followed + (self._groups() if "groups" in subjects else [])))
+            if "groups" in subjects:
+                followed += [*self._groups(), *(self._kinds.followed[each.NAME] for each in self._kinds)]
+            return list(self._incomplete(followed))
         served = [each.NAME for each in self._kinds if self._listed[each.NAME].absent is not Absence.NOT_SERVED]
         asked = served if not subjects or _MEMBERS in subjects else [each for each in served if each in subjects]
         problems = {name: self._problem(name) for name in asked}
