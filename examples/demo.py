@@ -126,7 +126,7 @@ async def why_not(client: Client, key: ObjectKey) -> str:
     named = pod(key.name, namespace=key.namespace)
     answer = await client.plan(named, dry_run=True)
     if answer.WhichOneof("result") == "fits":
-        held = ", ".join(answer.diagnosis.caveats) or "not Berth's to place now"
+        held = ", ".join(answer.diagnosis.caveats) or "gated, or for another scheduler"
         return f"{held}; would go to {answer.fits.candidate.name}"
     return answer.diagnosis.message
 

@@ -229,7 +229,7 @@ def test_the_monitor_scrapes_as_the_server_asks(chart: Chart) -> None:
         pytest.param(
             {"config": {"kinds": {"pod": {"mode": "read"}}}}, "set the value kinds.pod.mode", id="nested past the roles"
         ),
-        pytest.param({"auth": "none"}, "auth: none lets whoever reaches the port do everything", id="open to all"),
+        pytest.param({"auth": "none"}, "auth: none lets any client that reaches the port", id="open to all"),
         pytest.param(
             {"metrics": {"tls": True}, "tls": {"mode": "disabled"}}, "metrics.tls: needs a certificate", id="no TLS"
         ),

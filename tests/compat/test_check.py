@@ -75,8 +75,8 @@ def copy(tmp_path):
         ),
         pytest.param(
             "server/**/*.py",
-            r'"--lease-name",',
-            '"--lease-id",',
+            r"\blease_name\b",
+            "lease_id",
             "cli: berth-server serve --lease-name was removed",
             id="server-flag",
         ),

@@ -1,6 +1,6 @@
 {{- /* Combinations of values that cannot work, and that the schema cannot explain. Renders nothing. */ -}}
 {{- if and (eq .Values.auth "none") (not .Values.tls.clientCertificates) (ne .Values.tls.mode "disabled") -}}
-{{- fail "auth: none lets whoever reaches the port do everything: set tls.clientCertificates, or leave auth at kubernetes" -}}
+{{- fail "auth: none lets any client that reaches the port do everything: set tls.clientCertificates, or leave auth at kubernetes" -}}
 {{- end -}}
 {{- if and .Values.tls.clientCertificates (eq .Values.tls.mode "generated") -}}
 {{- fail "tls.clientCertificates: the key of a generated CA is not kept, so it can sign none: set tls.mode to secret or certManager" -}}
