@@ -270,10 +270,6 @@ class PlacementService:
 def _hints(kinds: Kinds, engines: Engines) -> QueueingHints:
     """Return the queueing hints for each rejection reason."""
     hints = {kind.MESSAGES.none: frozenset({ADDED}) for kind in kinds}
-<<<<<<< HEAD
-    # An unsupported constraint can come from a related object, such as an unbound claim, so retry if one changes.
-    hints[IneligibleReason.NOT_JUDGED.value] = frozenset({QueueingHint(ChangeKind.RELATED_CHANGED, Scope.NAMESPACE)})
-=======
     # A caveat comes from the item itself, a related object such as an unbound claim, or another item's affinity term.
     changes = ChangeKind.RELATED_CHANGED, ChangeKind.TARGET_REMOVED
     hints[IneligibleReason.NOT_JUDGED.value] = frozenset(QueueingHint(each, Scope.NAMESPACE) for each in changes)
