@@ -59,6 +59,13 @@ def test_every_link_resolves(document: Path) -> None:
             assert anchor in markdown.anchors(target.read_text(encoding="utf-8")), f"{link} names no heading"
 
 
+def test_the_index_lists_every_page() -> None:
+    """A reader of docs/README.md finds every page of the manual."""
+    listed = {DOCS / link for link in markdown.links(_read(DOCS / "README.md"))}
+    pages = {page for folder in ("concepts", "tasks", "reference") for page in (DOCS / folder).glob("*.md")}
+    assert pages - listed == set()
+
+
 def test_filters_are_described_in_their_order() -> None:
     """docs/concepts/runs.md has every reason of every filter, in the order in which they are asked."""
     rows = markdown.table(_read(DOCS / "concepts" / "runs.md"), "plugin", "reason")
