@@ -62,7 +62,7 @@ def test_every_link_resolves(document: Path) -> None:
 def test_the_index_lists_every_page() -> None:
     """A reader of docs/README.md finds every page of the manual."""
     listed = {DOCS / link for link in markdown.links(_read(DOCS / "README.md"))}
-    pages = {page for folder in ("concepts", "tasks", "reference") for page in (DOCS / folder).glob("*.md")}
+    pages = {page for folder in ("concepts", "tasks", "reference", "design") for page in (DOCS / folder).glob("*.md")}
     assert pages - listed == set()
 
 
