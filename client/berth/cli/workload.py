@@ -82,7 +82,8 @@ def workload() -> None:
     multiple=True,
     type=click.Choice(_RULES),
     metavar="RULE",
-    help=f"Disable one rule that `--rules documented` adds. Repeatable: {', '.join(_RULES)}.",
+    help="Disable one rule that `--rules documented` adds; can be repeated. docs/reference/workload-rule-sets.md"
+    f" describes the rules: {', '.join(_RULES)}.",
 )
 def lint(
     paths: tuple[str, ...],

@@ -251,7 +251,7 @@ class PoppedItem:
     is_group: bool = False
     """Whether `item` names the root of a group tree."""
     is_independent: bool = False
-    """See `Kind.is_independent`."""
+    """Whether this item's placement stays valid wherever later items are placed."""
 
 
 class PendingState(Enum):

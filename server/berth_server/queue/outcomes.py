@@ -20,7 +20,7 @@ class Unschedulable:
     """No candidate fits now."""
 
     reasons: tuple[str, ...]
-    """At least one reason. Each must be in the hint table."""
+    """At least one reason. Each needs an entry in `HintTable`, which lists the changes that cause a retry."""
     message: str
     shared: bool = True
     """Whether the filters rejected the item, so that the result applies to every key with equal filter inputs."""

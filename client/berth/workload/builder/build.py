@@ -49,7 +49,9 @@ class Builder:
         return cls(None, options or BuildOptions(), existing=workload)
 
     def validate(self, old_root: WorkloadItem | None = None) -> list[FieldError]:
-        """Return the errors in the user's object, each with the path that the user wrote. This runs the callbacks.
+        """Validate the tree of items, and return each error with the field path that the user wrote.
+
+        The items' `callbacks` run first, so that the defaults they set are validated too.
 
         Args:
             old_root: on update, the root item of the stored object. Only its names, inputs and children are read.

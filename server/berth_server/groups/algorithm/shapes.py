@@ -30,7 +30,7 @@ MAX_SHAPES: Final = 32
 
 
 class IncomparableError(Exception):
-    """The order of two rows depends on other rows, or does not fit in integers. Members must be tried one by one."""
+    """The rows have no integer sort keys that are independent of each other, so members must be tried one by one."""
 
 
 class Shape:
@@ -76,7 +76,9 @@ class Shape:
             used[rows] = np.minimum(used[rows], MAX_UNITS - added) + added
 
     def keys(self, rows: Rows) -> Int64s:
-        """Return the sort keys as int64[parts, rows]. The row with the smallest key is best; ties go by name.
+        """Return a sort key for each of `rows`, as the columns of a 2-D array. Keys compare like tuples.
+
+        The row with the smallest key is best. Of equal rows the first wins, and rows are ordered by candidate name.
 
         The keys omit scores that are scaled relative to other rows (see `scaled`). Raises IncomparableError and
         PluginError.

@@ -31,10 +31,9 @@ def end(reason: str, message: str) -> StatusPatch:
 
 
 def invalidate(sent: int) -> StatusPatch:
-    """See Kind.
+    """Return a patch that bumps the Pod's resourceVersion, so that a binding sent at version `sent` fails.
 
-    The message includes the version, so it differs from any earlier invalidation message and the patch always changes
-    the Pod.
+    Only a real change bumps the version. The message includes `sent`, so it differs from that of any earlier call.
     """
     return _unscheduled(SCHEDULER_ERROR, f"the outcome of a binding at version {sent} was unknown: scheduling again")
 

@@ -155,6 +155,7 @@ def _same_reason(before: str, now: str) -> bool:
 def _same_text(before: OwnCondition, now: OwnCondition) -> bool:
     """Whether the messages are equivalent.
 
-    Numbers in the message of a pending group are ignored, because they change with every attempt.
+    A `final` condition, which is never changed once it is True, reports the last attempt while it is False. The numbers
+    in that message are ignored, because they change with every attempt.
     """
     return same_reasons(before.message, now.message) if now.final else before.message == now.message
