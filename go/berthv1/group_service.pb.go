@@ -890,7 +890,7 @@ type ReserveGroupRequest struct {
 	//	*ReserveGroupRequest_CompositePodGroup
 	//	*ReserveGroupRequest_Member
 	What isReserveGroupRequest_What `protobuf_oneof:"what"`
-	// Distinguishes the owners that share one identity. Use the same value to reserve, bind and release.
+	// Separates callers that use the same credentials. Use the same value to reserve, bind and release.
 	OwnerToken string `protobuf:"bytes,4,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
 	// The attempt of QueueService.Pop that this call belongs to, if any.
 	AttemptId string `protobuf:"bytes,5,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
@@ -1108,7 +1108,7 @@ type BindGroupRequest struct {
 	//	*BindGroupRequest_CompositePodGroup
 	//	*BindGroupRequest_Member
 	What isBindGroupRequest_What `protobuf_oneof:"what"`
-	// Distinguishes the owners that share one identity. Use the same value to reserve, bind and release.
+	// Separates callers that use the same credentials. Use the same value to reserve, bind and release.
 	OwnerToken string `protobuf:"bytes,4,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
 	// The attempt of QueueService.Pop that this call belongs to, if any.
 	AttemptId     string `protobuf:"bytes,5,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
@@ -1384,7 +1384,7 @@ type ReleaseGroupRequest struct {
 	//	*ReleaseGroupRequest_CompositePodGroup
 	//	*ReleaseGroupRequest_Member
 	What isReleaseGroupRequest_What `protobuf_oneof:"what"`
-	// Distinguishes the owners that share one identity. Use the same value to reserve, bind and release.
+	// Separates callers that use the same credentials. Use the same value to reserve, bind and release.
 	OwnerToken    string `protobuf:"bytes,4,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

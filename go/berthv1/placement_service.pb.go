@@ -543,7 +543,7 @@ type PlanRequest struct {
 	DryRun bool `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	// The attempt of QueueService.Pop that this plan belongs to, if any.
 	AttemptId string `protobuf:"bytes,5,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
-	// Distinguishes the owners that share one identity. Use the same value to reserve, bind and release.
+	// Separates callers that use the same credentials. Use the same value to reserve, bind and release.
 	OwnerToken    string `protobuf:"bytes,6,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1417,7 +1417,7 @@ type ReserveRequest struct {
 	// The name and uid that Filter or Score returned.
 	Candidate *CandidateRef        `protobuf:"bytes,2,opt,name=candidate,proto3" json:"candidate,omitempty"`
 	Hold      *durationpb.Duration `protobuf:"bytes,3,opt,name=hold,proto3" json:"hold,omitempty"`
-	// Distinguishes the owners that share one identity. Use the same value to reserve, bind and release.
+	// Separates callers that use the same credentials. Use the same value to reserve, bind and release.
 	OwnerToken    string `protobuf:"bytes,4,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
 	Profile       string `protobuf:"bytes,5,opt,name=profile,proto3" json:"profile,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1547,7 +1547,7 @@ type ReleaseRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The `id` of a reservation that Plan or Reserve returned.
 	ReservationId string `protobuf:"bytes,1,opt,name=reservation_id,json=reservationId,proto3" json:"reservation_id,omitempty"`
-	// Distinguishes the owners that share one identity. Use the same value to reserve, bind and release.
+	// Separates callers that use the same credentials. Use the same value to reserve, bind and release.
 	OwnerToken    string `protobuf:"bytes,2,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1708,7 +1708,7 @@ type BindRequest struct {
 	What isBindRequest_What `protobuf_oneof:"what"`
 	// The attempt that Pop began, if the call is part of one.
 	AttemptId string `protobuf:"bytes,3,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
-	// Distinguishes the owners that share one identity. Use the same value to reserve, bind and release.
+	// Separates callers that use the same credentials. Use the same value to reserve, bind and release.
 	OwnerToken    string `protobuf:"bytes,4,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -463,7 +463,7 @@ class ReserveGroupRequest(_message.Message):
     READ_FIELD_NUMBER: _builtins.int
     BRIEF_FIELD_NUMBER: _builtins.int
     owner_token: _builtins.str
-    """Distinguishes the owners that share one identity. Use the same value to reserve, bind and release."""
+    """Separates callers that use the same credentials. Use the same value to reserve, bind and release."""
     attempt_id: _builtins.str
     """The attempt of QueueService.Pop that this call belongs to, if any."""
     brief: _builtins.bool
@@ -552,7 +552,7 @@ class BindGroupRequest(_message.Message):
     OWNER_TOKEN_FIELD_NUMBER: _builtins.int
     ATTEMPT_ID_FIELD_NUMBER: _builtins.int
     owner_token: _builtins.str
-    """Distinguishes the owners that share one identity. Use the same value to reserve, bind and release."""
+    """Separates callers that use the same credentials. Use the same value to reserve, bind and release."""
     attempt_id: _builtins.str
     """The attempt of QueueService.Pop that this call belongs to, if any."""
     @_builtins.property
@@ -655,7 +655,7 @@ class ReleaseGroupRequest(_message.Message):
     MEMBER_FIELD_NUMBER: _builtins.int
     OWNER_TOKEN_FIELD_NUMBER: _builtins.int
     owner_token: _builtins.str
-    """Distinguishes the owners that share one identity. Use the same value to reserve, bind and release."""
+    """Separates callers that use the same credentials. Use the same value to reserve, bind and release."""
     @_builtins.property
     def pod_group(self) -> _resources_pb2.ObjectKey: ...
     @_builtins.property

@@ -298,7 +298,7 @@ class PlanRequest(_message.Message):
     attempt_id: _builtins.str
     """The attempt of QueueService.Pop that this plan belongs to, if any."""
     owner_token: _builtins.str
-    """Distinguishes the owners that share one identity. Use the same value to reserve, bind and release."""
+    """Separates callers that use the same credentials. Use the same value to reserve, bind and release."""
     @_builtins.property
     def item(self) -> _resources_pb2.Item: ...
     @_builtins.property
@@ -698,7 +698,7 @@ class ReserveRequest(_message.Message):
     OWNER_TOKEN_FIELD_NUMBER: _builtins.int
     PROFILE_FIELD_NUMBER: _builtins.int
     owner_token: _builtins.str
-    """Distinguishes the owners that share one identity. Use the same value to reserve, bind and release."""
+    """Separates callers that use the same credentials. Use the same value to reserve, bind and release."""
     profile: _builtins.str
     @_builtins.property
     def item(self) -> _resources_pb2.Item:
@@ -764,7 +764,7 @@ class ReleaseRequest(_message.Message):
     reservation_id: _builtins.str
     """The `id` of a reservation that Plan or Reserve returned."""
     owner_token: _builtins.str
-    """Distinguishes the owners that share one identity. Use the same value to reserve, bind and release."""
+    """Separates callers that use the same credentials. Use the same value to reserve, bind and release."""
     def __init__(
         self,
         *,
@@ -843,7 +843,7 @@ class BindRequest(_message.Message):
     attempt_id: _builtins.str
     """The attempt that Pop began, if the call is part of one."""
     owner_token: _builtins.str
-    """Distinguishes the owners that share one identity. Use the same value to reserve, bind and release."""
+    """Separates callers that use the same credentials. Use the same value to reserve, bind and release."""
     @_builtins.property
     def target(self) -> Global___BindTarget:
         """Reserve capacity on this candidate first, then bind."""

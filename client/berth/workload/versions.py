@@ -40,7 +40,7 @@ class UnknownFieldsError(DecodeError):
     def __init__(self, fields: tuple[str, ...]) -> None:
         self.fields = fields
         super().__init__(
-            fields[0], "unknown field" if len(fields) == 1 else f"unknown field, as {len(fields) - 1} more"
+            fields[0], "unknown field" if len(fields) == 1 else f"unknown field, and there are {len(fields) - 1} more"
         )
 
 

@@ -42,9 +42,15 @@ def parents_of(root: WorkloadItem, above: Above | None = None) -> Mapping[str, A
 def unlike_parents(item: WorkloadItem, config: SchedulingConfig, above: Above) -> Iterator[FieldError]:
     """Yield an error for a policy or mode that an ancestor forbids. This applies on both create and update."""
     if above.gang and (config.policy is None or config.policy.gang is None):
-        yield invalid(item.at(item.input.policy), None, f"must be `gang`, as of {above.gang!r} above")
+        yield invalid(
+            item.at(item.input.policy), None, f"must be `gang`, because its ancestor {above.gang!r} is a gang"
+        )
     if above.all and (config.disruption_mode is None or config.disruption_mode.all is None):
-        yield invalid(item.at(item.input.disruption_mode), None, f"must be `all`, as of {above.all!r} above")
+        yield invalid(
+            item.at(item.input.disruption_mode),
+            None,
+            f"must be `all`, because its ancestor {above.all!r} has the mode `all`",
+        )
 
 
 def unlike_classes(root: WorkloadItem, options: BuildOptions) -> Iterator[FieldError]:

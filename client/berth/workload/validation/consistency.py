@@ -53,10 +53,10 @@ def _parents(spec: WorkloadSpec | CompositePodGroupTemplate, path: str, case: Ca
 def _child(parent: CompositePodGroupTemplate, child: _Template, path: str, case: Case) -> Errors:
     gangs = parent.scheduling_policy.gang is not None, child.scheduling_policy.gang is not None
     if case.rules.gang_needs_gang and gangs == (True, False):
-        problem = f"must be `gang`, as of {parent.name!r} above"
+        problem = f"must be `gang`, because its parent {parent.name!r} is a gang"
         yield _refused("gang_needs_gang", f"{path}.schedulingPolicy", None, problem, case)
     if case.rules.all_needs_all and is_all(parent.disruption_mode) and not is_all(child.disruption_mode):
-        problem = f"must be `all`, as of {parent.name!r} above"
+        problem = f"must be `all`, because its parent {parent.name!r} has the mode `all`"
         said = "single" if child.disruption_mode else None
         yield _refused("all_needs_all", f"{path}.disruptionMode", said, problem, case)
 

@@ -67,4 +67,4 @@ def disruption_mode(new: DisruptionMode | None, old: DisruptionMode | None, path
 def _while_closed(new: object, path: str, case: Case) -> list[FieldError]:
     if new is None or Gate.TOPOLOGY in case.gates:
         return []
-    return [forbidden(path, f"may not be set while the feature gate {Gate.TOPOLOGY} is closed")]
+    return [forbidden(path, f"may not be set while the feature gate {Gate.TOPOLOGY} is disabled")]

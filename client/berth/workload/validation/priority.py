@@ -42,7 +42,7 @@ def preemption_policy(new: str | None, old: str | None, path: str, case: Case) -
         return
     closed = Gate.PREEMPTION_POLICY not in case.gates and new is not None
     if closed:
-        yield forbidden(path, f"may not be set while the feature gate {Gate.PREEMPTION_POLICY} is closed")
+        yield forbidden(path, f"may not be set while the feature gate {Gate.PREEMPTION_POLICY} is disabled")
     if case.update:
         yield frozen(path)
     elif new is not None and not closed and new not in PREEMPTION_POLICIES:

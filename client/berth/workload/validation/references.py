@@ -54,7 +54,7 @@ def parent(new: str | None, old: str | None, path: str, case: Case, *, gated: bo
         return
     closed = gated and Gate.COMPOSITE not in case.gates and new is not None
     if closed:
-        yield forbidden(path, f"may not be set while the feature gate {Gate.COMPOSITE} is closed")
+        yield forbidden(path, f"may not be set while the feature gate {Gate.COMPOSITE} is disabled")
     if case.update:
         yield frozen(path)
     elif new is not None and not closed:

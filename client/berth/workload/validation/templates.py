@@ -41,7 +41,7 @@ def composite_templates(
     """
     closed = gated and Gate.COMPOSITE not in case.gates and len(new) > 0
     if closed and not case.same(new, old):
-        yield forbidden(path, f"may not be set while the feature gate {Gate.COMPOSITE} is closed")
+        yield forbidden(path, f"may not be set while the feature gate {Gate.COMPOSITE} is disabled")
     yield from _templates(new, old, path, case, _composite, unread=closed)
 
 
