@@ -11,7 +11,7 @@ HERE = Path(__file__).parent
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark them."""
+    """Add the `e2e` marker to every test in this directory."""
     for item in items:
         if HERE in item.path.parents:
             item.add_marker("e2e")
@@ -19,6 +19,5 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 @pytest.fixture
 def sockets() -> Iterator[Path]:
-    """An empty folder for sockets."""
     with short_directory() as directory:
         yield directory

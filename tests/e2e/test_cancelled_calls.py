@@ -16,7 +16,7 @@ NEVER = berth.run("train-llm", namespace="data", min_resource_version=str(10**15
 
 
 async def _cancel_some(client: berth.Client) -> None:
-    """Open calls that wait in the server and streams that have begun; cancel, close or just drop them."""
+    """Start calls and streams, then cancel, close or drop them."""
     calls: list[asyncio.Future[object]] = [
         asyncio.ensure_future(client.plan(NEVER, dry_run=True)) for _ in range(AT_ONCE // 2)
     ]
@@ -34,7 +34,7 @@ async def _cancel_some(client: berth.Client) -> None:
 
 
 def growth(address: str, server: int) -> dict[str, int]:
-    """Return by how many bytes this process and the server grow for each call after the warm-up."""
+    """Return the memory growth of this process and of the server after the warm-up, in bytes per call."""
     processes = {"client": os.getpid(), "server": server}
 
     async def after(client: berth.Client, count: int) -> dict[str, int]:

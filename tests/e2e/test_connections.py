@@ -15,7 +15,7 @@ LIMITED = ("sh", "-c", 'ulimit -Sn 1024 && exec "$@"', "sh")
 
 
 def test_idle_connections_beyond_the_soft_limit() -> None:
-    """Started with 1,024 open files, as systemd and containerd do, it accepts all of them and still answers."""
+    """The server starts with a soft limit of 1,024 open files, as it does under systemd and containerd."""
     flags = ("--cluster", str(QUICKSTART), "--listen", ANY_PORT, "--metrics-listen", "off")
     with many_files(2 * IDLE), process(*flags, wrapper=LIMITED) as server, ExitStack() as stack:
         target = server.until_serving()

@@ -1,4 +1,4 @@
-"""The demo ends well where the outcome is the golden one, and tells what differs where it is not."""
+"""The demo succeeds if its outcome matches the golden file, and prints a diff otherwise."""
 
 import shutil
 import subprocess
@@ -19,7 +19,6 @@ def examples(tmp_path: Path) -> Path:
 
 
 def demo(examples: Path, *flags: str) -> subprocess.CompletedProcess[str]:
-    """Run it to its end."""
     return subprocess.run(  # noqa: S603 -- our own example
         [sys.executable, str(examples / "demo.py"), *flags],
         capture_output=True,
@@ -41,7 +40,7 @@ def test_the_outcome_is_the_golden_one(examples: Path) -> None:
 
 @pytest.mark.slow
 def test_a_difference_fails_until_it_is_accepted(examples: Path) -> None:
-    """A diff and exit code 1; `--golden update` writes what was done."""
+    """The demo prints a diff and exits with 1; `--golden update` rewrites the golden file."""
     golden = examples / "quickstart.golden"
     before = golden.read_text(encoding="utf-8")
     golden.write_text(before.replace("data/gpu-1     train-llm", "data/gpu-1     train-gpt"), encoding="utf-8")

@@ -1,4 +1,4 @@
-"""Drivers as processes of their own: they die at any moment, others take over, and each Run is placed once.
+"""Driver processes are killed at random points, others take over, and each Run is placed once.
 
 `BERTH_KILLS` sets how many are killed; `make soak-drivers` kills a hundred.
 """
@@ -27,7 +27,7 @@ from tests.conftest import base_seed
 KILLS = int(os.environ.get("BERTH_KILLS", "10"))
 MOST_CALLS = 24
 RUNS_A_KILL = MOST_CALLS + MAX_BINDS + BATCH
-"""The most that a driver can place before it dies, so every driver finds work."""
+"""The most Runs that a driver can place before it is killed, so every driver finds work."""
 RUNS_A_POD = 60
 """A divisor of RUNS_A_KILL: no slot is spare, so a reservation that leaks leaves a Run waiting."""
 
@@ -39,7 +39,7 @@ def start_driver(stack: ExitStack, address: str, *, dies_after: tuple[str, int] 
 
 
 def scheduled(metrics: str) -> float:
-    """Return how often the server counted an assignment."""
+    """Return the number of assignments that the server's metrics have counted."""
     with urlopen(f"http://{metrics}/metrics", timeout=DEADLINE) as response:
         text = response.read().decode()
     (value,) = re.findall(r'^kruntimes_scheduler_sync_total\{result="scheduled"\} (\S+)$', text, re.MULTILINE)
@@ -47,14 +47,13 @@ def scheduled(metrics: str) -> float:
 
 
 def free_port() -> int:
-    """Return a port that nobody listens on."""
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         return int(probe.getsockname()[1])
 
 
 async def until_placed(client: berth.Client, count: int) -> None:
-    """Wait until the queue is empty."""
+    """Wait until the queue is empty, then check that `count` Runs are Scheduled."""
     async for stats in client.watch_queue_stats(interval=0.1):
         if not sum(stats.items.values()):
             break
@@ -77,7 +76,7 @@ async def everything(client: berth.Client) -> AsyncIterator[RunSummary]:
 @pytest.mark.timeout(120 + 10 * KILLS)
 @pytest.mark.slow
 async def test_killed_drivers(tmp_path: Path) -> None:
-    """Two drive at once and die, between Plan and Bind and between Bind and Done; each Run is placed exactly once."""
+    """Pairs of concurrent drivers are killed after a Plan and after a Bind; each Run is placed exactly once."""
     rng = random.Random(base_seed())
     count = KILLS * RUNS_A_KILL
     cluster, metrics = tmp_path / "cluster.json", f"127.0.0.1:{free_port()}"

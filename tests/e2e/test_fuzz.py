@@ -1,4 +1,4 @@
-"""A few thousand inputs that nobody would send on purpose; `make fuzz` sends a hundred thousand."""
+"""Send the server a few thousand fuzzed inputs; `make fuzz` sends a hundred thousand."""
 
 import asyncio
 
@@ -13,7 +13,7 @@ GROWTH = 64 * 2**20
 
 @pytest.mark.slow
 def test_nothing_breaks_the_server(seed: int) -> None:
-    """No bug is answered or logged, both ports live on, and the memory is what it was."""
+    """No internal error is returned or logged, both ports keep serving, and memory growth is bounded."""
     with with_two_ports() as server:
         result = asyncio.run(fuzz(server, INPUTS, seed))
         server.close()
@@ -23,11 +23,11 @@ def test_nothing_breaks_the_server(seed: int) -> None:
     assert not result.bad, f"seed {seed}: {result.bad[:5]}"
     assert not logged, f"seed {seed}: {logged[:5]}"
     assert result.after - result.before < GROWTH, f"seed {seed}"
-    # Else it was not the RPCs that were tried.
+    # Check that enough inputs reached the RPC handlers.
     assert result.codes["OK"] > INPUTS // 50
     assert result.codes["INVALID_ARGUMENT"] > INPUTS // 50
 
 
 def test_every_rpc_is_tried() -> None:
-    """The methods come from the protos, so that a new one is among them."""
+    """The methods are read from the protos, so a new RPC is fuzzed automatically."""
     assert len(methods()) >= 14

@@ -1,4 +1,4 @@
-"""What a person does with grpcurl. grpcurl knows no proto file of ours."""
+"""Manual use of grpcurl, which has none of our proto files and relies on reflection."""
 
 import json
 import os
@@ -17,13 +17,12 @@ from testkit.pods import node_json, pod_json
 
 @pytest.fixture(scope="module")
 def grpcurl() -> str:
-    """The path of grpcurl."""
     return needs.tool("grpcurl", "make grpcurl")
 
 
 @pytest.fixture(scope="module")
 def address() -> Iterator[str]:
-    """A server that places nothing by itself."""
+    """The address of a server whose driver is off."""
     with serving("--driver", "off") as (_, where):
         yield where
 
@@ -38,14 +37,13 @@ def call(grpcurl: str, *words: str) -> str:
 
 
 def score(grpcurl: str, address: str, name: str) -> dict[str, Any]:
-    """Ask for the ranking of a Run of namespace data."""
+    """Call Score for a Run in namespace `data`."""
     ask = json.dumps({"item": {"run": {"namespace": "data", "name": name}}})
     answer: dict[str, Any] = json.loads(call(grpcurl, "-d", ask, address, "berth.v1.PlacementService/Score"))
     return answer
 
 
 def test_it_lists_the_services(grpcurl: str, address: str) -> None:
-    """Those that a caller may want."""
     assert call(grpcurl, address, "list").split() == [
         "berth.v1.GroupService",
         "berth.v1.InspectionService",
@@ -57,7 +55,6 @@ def test_it_lists_the_services(grpcurl: str, address: str) -> None:
 
 
 def test_it_describes_a_method_and_its_request(grpcurl: str, address: str) -> None:
-    """As they are in the proto files."""
     assert "rpc Score ( .berth.v1.ScoreRequest ) returns ( .berth.v1.ScoreResponse );" in call(
         grpcurl, address, "describe", "berth.v1.PlacementService.Score"
     )
@@ -66,7 +63,7 @@ def test_it_describes_a_method_and_its_request(grpcurl: str, address: str) -> No
 
 @pytest.mark.parametrize("name", [pytest.param("etl-orders", id="waiting"), pytest.param("train-llm", id="placed")])
 def test_it_prints_the_scores_of_every_plugin(name: str, grpcurl: str, address: str) -> None:
-    """For a Run that waits and for one that is placed: each candidate's total is the sum of its plugins."""
+    """For both a pending and an assigned Run, each candidate's total is the sum of its weighted scores."""
     answer = score(grpcurl, address, name)
     scored = [row for row in answer["rows"] if "rejection" not in row]
     assert answer["chosen"] == scored[0]["candidate"]
@@ -76,7 +73,7 @@ def test_it_prints_the_scores_of_every_plugin(name: str, grpcurl: str, address: 
 
 
 def test_it_prints_why_a_run_waits(grpcurl: str, address: str) -> None:
-    """In words and counts, with what comes nearest to fitting."""
+    """The diagnosis has a message with counts, and the nearest miss."""
     answer = score(grpcurl, address, "aggregate-decade")
     assert "chosen" not in answer
     assert answer["diagnosis"]["message"].startswith("0/8 runtime pods: ")
@@ -84,7 +81,7 @@ def test_it_prints_why_a_run_waits(grpcurl: str, address: str) -> None:
 
 
 def test_a_unix_socket_can_be_called(grpcurl: str, sockets: Path) -> None:
-    """With the address as berth-server takes and prints it."""
+    """The address works in the form that berth-server accepts and prints."""
     address = f"unix://{sockets / 'berth.sock'}"
     with serving("--listen", address):
         assert "berth.v1.PlacementService" in call(grpcurl, address, "list")
@@ -92,7 +89,7 @@ def test_a_unix_socket_can_be_called(grpcurl: str, sockets: Path) -> None:
 
 @pytest.mark.parametrize("shown_address", ["tcp", "unix"])
 def test_the_line_that_show_prints_works_when_pasted(shown_address: str, grpcurl: str, sockets: Path) -> None:
-    """A shell runs it as it is; it tells why a Run waits."""
+    """The command runs unchanged in a shell, and returns the diagnosis of a pending Run."""
     listen = "127.0.0.1:0" if shown_address == "tcp" else f"unix://{sockets / 'berth.sock'}"
     with serving("--show", "--listen", listen) as (server, _):
         while (line := server.line()) is not None and not line.endswith("berth.v1.PlacementService/Score\n"):
@@ -102,7 +99,7 @@ def test_the_line_that_show_prints_works_when_pasted(shown_address: str, grpcurl
 
 
 def run_in_shell(block: str, grpcurl: str) -> str:
-    """Run a block as a person would who has grpcurl on the path, and return what it prints."""
+    """Run a block in bash with grpcurl on the PATH, and return its output."""
     path = f"{Path(grpcurl).parent}:{Path(sys.executable).parent}:{os.environ['PATH']}"
     done = subprocess.run(  # noqa: S603 -- blocks of our docs
         ["/bin/bash", "-euo", "pipefail", "-c", block],

@@ -28,7 +28,7 @@ def scripts(document: Path) -> list[str]:
 @pytest.mark.programs
 @pytest.mark.parametrize("document", [*filter(scripts, markdown.documents())], ids=markdown.name_of)
 async def test_every_line_works_as_printed(document: Path, tmp_path: Path) -> None:
-    """In the order of the page, on the quickstart without a driver unless a block starts its own server."""
+    """Blocks run in page order, against the quickstart with the driver off unless a block starts its own server."""
     grpcurl = needs.tool("grpcurl", "make grpcurl")
     async with AsyncExitStack() as stack:
         address = await stack.enter_async_context(embedded.serving(str(QUICKSTART)))
@@ -46,7 +46,7 @@ async def _serve(stack: AsyncExitStack, words: list[str], document: Path, folder
         case [cluster] | [cluster, "--driver", "off"]:
             return await stack.enter_async_context(embedded.serving(str(ROOT / cluster), driver=len(words) == 1))
         case [_, *flags, "--config", name]:
-            # The quickstart stands in for the reader's own cluster; the page shows the configuration.
+            # Use the quickstart in place of the user's cluster, with the configuration that the page shows.
             return stack.enter_context(serving(*flags, "--config", _configuration(document, folder / name)))[1]
     raise AssertionError(f"this test cannot start a server with {words}")
 
@@ -57,7 +57,7 @@ def _configuration(document: Path, path: Path) -> str:
 
 
 def test_no_line_is_left_out() -> None:
-    """Wherever a page has a grpcurl command, it is in a block that is run."""
+    """Every grpcurl command in the docs is in a block that the test above runs."""
     for document in markdown.documents():
         printed = document.read_text(encoding="utf-8").count("grpcurl -")
         assert "".join(scripts(document)).count("grpcurl -") == printed, document

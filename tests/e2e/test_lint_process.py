@@ -1,4 +1,4 @@
-"""`berth workload lint` as a process: standard input that is closed, output that is no terminal."""
+"""`berth workload lint` as a process, with stdin closed or with stdout not a terminal."""
 
 import subprocess
 import sys
@@ -12,7 +12,7 @@ pytestmark = pytest.mark.e2e
 
 
 def test_closed_standard_input() -> None:
-    """A sentence and exit code 2, no traceback."""
+    """It prints a one-line error and exits with 2, without a traceback."""
     done = subprocess.run(  # noqa: S602 - the shell closes the descriptor
         f"'{BERTH}' workload lint - <&-", shell=True, capture_output=True, text=True, check=False, timeout=60
     )
@@ -21,7 +21,6 @@ def test_closed_standard_input() -> None:
 
 
 def test_no_colours_without_a_terminal() -> None:
-    """Nothing but the text."""
     command = [str(BERTH), "workload", "lint", "-"]
     done = subprocess.run(  # noqa: S603 - our own program
         command, input="kind: PodGroup\n", capture_output=True, text=True, check=False, timeout=60

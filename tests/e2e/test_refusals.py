@@ -1,4 +1,4 @@
-"""What can't be served is said in one sentence, and the exit code tells whether the command line itself was wrong."""
+"""A server that cannot start prints a one-line error. It exits with 2 for a usage error, and with 1 otherwise."""
 
 import socket
 import sys
@@ -14,7 +14,7 @@ from tests.e2e.test_serving import check_health
 
 FREE_PORTS = Path("/proc/sys/net/ipv4/ip_unprivileged_port_start")
 
-# Runs a command without what lets root bind low ports (10) and write anywhere (1).
+# Runs a command without CAP_DAC_OVERRIDE (1) and CAP_NET_BIND_SERVICE (10).
 WITHOUT_PRIVILEGES = (
     sys.executable,
     "-c",
@@ -45,7 +45,7 @@ def taken_port() -> Iterator[int]:
 
 
 def flags(**given: str) -> list[str]:
-    """Return the flags of a server that would start, but for those that are given."""
+    """Return valid server flags, overridden by `given`."""
     usual = {"cluster": str(QUICKSTART), "listen": ANY_PORT, "metrics_listen": "off"}
     return [f"--{name.replace('_', '-')}={value}" for name, value in {**usual, **given}.items()]
 
@@ -64,7 +64,7 @@ def flags(**given: str) -> list[str]:
 )
 @pytest.mark.slow
 def test_a_wrong_value_is_named(given: dict[str, str], want_sentence: str) -> None:
-    """Which flag or file, and what it must be."""
+    """The error names the flag or file, and what is wrong with it."""
     with process(*flags(**given)) as server:
         assert refusal(server).startswith(want_sentence)
 
@@ -78,7 +78,6 @@ def test_a_wrong_value_is_named(given: dict[str, str], want_sentence: str) -> No
     ],
 )
 def test_a_manifest_that_cannot_be_read_is_named(content: str, want_sentence: str, tmp_path: Path) -> None:
-    """With the file, and where in it where that is known."""
     manifest = tmp_path / "cluster.yaml"
     manifest.write_text(content, encoding="utf-8")
     with process(*flags(cluster=str(manifest))) as server:
@@ -86,7 +85,6 @@ def test_a_manifest_that_cannot_be_read_is_named(content: str, want_sentence: st
 
 
 def test_a_wrong_command_line_is_a_usage_error() -> None:
-    """Exit code 2, as is the custom, and a hint to the help."""
     with process("--cloister", "file.yaml") as server:
         assert server.exit_code() == 2
         assert server.stderr().splitlines()[-1].startswith("Error: No such option")
@@ -94,7 +92,7 @@ def test_a_wrong_command_line_is_a_usage_error() -> None:
 
 @pytest.mark.slow
 def test_two_servers_do_not_share_a_port() -> None:
-    """The second one says so; the first one lives on."""
+    """The second server fails to start, and the first keeps serving."""
     with serving() as (_, address):
         with process(*flags(listen=address)) as second:
             assert refusal(second) == f"cannot listen on {address}: address already in use"
@@ -103,14 +101,14 @@ def test_two_servers_do_not_share_a_port() -> None:
 
 
 def test_the_port_of_the_metrics_may_be_taken(taken_port: int) -> None:
-    """Then nothing is served at all, rather than without metrics."""
+    """The server refuses to start rather than run without metrics."""
     where = f"127.0.0.1:{taken_port}"
     with process(*flags(metrics_listen=where)) as server:
         assert refusal(server) == f"cannot serve metrics on {where}: address already in use"
 
 
 def test_a_socket_that_nobody_listens_on_is_replaced(sockets: Path) -> None:
-    """What a server leaves behind that was killed is in nobody's way."""
+    """A stale socket file left by a killed server does not block startup."""
     path = sockets / "berth.sock"
     with socket.socket(socket.AF_UNIX) as dead:
         dead.bind(str(path))
@@ -120,7 +118,7 @@ def test_a_socket_that_nobody_listens_on_is_replaced(sockets: Path) -> None:
 
 @pytest.mark.slow
 def test_a_socket_in_use_is_left_to_its_owner(sockets: Path) -> None:
-    """The second server says so; the first one can still be reached there."""
+    """The second server fails to start, and the first stays reachable on the socket."""
     address = f"unix://{sockets / 'berth.sock'}"
     with serving("--listen", address):
         with process(*flags(listen=address)) as second:
@@ -130,7 +128,7 @@ def test_a_socket_in_use_is_left_to_its_owner(sockets: Path) -> None:
 
 
 def test_a_port_that_one_may_not_have() -> None:
-    """Low ports are for root."""
+    """Binding a privileged port requires CAP_NET_BIND_SERVICE."""
     if not FREE_PORTS.exists() or int(FREE_PORTS.read_text()) <= 81:
         needs.skip("this system gives low ports to everybody")
     with process(*flags(listen="127.0.0.1:81"), wrapper=WITHOUT_PRIVILEGES) as server:
@@ -138,7 +136,7 @@ def test_a_port_that_one_may_not_have() -> None:
 
 
 def test_a_folder_that_one_may_not_write_to(sockets: Path) -> None:
-    """No socket can be made there."""
+    """The server cannot create its socket in a read-only directory."""
     sockets.chmod(0o500)
     address = f"unix://{sockets / 'berth.sock'}"
     with process(*flags(listen=address), wrapper=WITHOUT_PRIVILEGES) as server:
@@ -146,7 +144,7 @@ def test_a_folder_that_one_may_not_write_to(sockets: Path) -> None:
 
 
 def test_a_deprecated_key_is_one_line_and_an_unknown_key_an_error(tmp_path: Path) -> None:
-    """The server starts despite the first; the second is refused with its path."""
+    """A deprecated key only causes a warning. An unknown key stops startup, and the error gives its path."""
     file = tmp_path / "berth.yaml"
     file.write_text("certificates: {a: {user: b}}")
     with serving("--config", str(file)) as (server, _):

@@ -1,4 +1,4 @@
-"""Dumps of a server process under load: the decisions in their rings equal the replayed ones."""
+"""Replaying a dump of a server under load reproduces the decisions in its ring buffer."""
 
 import json
 from pathlib import Path
@@ -13,7 +13,7 @@ from tests.unit.cli.asking import berth
 
 @pytest.mark.slow
 def test_live_dumps_replay_identically(tmp_path: Path) -> None:
-    """Runs are placed, start and finish while the dumps are taken; the second one is of a ring that has wrapped."""
+    """Runs are placed, start and finish during the dumps. The second dump is taken after the ring buffer wraps."""
     cluster, dumps = tmp_path / "cluster.json", {300: tmp_path / "early.json", 2200: tmp_path / "late.json"}
     write_cluster(cluster, run_count=3000, pod_count=30, runs_a_pod=4)
     with serving("--play", "100ms", cluster=cluster) as (_, address), SyncClient(address) as client:

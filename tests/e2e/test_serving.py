@@ -1,4 +1,4 @@
-"""What a process serves, and where."""
+"""The services and listen addresses of a server process."""
 
 import stat
 import subprocess
@@ -17,13 +17,13 @@ SERVICES = [f"berth.v1.{name}Service" for name in ("Group", "Inspection", "Place
 
 
 def check_health(channel: grpc.Channel, service: str = "") -> str:
-    """Ask for the health of a service, and return the name of the answer."""
+    """Return the name of a service's health status."""
     answer = health_pb2_grpc.HealthStub(channel).Check(health_pb2.HealthCheckRequest(service=service), timeout=DEADLINE)
     return str(health_pb2.HealthCheckResponse.ServingStatus.Name(answer.status))
 
 
 async def test_a_port_and_a_socket_serve_the_same(sockets: Path) -> None:
-    """One process, two addresses; the socket is for its owner and group."""
+    """One process serves both addresses. Only the owner and the group can access the socket."""
     path = sockets / "berth.sock"
     with serving("--listen", f"unix://{path}") as (server, _):
         answers = []
@@ -47,14 +47,13 @@ def test_health_and_reflection() -> None:
 
 
 def test_a_reader_serves_without_deciding() -> None:
-    """It answers, but is not the one that writes, and what waits goes on waiting."""
+    """PlacementService is SERVING, but the Writer health check is NOT_SERVING."""
     with serving("--role", "reader") as (_, address), grpc.insecure_channel(address) as channel:
         assert check_health(channel, "berth.v1.PlacementService") == "SERVING"
         assert check_health(channel, "berth.v1.Writer") == "NOT_SERVING"
 
 
 def test_without_reflection_there_is_none() -> None:
-    """The flag switches it off."""
     with serving("--reflection", "false") as (_, address), grpc.insecure_channel(address) as channel:
         with pytest.raises(grpc.RpcError) as caught:
             ProtoReflectionDescriptorDatabase(channel).get_services()
@@ -62,7 +61,7 @@ def test_without_reflection_there_is_none() -> None:
 
 
 def test_it_shows_what_it_serves() -> None:
-    """The picture for a person comes by itself, also into a pipe."""
+    """`--show` prints its summary even if stdout is a pipe."""
     with serving("--show") as (server, address):
         while (line := server.line()) is not None and "PlacementService/Score" not in line:
             pass
@@ -73,7 +72,7 @@ def test_it_shows_what_it_serves() -> None:
 
 @pytest.mark.parametrize("flags", [["--version"], ["--help"], ["serve", "--help"]], ids=" ".join)
 def test_asking_the_command_itself(flags: list[str]) -> None:
-    """Version and help are on stdout, and fine."""
+    """Version and help go to stdout, with exit code 0."""
     done = subprocess.run(  # noqa: S603 -- flags of the tests
         [COMMAND, *flags], capture_output=True, text=True, timeout=DEADLINE, check=True, env=environment()
     )

@@ -1,4 +1,4 @@
-"""A server that is told to end: in order, in time, and nothing that it began is cut off."""
+"""Graceful shutdown: the server stops cleanly and on time, and finishes the calls that it has started."""
 
 import asyncio
 import signal
@@ -46,7 +46,7 @@ def test_it_ends_in_order(number: signal.Signals, flags: list[str], sockets: Pat
 
 
 async def statuses(channel: grpc.aio.Channel) -> AsyncIterator[int]:
-    """Watch the health of placement; ends with the stream."""
+    """Yield the health statuses of PlacementService until the stream ends."""
     watch = health_pb2_grpc.HealthStub(channel).Watch(health_pb2.HealthCheckRequest(service=PLACEMENT))
     with suppress(grpc.aio.AioRpcError):
         async for answer in watch:
@@ -54,7 +54,7 @@ async def statuses(channel: grpc.aio.Channel) -> AsyncIterator[int]:
 
 
 async def test_no_bind_is_cut_off(tmp_path: Path) -> None:
-    """Under load: health says NOT_SERVING, then each caller gets its answer or is refused before anything is begun."""
+    """Under load, health turns NOT_SERVING, and each call either completes or is rejected before it starts."""
     cluster = tmp_path / "load.json"
     write_cluster(cluster)
     with serving("--driver", "off", cluster=cluster) as (server, address):
@@ -74,7 +74,7 @@ async def test_no_bind_is_cut_off(tmp_path: Path) -> None:
 
 
 async def waiting_call(channel: grpc.aio.Channel) -> asyncio.Task[placement_pb.ScoreResponse]:
-    """Begin a call that waits for a version that never comes, and return once the server has it."""
+    """Start a call that waits for a resource version that never arrives, and return once the server has received it."""
     item = run_item("etl-orders", namespace="data", min_resource_version=str(10**9))
     stub = PlacementServiceStub(channel)
 
@@ -82,14 +82,14 @@ async def waiting_call(channel: grpc.aio.Channel) -> asyncio.Task[placement_pb.S
         return await stub.Score(placement_pb.ScoreRequest(item=item), timeout=DEADLINE)
 
     call = asyncio.create_task(ask())
-    await asyncio.sleep(0)  # it is sent
-    # What is sent later on the same connection is answered after the server has begun the first.
+    await asyncio.sleep(0)  # let the task send the call
+    # The server answers a later call on the same connection only after it has started the first.
     await health_pb2_grpc.HealthStub(channel).Check(health_pb2.HealthCheckRequest(), timeout=DEADLINE)
     return call
 
 
 async def test_a_second_signal_ends_it_at_once() -> None:
-    """Also while a call is in progress that the first signal waits for."""
+    """The server exits even though the graceful shutdown is still waiting for a call."""
     with serving() as (server, address):
         async with grpc.aio.insecure_channel(address, options=NO_RETRIES) as channel:
             call = await waiting_call(channel)
@@ -106,7 +106,7 @@ async def test_a_second_signal_ends_it_at_once() -> None:
 
 @pytest.mark.parametrize("number", SIGNALS)
 def test_a_signal_during_the_start_ends_it_at_once(number: signal.Signals) -> None:
-    """While it reads a cluster from a pipe that does not end. There is no traceback."""
+    """The signal arrives while the server reads a cluster from a pipe that stays open. There is no traceback."""
     with process("--cluster", "-", "--listen", ANY_PORT, "--metrics-listen", "off") as server:
         until_it_reads(server)
         server.signal(number)
@@ -116,7 +116,7 @@ def test_a_signal_during_the_start_ends_it_at_once(number: signal.Signals) -> No
 
 
 def until_it_reads(server: Process) -> None:
-    """Return once the server has read something of its standard input: a pipe holds no more than 64 KiB."""
+    """Block until the server has read from stdin, by writing more than the 64 KiB that a pipe buffers."""
     assert server.popen.stdin is not None
     server.popen.stdin.write("#" * 2**20)
     server.popen.stdin.flush()

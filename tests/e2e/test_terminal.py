@@ -57,7 +57,7 @@ def on_terminal(line: str, server: str, **variables: str) -> Iterator[Screen]:
 
 @pytest.fixture(scope="module")
 def address() -> Iterator[str]:
-    """A server that places nothing by itself."""
+    """The address of a server whose driver is off."""
     with serving("--driver", "off") as (_, where):
         yield where
 
@@ -67,7 +67,7 @@ def address() -> Iterator[str]:
     [pytest.param("", "train-vision-1", id="colours"), pytest.param("1", "train-vision-2", id="NO_COLOR")],
 )
 def test_top_updates_and_restores_the_terminal(address: str, no_color: str, name: str) -> None:
-    """A new decision appears, and q ends it."""
+    """A new decision appears on screen, and the q key quits."""
     with on_terminal("top -n data --interval 0.3", address, NO_COLOR=no_color) as screen:
         screen.until(b"WAITING")
         assert berth("plan", name, "-n", "data", "-s", address).exit_code == 0
@@ -90,7 +90,7 @@ def test_get_watches_until_ctrl_c(address: str) -> None:
 
 
 def test_a_watch_of_decisions_survives_its_server(sockets: Path) -> None:
-    """It reconnects, and reports that the new process has another history."""
+    """The watch reconnects to the restarted server, and warns that decisions may have been missed."""
     address = f"unix://{sockets / 's'}"
     flags = ("--cluster", str(QUICKSTART), "--listen", address, "--metrics-listen", "off")
     with process(*flags) as first:
@@ -104,7 +104,7 @@ def test_a_watch_of_decisions_survives_its_server(sockets: Path) -> None:
 
 
 def test_a_slow_call_shows_progress() -> None:
-    """The line is erased before the error is printed."""
+    """The progress line is erased before the error is printed."""
     with socket.create_server(("127.0.0.1", 0)) as silent:
         address = f"127.0.0.1:{silent.getsockname()[1]}"
         with on_terminal("get runs --timeout 50s", address) as screen:

@@ -1,4 +1,4 @@
-"""The command on a cluster that a test builds: no server, no thread, the files in its place."""
+"""Helpers that run the CLI on a cluster file written by the test, instead of against a server."""
 
 import json
 from pathlib import Path
@@ -23,19 +23,19 @@ NO_FILE = {
 
 
 def berth(*arguments: str, text: str | None = None, program: str = "berth", **environment: Any) -> Result:
-    """Run the command as a terminal does; what the caller's own environment says is left out."""
+    """Run the CLI, ignoring the developer's own Berth settings."""
     return CliRunner(env={**NO_FILE, **environment}).invoke(main, arguments, input=text, prog_name=program)
 
 
 class Cluster:
-    """A cluster in a file. Its clock stands still at the newest heartbeat, or where `as_of` says."""
+    """A cluster in a file. Its clock is stopped at the newest heartbeat."""
 
     def __init__(self, folder: Path, *objects: dict[str, Any]) -> None:
         self.path = folder / "cluster.json"
         self.path.write_text("\n".join(json.dumps({"apiVersion": _version(each), **each}) for each in objects))
 
     def ask(self, *arguments: str, text: str | None = None) -> Result:
-        """Run a command on it, in namespace `ns`."""
+        """Run a command on this cluster, in namespace `ns`."""
         return berth(*arguments, "-n", "ns", "--cluster", str(self.path), text=text)
 
 

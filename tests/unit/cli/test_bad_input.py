@@ -1,4 +1,4 @@
-"""Whatever is wrong is one line that names what, and how to mend it; exit code 1, or 2 for the command line."""
+"""Errors name the problem and the fix in one line. The exit code is 2 for usage errors, and 1 otherwise."""
 
 from pathlib import Path
 
@@ -65,14 +65,14 @@ def test_wrong_command_lines(arguments: list[str], want: str) -> None:
     ],
 )
 def test_what_is_asked_wrongly(tmp_path: Path, arguments: list[str], text: str, want: str) -> None:
-    """Exit code 1 and one line, the server's own sentence where it has one."""
+    """The CLI exits with 1 and prints one line, which is the server's message if there is one."""
     result = Cluster(tmp_path, pod(), run()).ask(*arguments, text=text)
     assert result.stderr.startswith(want), result.stderr
     assert (result.exit_code, result.stderr.count("\n")) == (1, 1)
 
 
 def test_no_server() -> None:
-    """Names the address, and how to name another."""
+    """The error names the address, and explains how to set another."""
     result = berth("get", "runs", "-s", UNREACHABLE, "--timeout", "5")
     assert (result.exit_code, result.stderr.count("\n")) == (1, 1)
     assert result.stderr.startswith(f"error: no answer from {UNREACHABLE} (")
@@ -80,21 +80,20 @@ def test_no_server() -> None:
 
 
 def test_certificates_that_are_not_there(tmp_path: Path) -> None:
-    """The file that is missing."""
     result = berth("get", "runs", BERTH_CA_FILE=str(tmp_path / "none"))
     assert result.stderr == f"error: {tmp_path}/none: No such file or directory\n"
 
 
 @pytest.mark.parametrize("cluster", ["none.yaml", "kubernetes"])
 def test_no_cluster(cluster: str) -> None:
-    """What can't be read in the place of a server."""
+    """An unreadable `--cluster` source is a one-line error."""
     result = berth("get", "runs", "--cluster", cluster)
     assert (result.exit_code, result.stderr.count("\n")) == (1, 1)
     assert result.stderr.startswith("error: ")
 
 
 def test_without_the_package_of_the_server(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What to install."""
+    """The error names the package to install."""
 
     def missing(name: str) -> None:
         raise ImportError(name)

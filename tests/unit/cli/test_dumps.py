@@ -29,7 +29,7 @@ def dump(tmp_path: Path) -> Path:
 
 
 async def test_a_dump_answers_as_its_server_did(tmp_path: Path) -> None:
-    """Lists, the queue, explanations, scores and decisions."""
+    """Lists, the queue, explanations, scores and decisions are the same offline as live."""
     path = tmp_path / "dump.json"
     async with serving(str(QUICKSTART), driver=True) as target:
         terminal = Terminal(target)
@@ -52,14 +52,14 @@ async def test_a_dump_answers_as_its_server_did(tmp_path: Path) -> None:
 
 
 def test_a_dump_can_be_piped(dump: Path) -> None:
-    """To a replay, and to --cluster, which shows its reservations."""
+    """Both `replay` and `--cluster` read a dump from stdin, and the latter shows its reservations."""
     text = dump.read_text()
     assert berth("replay", "-", text=text).stdout == "1 decision: 1 identical, 0 different\n"
     assert "run/a   p2" in berth("get", "reservations", "-A", "--cluster", "-", text=text).stdout
 
 
 def test_another_profile_shows_as_a_difference(dump: Path, tmp_path: Path) -> None:
-    """Without LeastLoaded the first name wins."""
+    """Without LeastLoaded the candidates tie, and the first by name wins."""
     config = tmp_path / "config.yaml"
     config.write_text("profiles: [{name: default, plugins: {LeastLoaded: {enabled: false}}}]")
     result = berth("replay", str(dump), "--config", str(config))
@@ -90,7 +90,6 @@ def test_another_profile_shows_as_a_difference(dump: Path, tmp_path: Path) -> No
     ],
 )
 def test_a_bad_dump_is_one_line(dump: Path, damage: Callable[[str], str], want: str) -> None:
-    """It names the file."""
     dump.write_text(damage(dump.read_text()))
     result = berth("replay", str(dump))
     (line,) = result.stderr.splitlines()
@@ -109,7 +108,7 @@ def test_replay_names_another_version(dump: Path, version: str, want: str) -> No
 
 
 def test_a_failed_dump_keeps_the_old_file(dump: Path) -> None:
-    """And leaves no partial one."""
+    """No partial file is left behind either."""
     before = dump.read_bytes()
     assert berth("dump", str(dump), "-s", "unix:///nowhere", "--timeout", "0.2s").exit_code == 1
     assert (list(dump.parent.iterdir()), dump.read_bytes()) == ([dump], before)

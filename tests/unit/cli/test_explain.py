@@ -22,7 +22,7 @@ def cluster(tmp_path: Path) -> Cluster:
 
 
 def test_tables(cluster: Cluster) -> None:
-    """The best candidate is first, and plugins with nothing to say are named in the heading."""
+    """The best candidate comes first. Plugins that pass all candidates, or score all 0, appear only in the heading."""
     assert cluster.ask("explain", "train").stdout.splitlines()[3:] == [
         "Filters (ok for all: WorkspacePlacement, RunAffinity, ExistingRunAntiAffinity)",
         "CANDIDATE   RuntimePodAvailability",
@@ -43,18 +43,18 @@ def test_tables(cluster: Cluster) -> None:
 
 
 def test_wide_and_limited(cluster: Cluster) -> None:
-    """Every plugin has a column, and what is left out is said."""
+    """`-o wide` shows a column for every plugin, and `--limit` reports how many candidates are shown."""
     lines = cluster.ask("explain", "train", "-o", "wide", "--limit", "1").stdout.splitlines()
     assert (lines[5].split(), lines[-1]) == (["p2", *["ok"] * 4], "Showing 1 of 3 candidates; see --limit.")
 
 
 def test_an_assigned_item_has_no_matrices(cluster: Cluster) -> None:
-    """No plugin is asked about it."""
+    """No plugin runs for an assigned item."""
     assert cluster.ask("explain", "busy").output == cluster.ask("why", "busy").output
 
 
 def test_the_page_is_self_contained(cluster: Cluster) -> None:
-    """It has every cell, with the details of rejections, and refers to nothing."""
+    """The page has every cell and the rejection details, and loads no external resources."""
     page = cluster.ask("explain", "train", "--html").stdout
     assert page.count("<td") == 3 * 4 + 2 * 2 + 2 * 3
     assert "InsufficientCapacity<small>gpu: needs 2, free 1</small>" in page
@@ -63,7 +63,7 @@ def test_the_page_is_self_contained(cluster: Cluster) -> None:
 
 
 def test_the_page_escapes_what_users_wrote(cluster: Cluster) -> None:
-    """Names of items and of resources reach it as text."""
+    """Item and resource names are HTML-escaped."""
     manifest = json.dumps(run(HOSTILE, requests={HOSTILE: 1}))
     result = cluster.ask("explain", "-f", "-", "--html", "--exit-code", text=manifest)
     assert ("<script" in result.stdout, "&lt;script&gt;" in result.stdout, result.exit_code) == (False, True, 3)

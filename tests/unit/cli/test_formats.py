@@ -31,5 +31,5 @@ def test_only_large_amounts_are_rounded(kind: str, resource: str, value: int, wa
     ],
 )
 def test_as_many_names_as_fit(names: list[str], width: int, want_line: str) -> None:
-    """The rest is counted."""
+    """The omitted names are shown as a count."""
     assert some(names, width) == want_line

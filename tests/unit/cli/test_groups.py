@@ -1,4 +1,4 @@
-"""The verbs of `berth` for groups: exactly what they print, and how they exit."""
+"""The exact output and exit codes of the `berth` commands for groups."""
 
 import json
 from pathlib import Path
@@ -41,7 +41,7 @@ def test_why_a_gang_with_one_rack_too_small(tmp_path: Path, what: str) -> None:
 
 
 def test_a_gang_that_is_not_submitted_yet(tmp_path: Path) -> None:
-    """A file with a group is one question."""
+    """A file with a group and its members is evaluated as one request."""
     cluster, text = Cluster(tmp_path, *racks(r1=8, r7=14)), "\n".join(map(json.dumps, GANG))
     assert cluster.ask("why", "-f", "-", text=text).stdout.splitlines() == TOO_SMALL
     result = cluster.ask("plan", "-f", "-", "--dry-run", "--exit-code", text=text)
@@ -98,7 +98,7 @@ def test_why(tmp_path: Path, objects: list[Json], what: str, want_line: str, wan
 
 
 def test_as_data(tmp_path: Path) -> None:
-    """A member's answer carries its group's; a name of the list is one that other verbs take."""
+    """A member's response includes its group's. Other commands accept the names that `get groups -o name` prints."""
     cluster = Cluster(tmp_path, *GANG, *racks(r7=14))
     name = cluster.ask("get", "groups", "-o", "name").stdout.strip()
     root = json.loads(cluster.ask("why", name, "-o", "json").stdout)["root"]
@@ -108,7 +108,7 @@ def test_as_data(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("what", ["groups", "pending"])
 def test_groups_are_selected_by_their_labels(tmp_path: Path, what: str) -> None:
-    """In their own list and in that of the queue."""
+    """The selector applies to both `get groups` and `get pending`."""
     labelled = pod_group("h")
     labelled["metadata"]["labels"] = {"team": "a"}
     cluster = Cluster(tmp_path, pod_group(), labelled, member_run("a"), member_run("b", "h"))
@@ -116,7 +116,7 @@ def test_groups_are_selected_by_their_labels(tmp_path: Path, what: str) -> None:
 
 
 async def test_placing_by_hand(tmp_path: Path) -> None:
-    """Every verb can be repeated."""
+    """Reserve, release and bind are safe to repeat."""
     async with serving(str(Cluster(tmp_path, *GANG, *racks(r1=16)).path)) as target:
         for verb, want in (
             ("plan", "reserved capacity for 16 members in rack r1"),
@@ -132,7 +132,7 @@ async def test_placing_by_hand(tmp_path: Path) -> None:
 
 
 async def test_a_bind_that_fails_in_part() -> None:
-    """It exits with 1, the list shows the state with its age, and the same command repairs it."""
+    """The command exits with 1, the list shows PartiallyBound with its age, and a retry binds the rest."""
     harness = await stage(*GANG, *racks(r1=16))
     harness.store.failures = [RefusedError("no", code=422, reason="Invalid")]
     async with connected(harness) as client:
@@ -150,7 +150,7 @@ async def test_a_bind_that_fails_in_part() -> None:
 
 
 async def test_errors_are_one_line() -> None:
-    """For a group that does not fit, and for one that does not exist."""
+    """Covers a group that does not fit, and one that does not exist."""
     async with connected(await stage(*GANG, *racks(r7=14))) as client:
         terminal = Terminal(client.target)
         for verb in ("reserve", "bind"):
@@ -168,7 +168,7 @@ async def test_errors_are_one_line() -> None:
 
 
 async def test_a_member_on_a_server_without_groups() -> None:
-    """It is explained alone."""
+    """The member is explained as a single item."""
     async with connected(await stage(member_run("a"), pod(), followed=False)) as client:
         assert (await Terminal(client.target)("why", "a")).stdout.startswith("MemberOfGroup: ")
 

@@ -1,4 +1,4 @@
-"""Help fits a screen and has examples; what calls no server imports no gRPC."""
+"""Help fits on one screen and has examples. Commands that call no server do not import gRPC."""
 
 import subprocess
 import sys
@@ -15,7 +15,6 @@ OF_SERVERS = [verb for verb in VERBS if verb != "workload"]
 
 @pytest.mark.parametrize("verb", OF_SERVERS)
 def test_help_fits_a_screen_and_has_an_example(verb: str) -> None:
-    """Of every verb."""
     lines = berth(verb, "--help").stdout.splitlines()
     assert len(lines) <= SCREEN[0]
     assert max(map(len, lines)) <= SCREEN[1]
@@ -24,7 +23,7 @@ def test_help_fits_a_screen_and_has_an_example(verb: str) -> None:
 
 
 def test_the_list_of_verbs_says_what_they_say() -> None:
-    """The line beside a verb is written down twice, so that help imports nothing: the verb is there, by that name."""
+    """VERBS duplicates each command's summary so that `--help` imports nothing. Each entry must name a real command."""
     shown = berth("--help").stdout
     for verb, (_, line) in VERBS.items():
         command = main.get_command(click.Context(main), verb)
@@ -36,7 +35,7 @@ def test_the_list_of_verbs_says_what_they_say() -> None:
 
 @pytest.mark.parametrize("arguments", [["--help"], ["get", "--help"], ["completion", "bash"], ["version", "--client"]])
 def test_imports_no_grpc_before_a_server_is_called(arguments: list[str]) -> None:
-    """What is only read or completed starts at once."""
+    """Skipping these imports keeps help and completion fast."""
     program = (
         "import sys; from berth.cli import main; main(sys.argv[1:], standalone_mode=False);"
         "sys.exit(bool({'grpc', 'google.protobuf', 'yaml', 'asyncio'} & {*sys.modules} - {'asyncio'}))"
@@ -49,10 +48,9 @@ def test_imports_no_grpc_before_a_server_is_called(arguments: list[str]) -> None
     ("shell", "want"), [("bash", "complete -o nosort -F"), ("zsh", "#compdef berth"), ("fish", "complete")]
 )
 def test_completion(shell: str, want: str) -> None:
-    """What each shell sources."""
     assert want in berth("completion", shell).stdout
 
 
 def test_version_of_the_program() -> None:
-    """Without a server, if that is asked for."""
+    """`--client` needs no server."""
     assert berth("version", "--client").stdout == "client: 0.1.0\n"

@@ -1,4 +1,4 @@
-"""`berth get` and `berth describe`: columns, forms, names, and what is not there."""
+"""`berth get` and `berth describe`: columns, output formats, names and missing objects."""
 
 import json
 import re
@@ -91,7 +91,6 @@ run/idle   ACTIVE   2          0          -      -
     ],
 )
 def test_tables(cluster: Cluster, arguments: list[str], want: str) -> None:
-    """Every list, each with the columns that people look for first."""
     result = cluster.ask("get", *arguments)
     squeezed = [line.split() for line in result.stdout.splitlines()]
     assert (squeezed, result.exit_code) == ([line.split() for line in want.strip().splitlines()], 0)
@@ -99,7 +98,7 @@ def test_tables(cluster: Cluster, arguments: list[str], want: str) -> None:
 
 @pytest.mark.parametrize("form", ["json", "yaml"])
 def test_data(cluster: Cluster, form: str) -> None:
-    """The fields of the API, under the names of its JSON."""
+    """JSON and YAML output have the API's fields, under their JSON names."""
     result = cluster.ask("get", "runs", "busy", "-o", form)
     content = json.loads(result.stdout) if form == "json" else yaml.safe_load(result.stdout)
     (row,) = content["runs"]
@@ -107,7 +106,7 @@ def test_data(cluster: Cluster, form: str) -> None:
 
 
 def test_columns_are_aligned(cluster: Cluster) -> None:
-    """Each begins where its head does."""
+    """Each column starts at the same offset as its header."""
     head, *rows = cluster.ask("get", "runs").stdout.splitlines()
     for word in ("RUNTIME", "PHASE", "AGE"):
         assert {row[head.index(word) - 1] for row in rows} == {" "}
@@ -125,19 +124,19 @@ def test_columns_are_aligned(cluster: Cluster) -> None:
     ],
 )
 def test_what_is_not_there(cluster: Cluster, arguments: list[str], want: tuple[int, str]) -> None:
-    """An empty list is none, and a name that is not there is an error; both on standard error."""
+    """An empty list exits with 0 and an unknown name with 1. Both messages go to stderr."""
     result = cluster.ask("get", *arguments)
     assert (result.exit_code, result.stderr) == want
 
 
 def test_names_that_can_not_be_asked_for(cluster: Cluster) -> None:
-    """The queue and reservations are lists alone."""
+    """Pending items can be listed, but not selected by name."""
     result = cluster.ask("get", "pending", "idle")
     assert (result.exit_code, "pending cannot be selected by name" in result.stderr) == (2, True)
 
 
 def test_control_characters_do_not_reach_the_terminal(tmp_path: Path) -> None:
-    """What a tenant writes into a message must not move somebody else's cursor."""
+    """Escape sequences in a tenant's message must not control another user's terminal."""
     spoiled = run("a", status={"message": "\x1b[2Jgone\nand more"})
     shown = Cluster(tmp_path, P1, spoiled).ask("get", "runs").stdout
     assert "\x1b" not in shown
@@ -145,14 +144,14 @@ def test_control_characters_do_not_reach_the_terminal(tmp_path: Path) -> None:
 
 
 def test_describes_an_item(cluster: Cluster) -> None:
-    """What it is, and then why it is where it is."""
+    """The output has the item's fields, followed by the explanation of its state."""
     lines = cluster.ask("describe", "run/idle").stdout.splitlines()
     assert lines[:4] == ["Name:       idle", "Namespace:  ns", "UID:        ns/idle", "Runtime:    py"]
     assert lines[-2] == "PendingEvaluation: Run ns/idle fits on p1, and is waiting in the queue."
 
 
 def test_describes_a_candidate(cluster: Cluster) -> None:
-    """Its room by resource, and who has it."""
+    """The output has the capacity of each resource, and the items that use it."""
     words = [line.split() for line in cluster.ask("describe", "candidate/p1").stdout.splitlines()]
     assert ["memory", "16Gi", "4Gi", "12Gi"] in words
     assert ["ns", "busy", "Running", "memory=4Gi,", "runs=1"] in words
@@ -169,14 +168,13 @@ def test_describes_a_candidate(cluster: Cluster) -> None:
     ],
 )
 def test_describes_nothing_that_is_not_there(cluster: Cluster, what: str, want: tuple[int, str]) -> None:
-    """One line each."""
     result = cluster.ask("describe", what)
     assert (result.exit_code, result.stderr) == want
 
 
 @pytest.mark.parametrize("what", ["idle", "job/idle", "run/"])
 def test_describe_needs_a_kind(what: str) -> None:
-    """A usage error that shows how to write it."""
+    """The usage error shows the accepted forms."""
     result = berth("describe", what)
     assert (result.exit_code, "write run/NAME, pod/NAME, group/NAME, candidate/NAME, node/NAME" in result.stderr) == (
         2,

@@ -25,7 +25,7 @@ from tests.unit.rpc.test_remote import served
 
 
 def test_top_sums_the_candidates_that_are_ready(tmp_path: Path) -> None:
-    """A pool with none is still shown."""
+    """A pool without ready candidates is still shown."""
     pods = [pod("p1"), pod("p2"), pod("p3", ready="False"), pod("q", runtime="go", ready="False")]
     assert Cluster(tmp_path, *pods, run("a", on=pods[0]), run("b")).ask("top").stdout.splitlines()[2:] == [
         "POOL    READY   RESOURCE   USED   CAPACITY   LOAD",
@@ -38,7 +38,7 @@ def test_top_sums_the_candidates_that_are_ready(tmp_path: Path) -> None:
 
 
 def test_top_fits_the_terminal() -> None:
-    """The long table is cut, and says by how much."""
+    """The pool table is truncated, with a count of the omitted rows."""
     pools = [pb.CandidateSummary(runtime=f"r{number}") for number in range(50)]
     lines = lines_of(Frame(pb.GetServerInfoResponse(), "", pools, [pb.PendingItem(reasons=["Why"])]), 12)
     assert (len(lines), lines[8], lines[-1].split()[1]) == (12, "... and 45 more", "Why")
@@ -55,7 +55,7 @@ def test_top_fits_the_terminal() -> None:
 async def test_a_refused_list(
     monkeypatch: pytest.MonkeyPatch, verb: str, reason: Reason, want_code: int, want: str
 ) -> None:
-    """The rest is still shown."""
+    """The rest of the output is still shown when the server rejects one list call."""
 
     async def refuse(**_: object) -> None:
         raise PlacementError(reason, "No.")
@@ -73,7 +73,7 @@ async def test_doctor_notices_clock_skew() -> None:
 
 
 def test_doctor_on_files_checks_only_the_cluster(tmp_path: Path) -> None:
-    """It has no lines about the in-process server."""
+    """The output has no checks of the in-process server."""
     small = pod("p1", capacity={"runs": 1})
     cluster = Cluster(tmp_path, small, run("a", on=small), run("b", on=small))
     result = cluster.ask("doctor")
@@ -87,7 +87,7 @@ def test_doctor_on_files_checks_only_the_cluster(tmp_path: Path) -> None:
 
 
 def test_doctor_without_a_server() -> None:
-    """One failure with its remedy."""
+    """It reports one failure, with a remedy."""
     result = berth("doctor", "-s", "unix:///nowhere", "--timeout", "0.2s")
     assert (result.exit_code, [line.split()[0] for line in result.stdout.splitlines()]) == (1, ["failed", "->"])
 
@@ -111,7 +111,7 @@ def test_doctor_judges_the_server(change: dict[str, Any], want: dict[str, str]) 
 
 
 def test_a_watch_prints_only_changes(capsys: pytest.CaptureFixture[str]) -> None:
-    """Getting older is not one, and equal names in two namespaces are two rows."""
+    """A row whose age grows is not a change. The same name in two namespaces gives two rows."""
     changes = Changes(columns.RUNS, columns.NAMES["runs"], "table", namespaces=True, headers=False)
     for minute, phases in enumerate(({"x": "Pending"}, {"x": "Pending", "y": "Pending"}, {"y": "Running"})):
         rows: list[Any] = [

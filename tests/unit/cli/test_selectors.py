@@ -1,4 +1,4 @@
-"""`berth get -l`: the syntax is kubectl's, and the server selects."""
+"""`berth get -l` takes kubectl's selector syntax, and the server does the filtering."""
 
 from pathlib import Path
 
@@ -32,14 +32,14 @@ def test_selects(tmp_path: Path, selector: str, want: str) -> None:
 
 @pytest.mark.parametrize("selector", ["=a", "a,", "a in b", "a in (b", "!a=b", pytest.param("a" * 1025, id="long")])
 def test_a_malformed_selector_is_refused(tmp_path: Path, selector: str) -> None:
-    """It never selects everything instead."""
+    """It must not fall back to selecting everything."""
     result = Cluster(tmp_path, *RUNS).ask("get", "runs", "-l", selector)
     assert result.exit_code == 1
     assert "label_selector" in result.stderr
 
 
 async def test_every_list_selects(tmp_path: Path) -> None:
-    """Reservations and the queue by the labels of their items."""
+    """Reservations and pending entries are selected by the labels of their items."""
     web = {"app": "web"}
     others = (
         pod(),

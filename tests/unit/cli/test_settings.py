@@ -1,4 +1,4 @@
-"""Which server is called: options over environment over the file over the default, and what is wrong with them."""
+"""CLI settings and their errors. The precedence is options, environment, configuration file, then defaults."""
 
 from pathlib import Path
 
@@ -40,7 +40,7 @@ contexts:
 def test_what_wins(
     tmp_path: Path, environment: dict[str, str], given: dict[str, str | None], context: str | None, want: Settings
 ) -> None:
-    """Each value by itself."""
+    """Precedence applies to each setting separately."""
     (tmp_path / "c.yaml").write_text(FILE)
     found = settings_from({"BERTH_CONFIG": str(tmp_path / "c.yaml"), **environment}, given, context)
     paths = {name: getattr(want, name).format(folder=tmp_path) for name in ("ca_file", "cert_file", "key_file")}
@@ -48,13 +48,13 @@ def test_what_wins(
 
 
 def test_without_a_file(tmp_path: Path) -> None:
-    """The defaults, wherever the file would be."""
+    """The defaults apply if there is no file under HOME or XDG_CONFIG_HOME."""
     assert settings_from({"HOME": str(tmp_path)}, {}, None) == Settings("127.0.0.1:50051", "default")
     assert settings_from({"XDG_CONFIG_HOME": str(tmp_path)}, {}, None) == Settings()
 
 
 def test_the_file_of_the_home_directory(tmp_path: Path) -> None:
-    """Where XDG says, or below ~/.config."""
+    """The file is found under XDG_CONFIG_HOME or ~/.config."""
     folder = tmp_path / ".config" / "berth"
     folder.mkdir(parents=True)
     (folder / "config.yaml").write_text(FILE)
@@ -100,7 +100,7 @@ def test_the_file_of_the_home_directory(tmp_path: Path) -> None:
     ],
 )
 def test_what_is_wrong_with_the_file(tmp_path: Path, content: str, context: str | None, want: str) -> None:
-    """One line that names the file, the path in it, and what may stand there."""
+    """The error is one line that names the setting and its valid values."""
     path = tmp_path / "c.yaml"
     path.write_text(content)
     environment = {"BERTH_CONFIG": str(path)}
@@ -114,7 +114,7 @@ def test_what_is_wrong_with_the_file(tmp_path: Path, content: str, context: str 
 
 
 def test_files_that_are_not_there(tmp_path: Path) -> None:
-    """One that is named must be there, and so must one that a context is looked for in."""
+    """The file must exist if BERTH_CONFIG names it, or if a context is requested."""
     missing = tmp_path / "none.yaml"
     with pytest.raises(CliError, match=f"^{missing}: No such file or directory$"):
         settings_from({"BERTH_CONFIG": str(missing)}, {}, None)

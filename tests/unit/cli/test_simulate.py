@@ -13,7 +13,7 @@ from tests.unit.cli.asking import Cluster
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Cluster:
-    """Room for one more Run and three more Pods."""
+    """A cluster with capacity for one more Run and three more Pods."""
     running = run("busy", on=pod()), pod_group("old", 1), member_pod("old-0", "old", on="n1")
     return Cluster(tmp_path, pod(), node_json(cpu="4"), pod_json("web"), *running)
 
@@ -37,7 +37,7 @@ def test_changes(cluster: Cluster, arguments: str, want: str) -> None:
 
 
 def test_a_file_with_several_trees_and_items(cluster: Cluster) -> None:
-    """The objects of a tree are one step wherever they stand, and a Service is skipped."""
+    """The objects of a tree form one step, whatever their order in the file. A Service is skipped."""
     first = member_pod("a", "leaf"), pod_group("leaf", 1, parent="top"), composite("top", 1)
     second = pod_group("runs", 1), member_run("r", "runs")
     objects = first[0], second[0], {"kind": "Service"}, *first[1:], second[1], pod_json("big", cpu="3")

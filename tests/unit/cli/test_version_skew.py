@@ -1,4 +1,4 @@
-"""Unknown fields and enum values pass through the server, the SDK and the CLI."""
+"""The server, the SDK and the CLI tolerate unknown fields and enum values."""
 
 import pytest
 
@@ -9,7 +9,7 @@ from tests.unit.cli.test_writes import Terminal
 
 
 async def test_unknown_fields_change_nothing() -> None:
-    """Neither in requests nor in answers."""
+    """Unknown fields are ignored in both requests and responses."""
     async with serving(str(QUICKSTART)) as target, newer(target, enums=False) as relay:
         for line in ("get runs -o json", "get pending", "score etl-orders", "plan etl-orders --dry-run", "top"):
             direct, relayed = [await Terminal(each)(*line.split(), "-n", "data") for each in (target, relay)]
@@ -47,7 +47,7 @@ async def test_unknown_fields_change_nothing() -> None:
     ],
 )
 async def test_unknown_enum_values_are_shown_as_numbers(cluster: str, namespace: str, lines: dict[str, bool]) -> None:
-    """No command fails, and those that print the value (True) do not pass it off as a known one."""
+    """No command fails. Commands marked True print the value, and must show it as a number."""
     async with serving(str(QUICKSTART.with_name(cluster))) as target, newer(target, enums=True) as relay:
         for line, want_number in lines.items():
             result = await Terminal(relay)(*line.split(), "-n", namespace)

@@ -1,4 +1,4 @@
-"""`berth why`: exactly what it prints, for everything that an item can wait for."""
+"""The exact output of `berth why`, for each reason that an item can be pending."""
 
 import json
 from pathlib import Path
@@ -243,7 +243,7 @@ def test_says_why(tmp_path: Path, objects: list[dict[str, Any]], item: str, want
 
 
 def test_a_manifest_that_does_not_exist(tmp_path: Path) -> None:
-    """The same, without age and queue; 3 if that is asked for."""
+    """The output has no status line. The exit code is 3 only with `--exit-code`."""
     cluster = Cluster(tmp_path, FREE)
     text = json.dumps({"kind": "Run", "spec": {"runtime": "py", "resources": {"requests": {"gpu": 8}}}})
     result = cluster.ask("why", "-f", "-", "--exit-code", text=text)
@@ -258,7 +258,7 @@ def test_a_manifest_that_does_not_exist(tmp_path: Path) -> None:
 
 
 def test_as_data(tmp_path: Path) -> None:
-    """Everything of it, for programs: the fields of the API."""
+    """`-o json` prints the fields of the API response."""
     result = Cluster(tmp_path, TRAIN, FULL, BUSY).ask("why", "train", "-o", "json")
     told = json.loads(result.stdout)
     assert told["reason"] == "InsufficientCapacity"
@@ -308,7 +308,7 @@ def test_as_data(tmp_path: Path) -> None:
     ],
 )
 def test_says_where_it_stands_in_the_queue(queue: dict[str, Any], want: str) -> None:
-    """In each state, with what is left of a backoff."""
+    """Covers each queue state, including the remaining backoff."""
     told = explained(queue=queue)
     assert list(paragraph(told))[-1] == f"Status: Pending, created 4m12s ago, {want}"
 
@@ -338,18 +338,17 @@ def test_says_where_it_stands_in_the_queue(queue: dict[str, Any], want: str) -> 
     ],
 )
 def test_says_what_stands_in_the_way(plan: dict[str, Any], want: list[str]) -> None:
-    """What a dry run can come to otherwise; a newer server has words for what this program does not know."""
+    """Covers other dry run results, including reasons and outcomes that only a newer server knows."""
     assert list(paragraph(explained(plan=plan)))[:-1] == want
 
 
 def test_an_old_view_is_mentioned() -> None:
-    """Other answers have no such line."""
     lines = list(paragraph(explained(plan={"snapshot": {"viewAge": "90s"}})))
     assert lines[-1] == "The server's view of the cluster is 1m30s old."
 
 
 async def test_of_a_run_in_backoff() -> None:
-    """Room appears right after a failed attempt. The clock is virtual, so the backoff does not end meanwhile."""
+    """Capacity appears right after a failed attempt. The clock is virtual, so the backoff does not expire."""
     harness = await Harness(TRAIN, FULL, BUSY).start()
     await harness.drive()
     harness.put(FREE)
@@ -362,7 +361,7 @@ async def test_of_a_run_in_backoff() -> None:
 
 
 async def test_of_what_was_tried() -> None:
-    """After the driver was there: its verdicts, and the place among all that wait."""
+    """After a driver's attempt, Explain returns the queue state, the attempt count and the position."""
     async with serving(str(QUICKSTART), driver=True) as target, berth.Client(target) as client:
         told = await client.explain(berth.run("pretrain-giant", namespace="data"))
     queue = told.queue
@@ -371,7 +370,7 @@ async def test_of_what_was_tried() -> None:
 
 
 def explained(**fields: Any) -> ExplainResponse:
-    """Build what is told of a Run that was created 252 s ago."""
+    """Build an ExplainResponse for a Run that was created 252 s ago."""
     told = {"reason": "NewWord", "message": "In one sentence.", "phase": "Pending"}
     times = {"createdAt": "2026-01-01T00:00:00Z", "now": "2026-01-01T00:04:12Z"}
     fields["plan"] = {"pool": {"runtime": "gpu"}, **fields.get("plan", {})}

@@ -1,4 +1,4 @@
-"""`berth workload lint`: arguments, lines, exit codes, forms of output."""
+"""`berth workload lint`: arguments, messages, exit codes and output formats."""
 
 import json
 from pathlib import Path
@@ -17,7 +17,7 @@ def _lint(*arguments: str, text: str | None = None, **environment: Any) -> Resul
 
 
 def test_good_manifests() -> None:
-    """Exit code 0, and nothing but the count, on standard error."""
+    """The linter exits with 0 and prints only the summary, on stderr."""
     result = _lint("-", text=manifest(workload(), pod_group()))
     assert (result.exit_code, result.stdout, result.stderr) == (0, "", "2 objects: 2 ok, 0 refused\n")
 
@@ -36,7 +36,7 @@ def test_one_line_an_error_with_place_object_and_field(tmp_path: Path) -> None:
 
 
 def test_files_and_folders(tmp_path: Path) -> None:
-    """By place or by -f; a folder with all below it with -r or -R."""
+    """Paths are positional or follow -f. Both -r and -R read a directory recursively."""
     (tmp_path / "b").mkdir()
     (tmp_path / "b" / "b.JSON").write_text(manifest(workload(leaf("B"))))
     (tmp_path / "a.yml").write_text(manifest(workload(leaf("A"))))
@@ -62,7 +62,7 @@ def test_files_and_folders(tmp_path: Path) -> None:
     ],
 )
 def test_what_cannot_be_read(arguments: list[str], text: str | None, want: str) -> None:
-    """Exit code 2; what can be read is judged nevertheless."""
+    """The exit code is 2, and the readable documents are still validated."""
     result = _lint(*arguments, text=text)
     assert (result.exit_code, want in result.stdout) == (2, True)
 
@@ -80,13 +80,13 @@ def test_what_cannot_be_read(arguments: list[str], text: str | None, want: str) 
     ],
 )
 def test_wrong_command_lines(arguments: list[str]) -> None:
-    """Exit code 2 as well, and a sentence."""
+    """A usage error is one line, with exit code 2."""
     result = _lint(*arguments, text="")
     assert (result.exit_code, result.stderr[:7], result.stderr.count("\n")) == (2, "error: ", 1)
 
 
 def test_rule_sets_and_single_rules() -> None:
-    """On an older release what the next one refuses is refused too; a server's rules, or one less, can be had."""
+    """An older release also gets the next release's rules, unless `--rules server` or `--skip` disables them."""
     both = manifest(tree(node("a", leaf(), disruptionMode={"all": {}})))
     older = ("-", "--kubernetes-version", "1.37")
     found = _lint(*older, text=both).stdout
@@ -100,7 +100,7 @@ def test_rule_sets_and_single_rules() -> None:
 
 
 def test_classes_of_the_input_are_used_and_others_assumed() -> None:
-    """A known class decides; of an unknown one nothing can be said but that it is unknown."""
+    """A PriorityClass in the input is used for admission. An unknown class only causes a warning."""
     never = {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": "never"}}
     group = pod_group(priorityClassName="never")
     assumed = _lint("-", text=manifest(group))
@@ -112,13 +112,13 @@ def test_classes_of_the_input_are_used_and_others_assumed() -> None:
 
 
 def test_gates() -> None:
-    """None at all: a server that does not know the kind."""
+    """With no feature gates, the server does not serve the kind."""
     assert _lint("-", "--gates", "none", text=manifest(pod_group())).exit_code == 1
     assert _lint("-", "--gates", "GenericWorkload", text=manifest(pod_group())).exit_code == 0
 
 
 def test_json() -> None:
-    """One object with everything in it."""
+    """The output is one JSON object with the findings and the summary."""
     result = _lint("-", "-o", "json", text=manifest(pod_group(schedulingPolicy={"gang": {"minCount": 0}})))
     assert result.exit_code == 1
     assert json.loads(result.stdout) == {
@@ -137,7 +137,7 @@ def test_json() -> None:
 
 
 def test_github(tmp_path: Path) -> None:
-    """Workflow commands, with what would end a property or a line escaped."""
+    """The output is GitHub workflow commands, with special characters escaped."""
     file = tmp_path / "a,b.yaml"
     file.write_text(manifest(pod_group({"name": "100%"}, priorityClassName="x")))
     result = _lint(str(file), "-o", "github")
@@ -147,7 +147,7 @@ def test_github(tmp_path: Path) -> None:
 
 
 def test_unread_subdirectories_earn_a_warning(tmp_path: Path) -> None:
-    """Without -R they are not read, and the linter says so. Hidden ones are never read."""
+    """Without -R the linter skips subdirectories and warns. Hidden directories cause no warning."""
     (tmp_path / "map.yaml").write_text("{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}")
     (tmp_path / ".git").mkdir()
     assert "use -R" not in _lint(str(tmp_path)).stderr
@@ -157,6 +157,6 @@ def test_unread_subdirectories_earn_a_warning(tmp_path: Path) -> None:
 
 
 def test_help_has_examples() -> None:
-    """And says what the exit codes mean."""
+    """The help also explains the exit codes."""
     shown = _lint("--help").stdout
     assert all(each in shown for each in ("Examples:", "berth workload lint groups.yaml", "Exit codes:"))

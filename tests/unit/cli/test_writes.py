@@ -1,4 +1,4 @@
-"""`berth plan`, `reserve`, `release`, `bind` and the reads beside them, against a server."""
+"""`berth plan`, `reserve`, `release`, `bind` and the related read commands, against a server."""
 
 import asyncio
 import json
@@ -17,19 +17,19 @@ RUN = json.dumps({"kind": "Run", "spec": {"runtime": "py", "resources": {"reques
 
 
 class Terminal:
-    """Runs commands on a server that goes on meanwhile."""
+    """Runs commands without blocking the event loop of the in-process server."""
 
     def __init__(self, target: str) -> None:
         self._target = target
 
     async def __call__(self, *arguments: str, text: str | None = None) -> Result:
-        """Run one in a thread."""
+        """Run a command in a thread."""
         return await asyncio.to_thread(berth, *arguments, text=text, BERTH_SERVER=self._target, BERTH_NAMESPACE="ns")
 
 
 @pytest.fixture
 async def terminal(tmp_path: Path) -> AsyncIterator[Terminal]:
-    """A server with two Runtime Pods of four GPUs, and three Runs of which two fit together nowhere."""
+    """A server with two Runtime Pods of four GPUs each, and three Runs of three GPUs each."""
     pods = [pod(name, capacity={"runs": 4, "gpu": 4}) for name in ("p1", "p2")]
     runs = [run(name, requests={"gpu": 3}) for name in ("a", "b", "c")]
     async with serving(str(Cluster(tmp_path, *pods, *runs).path)) as target:
@@ -37,7 +37,7 @@ async def terminal(tmp_path: Path) -> AsyncIterator[Terminal]:
 
 
 async def test_reserve_bind_release(terminal: Terminal) -> None:
-    """By name alone; every one of them may be said again."""
+    """The commands need only names, not UIDs, and each is safe to repeat."""
     reserved = await terminal("reserve", "a", "p2", "--hold", "1m")
     assert re.fullmatch(r"run/a: reserved on p2, id [0-9a-f-]+\n", reserved.stdout)
     name = (await terminal("reserve", "a", "p2", "-o", "name")).stdout.strip()
@@ -74,14 +74,14 @@ async def test_reserve_bind_release(terminal: Terminal) -> None:
     ],
 )
 async def test_refusals(terminal: Terminal, arguments: list[str], want: str) -> None:
-    """The server's reason and one sentence."""
+    """The CLI prints the server's reason and message on one line."""
     result = await terminal(*arguments)
     assert result.stderr.startswith(f"Error from server {want}"), result.stderr
     assert (result.exit_code, result.stderr.count("\n"), result.stdout) == (1, 1, "")
 
 
 async def test_plan(terminal: Terminal) -> None:
-    """Dry runs see those before them; without --dry-run the room is taken."""
+    """Each item of a dry run accounts for the items before it. Without --dry-run, capacity is reserved."""
     dry = await terminal("plan", "a", "b", "c", "--dry-run", "--exit-code")
     assert dry.stdout.splitlines() == [
         "run/a: fits on p1",
@@ -105,7 +105,7 @@ async def test_plan(terminal: Terminal) -> None:
 
 
 async def test_filter_and_score(terminal: Terminal) -> None:
-    """Verdicts and ranks as tables, as data, as names; 3 if nothing fits and that is asked for."""
+    """Results print as tables, JSON or names. With `--exit-code`, the exit code is 3 if nothing fits."""
     await terminal("bind", "a", "p1")
     rows = [line.split() for line in (await terminal("filter", "b")).stdout.splitlines()]
     assert rows[1][:3] == ["p1", "InsufficientCapacity", "RuntimePodAvailability"]
@@ -128,7 +128,6 @@ async def test_filter_and_score(terminal: Terminal) -> None:
 
 
 async def test_version_of_the_server(terminal: Terminal) -> None:
-    """Who answers."""
     assert re.search(
         r"^server: 0\.1\.0 \(instance [0-9a-f-]+, leader\)$", (await terminal("version")).stdout, re.MULTILINE
     )

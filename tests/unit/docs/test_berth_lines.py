@@ -1,6 +1,6 @@
-"""Every `berth` line of the documents is run as printed, and prints what is printed below it.
+"""Run every `berth` command in the docs as written, and compare its output with the documented output.
 
-A line that starts a server starts it here, in this process; the lines after it are asked of that one. Generations and
+A command that starts a server starts it in this process, and later commands call that server. Generations and
 ids differ from run to run, and are masked.
 """
 
@@ -28,7 +28,7 @@ _OF_SHELLS: Final = frozenset("|&;<>$~")
 _SERVER: Final = "berth-server serve "
 _QUICKSTART: Final = "--cluster examples/quickstart.yaml"
 _CLUSTERS: Final = {"install.md": "--cluster examples/cluster"}
-"""Pages whose lines are about other manifests than the quickstart."""
+"""Pages whose commands use other manifests than the quickstart."""
 _BERTH: Final = re.compile(r"^berth-server serve --cluster examples|^(?:\w+=\$\()?berth |\| berth ")
 _MASKS: Final = (
     (r"generation \d+", "generation N"),
@@ -39,14 +39,14 @@ _MASKS: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """A command of a document, and what is printed below it; None: nothing is said about that."""
+    """A documented command and its expected output, which is None if the page shows none."""
 
     command: str
     want: str | None
 
 
 def lines(document: Path) -> Iterator[Line]:
-    """Yield the commands of blocks that have one of `berth`: each line of `sh`, of `console` those with a prompt."""
+    """Yield the `berth` commands of a page: lines of `sh` blocks, and lines with a prompt in `console` blocks."""
     text = document.read_text(encoding="utf-8").replace(".venv/bin/", "")
     for block in markdown.blocks(text, "sh", "console"):
         if not block.startswith("$ "):
@@ -59,7 +59,7 @@ def lines(document: Path) -> Iterator[Line]:
 
 
 class Page:
-    """The lines of one document in their order, `berth` being this very version, and a server beside it."""
+    """Runs the commands of one page in order, with this checkout's `berth` and an in-process server."""
 
     def __init__(self, stack: AsyncExitStack, folder: Path) -> None:
         self._stack = stack
@@ -67,12 +67,12 @@ class Page:
         program = folder / "berth"
         program.write_text(f"#!{sys.executable}\nfrom berth.cli import main\nmain(prog_name='berth')\n")
         program.chmod(0o755)
-        kubectl = folder / "kubectl"  # prints the example that the page serves, in place of the reader's cluster
+        kubectl = folder / "kubectl"  # a stub that prints the page's example cluster
         kubectl.write_text('#!/bin/sh\ncat "$EXAMPLE"\n')
         kubectl.chmod(0o755)
 
     async def run(self, line: Line) -> None:
-        """Do what a line does. Fails for a command that fails, or prints something else."""
+        """Run a command, and check that it succeeds and prints the documented output."""
         if line.command.startswith(_SERVER):
             words = shlex.split(line.command.removeprefix(_SERVER))
             driver = words[2:] != ["--driver", "off"]
@@ -88,7 +88,7 @@ class Page:
             assert masked(output) == masked(line.want), line.command
 
     def _do(self, command: str) -> tuple[int, str, str]:
-        """Run a command by a shell where it takes one, else without a process of its own."""
+        """Run a command in bash if it uses shell syntax, and in this process otherwise."""
         if not set(command) & _OF_SHELLS:
             result = berth(*shlex.split(command)[1:], BERTH_SERVER=self._environment["BERTH_SERVER"])
             return result.exit_code, result.stdout, result.stderr
@@ -104,7 +104,7 @@ class Page:
 
 
 def masked(text: str) -> str:
-    """Leave out what is another in every run."""
+    """Mask the values that differ from run to run."""
     for pattern, word in _MASKS:
         text = re.sub(pattern, word, text)
     return text.rstrip()
@@ -119,7 +119,7 @@ WITH_LINES: Final = [
 
 @pytest.fixture
 async def page(document: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Page]:
-    """A place to run lines in, with the quickstart served as `make run` does it, but for time, which stands still."""
+    """A Page that serves its example cluster as `make run` does, but with the clock stopped."""
     monkeypatch.chdir(ROOT)
     async with AsyncExitStack() as stack:
         opened = Page(stack, tmp_path)
@@ -129,12 +129,10 @@ async def page(document: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
 
 @pytest.mark.parametrize("document", [pytest.param(path, id=markdown.name_of(path)) for path in WITH_LINES])
 async def test_every_line_works_as_printed(page: Page, document: Path) -> None:
-    """All commands of one page, one after another."""
     async with asyncio.timeout(LIMIT_SECONDS):
         for line in lines(document):
             await page.run(line)
 
 
 def test_there_are_lines_to_try() -> None:
-    """The page of the command line, and the one that everybody reads first."""
     assert {path.name for path in WITH_LINES} >= {"README.md", "cli.md"}

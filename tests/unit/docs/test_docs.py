@@ -1,4 +1,4 @@
-"""The documents say what the code has, no more and no less, and lead nowhere that does not exist."""
+"""The docs match the code exactly, and have no broken links."""
 
 import re
 from collections.abc import Sequence
@@ -40,9 +40,9 @@ DOCS = ROOT / "docs"
 RECORDS = DOCS / "adr"
 LONGEST_LINE = 120
 OF_PODS = {"OtherScheduler", "SchedulingGated", "NotJudged"}
-"""Why a Pod takes part in no cycle, and no Run."""
+"""The ineligibility reasons that apply to Pods but not to Runs."""
 GENERATED = DOCS / "reference" / "workload-rule-sets.md"
-"""Has requests as one-line JSON; it is compared with what generates it elsewhere."""
+"""Exempt from the line limit because it has one-line JSON requests. test_rule_sets.py checks its content."""
 
 
 @pytest.mark.parametrize("document", [pytest.param(path, id=markdown.name_of(path)) for path in markdown.documents()])
@@ -60,43 +60,42 @@ def test_every_link_resolves(document: Path) -> None:
 
 
 def test_the_index_lists_every_page() -> None:
-    """A reader of docs/README.md finds every page of the manual."""
     listed = {DOCS / link for link in markdown.links(_read(DOCS / "README.md"))}
     pages = {page for folder in ("concepts", "tasks", "reference", "design") for page in (DOCS / folder).glob("*.md")}
     assert pages - listed == set()
 
 
 def test_filters_are_described_in_their_order() -> None:
-    """docs/concepts/runs.md has every reason of every filter, in the order in which they are asked."""
+    """docs/concepts/runs.md lists every reason of every filter, in the order in which the filters run."""
     rows = markdown.table(_read(DOCS / "concepts" / "runs.md"), "plugin", "reason")
     want = build("default", (), PLUGINS).reasons
     assert [(plugin, reason) for plugin, reason, *_ in rows] == list(want)
 
 
 def test_every_word_about_a_run_itself_is_described() -> None:
-    """docs/concepts/runs.md has the words for why a Run takes part in no cycle, or waits without one."""
+    """docs/concepts/runs.md lists the reasons why a Run is ineligible, or waits without being filtered."""
     words = [row[0] for row in markdown.table(_read(DOCS / "concepts" / "runs.md"), "word", "means", "fix")]
-    # A member of a group is refused by Plan as an error; in the queue it has this word.
+    # Plan returns an error for a group member; the queue reports it as MemberOfGroup.
     faults = {UNSUPPORTED_FIELD, INVALID_AFFINITY, INVALID_RESOURCES, INVALID_WORKSPACE_REFERENCE}
     want = {each.value for each in IneligibleReason} - OF_PODS | faults
     assert sorted(words) == sorted(want | {MESSAGES.none, RESERVED_FOR_OTHER, "MemberOfGroup"})
 
 
 def test_every_reason_of_a_node_is_described() -> None:
-    """docs/concepts/pods.md has every reason of every filter, in their order, with the words of messages."""
+    """docs/concepts/pods.md lists every reason of every filter in order, with the phrase used in messages."""
     rows = markdown.table(_read(DOCS / "concepts" / "pods.md"), "plugin", "reason", "words")
     want = build("default", (), PodKind.PLUGINS).reasons
     assert rows == [[plugin, reason, PHRASES[reason]] for plugin, reason in want]
 
 
 def test_every_word_about_a_pod_itself_is_described() -> None:
-    """docs/concepts/pods.md has the words for why a Pod takes part in no cycle that no Run can have."""
+    """docs/concepts/pods.md lists the ineligibility reasons that apply only to Pods."""
     rows = markdown.table(_read(DOCS / "concepts" / "pods.md"), "word", "means", "fix")
     assert {row[0] for row in rows} == OF_PODS
 
 
 def test_every_error_is_described_with_its_code() -> None:
-    """docs/reference/api.md has each reason that a caller can be told, in the order of the code, with its gRPC code."""
+    """docs/reference/api.md lists each error reason with its gRPC code, in the order of the Reason enum."""
     rows = markdown.table(_read(DOCS / "reference" / "api.md"), "reason", "code")
     assert [(reason, code) for reason, code, *_ in rows] == [(each.value, TABLE[each].code.name) for each in Reason]
 
@@ -117,7 +116,7 @@ def test_every_rpc_has_a_page_with_an_example(method: str) -> None:
 
 
 def test_every_word_of_explain_is_described() -> None:
-    """The page of Explain has what an item that fits waits for; the other words are those of its kind."""
+    """The Explain page lists the wait reasons. Reasons specific to a kind are on that kind's page."""
     text = _read(reference.FOLDER / "Explain.md")
     waits = {each.value for each in WaitReason} - {"Assigned", "Reserved"}
     assert {row[0] for row in markdown.table(text, "word", "means")} == waits | {"NotJudged"}
@@ -126,7 +125,7 @@ def test_every_word_of_explain_is_described() -> None:
 
 
 def test_every_state_of_a_reservation_is_described() -> None:
-    """docs/reference/api.md has all of them, in the order of their life."""
+    """docs/reference/api.md lists all states, in lifecycle order."""
     rows = markdown.table(_read(DOCS / "reference" / "api.md"), "state", "means", "ends by")
     assert [row[0] for row in rows] == [state.value for state in State]
 
@@ -144,7 +143,7 @@ def test_the_right_of_every_rpc_is_described() -> None:
 
 
 def test_the_rights_on_the_api_server_are_described() -> None:
-    """docs/reference/permissions.md has each right that doctor asks for, and no other."""
+    """docs/reference/permissions.md lists exactly the permissions that doctor checks."""
     rows = markdown.table(_read(DOCS / "reference" / "permissions.md"), "apiGroup", "resource", "verbs", "when")
     found = {(group.strip('"'), resource, verb) for group, resource, verbs, _ in rows for verb in verbs.split(", ")}
     settings = Settings(auth="kubernetes")
@@ -186,7 +185,7 @@ def test_every_metric_is_described() -> None:
 
 @pytest.mark.parametrize("document", ["reference/configuration.md", "tasks/migrating.md"])
 def test_every_profile_shown_can_be_used(document: str) -> None:
-    """The configuration files in the documents are read, and their profiles built."""
+    """Each configuration example in the docs parses, and its profiles can be built."""
     examples = markdown.blocks(_read(DOCS / document), "yaml")
     assert examples
     for example in examples:
@@ -205,7 +204,7 @@ def test_the_index_lists_every_decision() -> None:
     "record", [pytest.param(path, id=path.stem) for path in sorted(RECORDS.glob("*.md")) if path.name != "README.md"]
 )
 def test_a_decision_has_its_parts(record: Path) -> None:
-    """A title, then context, decision and consequences, each with something in it."""
+    """An ADR has a title, then non-empty Context, Decision and Consequences sections."""
     parts = re.split(r"^## (.+)$", _read(record), flags=re.MULTILINE)
     assert parts[1::2] == ["Context", "Decision", "Consequences"]
     assert all(part.strip() for part in parts)
@@ -213,14 +212,13 @@ def test_a_decision_has_its_parts(record: Path) -> None:
 
 @pytest.mark.parametrize("document", ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md"])
 def test_every_target_named_is_there(document: str) -> None:
-    """`make ...` in the documents that tell how to work names targets of the Makefile."""
+    """Every `make` command in these documents names a target of the Makefile."""
     targets = set(re.findall(r"^([a-z0-9.-]+):", _read(ROOT / "Makefile"), re.MULTILINE))
     named = set(re.findall(r"(?:^|`)make ([a-z0-9.-]+)", _read(ROOT / document), re.MULTILINE))
     assert named <= targets
 
 
 def test_every_path_in_the_table_of_changes_is_there() -> None:
-    """ARCHITECTURE.md sends nobody to a file that was moved."""
     for _, where in markdown.table(_read(ROOT / "ARCHITECTURE.md"), "what", "where"):
         for path in re.findall(r"(?<![\w*/.])((?:\w+/)+(?:\w+\.\w+)?|\w+\.(?:py|md))", where):
             assert (ROOT / path).exists() or (ROOT / "server" / "berth_server" / path).exists(), path

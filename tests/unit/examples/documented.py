@@ -1,4 +1,4 @@
-"""The documentation's tree of a Workload, and the groups that a controller makes of it."""
+"""The Workload tree from the documentation, and the groups that a controller creates from it."""
 
 import yaml
 

@@ -17,7 +17,7 @@ def job(spec: dict[str, Any] | None = None, **body: Any) -> Job:
 
 
 def role(name: str, parallelism: int = 1, **scheduling: Any) -> dict[str, Any]:
-    """One role; without keywords it says nothing about scheduling."""
+    """A role. Without keyword arguments it has no `scheduling` field."""
     body = {"name": name, "parallelism": parallelism, "template": TEMPLATE}
     return {**body, "scheduling": scheduling} if scheduling else body
 

@@ -1,4 +1,4 @@
-"""An API server on loopback: the paths of the real one, answered from memory."""
+"""A fake API server on loopback that serves the real URL paths from memory."""
 
 import json
 import threading
@@ -14,14 +14,14 @@ KINDS = {f"{resource.prefix}/namespaces/ml/{resource.plural}": kind for kind, re
 
 
 class Handler(BaseHTTPRequestHandler):
-    """Speaks the API server's paths for one FakeApiServer."""
+    """Serves a FakeApiServer over HTTP."""
 
     store: FakeApiServer
     seen: list[tuple[str, str, str | None]]
     lists: dict[str, Any]
 
     def log_message(self, *_: Any) -> None:
-        """Say nothing."""
+        """Suppress request logs."""
 
     def _serve(self) -> None:
         self.seen.append((self.command, self.path, self.headers.get("Authorization")))
@@ -61,7 +61,7 @@ class Handler(BaseHTTPRequestHandler):
 
 @contextmanager
 def api_server(**lists: Any) -> Iterator[tuple[str, type[Handler]]]:
-    """Serve until the block ends; gives the URL. `lists` are items of further collections, by plural name."""
+    """Run the server, and yield its URL and handler class. `lists` maps other plural names to their items."""
     handler = type("Served", (Handler,), {"store": FakeApiServer(), "seen": [], "lists": lists})
     with ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
         thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01})

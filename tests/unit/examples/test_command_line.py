@@ -20,7 +20,7 @@ QUIET = {"metadata": {"name": "quiet"}, "value": 5, "preemptionPolicy": "Never",
 
 
 def test_one_pass_over_all_jobs(caplog: pytest.LogCaptureFixture, tmp_path: Path) -> None:
-    """The job of the example gets its tree; one that is wrong is logged with its field, and is no obstacle."""
+    """The example job gets its tree. An invalid job is logged with the field at fault, and does not block others."""
     good = {**TRAINING, "metadata": {"name": "training", "namespace": "ml", "uid": "u1"}}
     bad = {"metadata": {"name": "bad", "uid": "u2"}, "spec": {"scheduling": {"schedulingPolicy": {}}}}
     unreadable = {"metadata": {"name": "worse"}, "spec": {"parallelism": "four"}}
@@ -40,7 +40,7 @@ def test_one_pass_over_all_jobs(caplog: pytest.LogCaptureFixture, tmp_path: Path
 
 
 def test_the_classes_of_the_cluster_are_read() -> None:
-    """Each pass takes them as they are."""
+    """The groups get their preemption policy from the cluster's PriorityClasses."""
     good = {**TRAINING, "metadata": {"name": "training", "namespace": "ml", "uid": "u1"}}
     with api_server(trainingjobs=[good], priorityclasses=[QUIET]) as (url, handler):
         handler.store = FakeApiServer(classes=[read_part(PriorityClass, QUIET)])

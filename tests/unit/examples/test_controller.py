@@ -1,4 +1,4 @@
-"""Passes of the example controller over jobs: what it creates, in which order, and what it leaves alone."""
+"""Reconciliation by the example controller: what it creates, in which order, and what it leaves unchanged."""
 
 import logging
 from typing import Any
@@ -56,7 +56,7 @@ def _count(group: PodGroup) -> int | None:
 
 
 def test_a_new_job_gets_workload_then_group_then_pods() -> None:
-    """One of each in this order; every Pod is linked, and a second pass has nothing to do."""
+    """Every Pod is linked to the group, and a second pass writes nothing."""
     server = FakeApiServer()
     Controller(server).reconcile(job(FLAT))
     assert _kinds(server) == ["create Workload", "create PodGroup", "create Pod", "create Pod"]
@@ -77,7 +77,7 @@ def test_a_new_job_gets_workload_then_group_then_pods() -> None:
 
 
 def test_a_job_that_says_nothing_is_a_basic_group() -> None:
-    """Every job has its group, so that all are seen alike."""
+    """Every job gets a group, so that all jobs are handled uniformly."""
     server = FakeApiServer()
     Controller(server).reconcile(job())
     (group,) = server.list(PodGroup, "ml")
@@ -86,7 +86,7 @@ def test_a_job_that_says_nothing_is_a_basic_group() -> None:
 
 
 def test_a_job_with_roles_gets_a_tree() -> None:
-    """The composite group before its children, and each Pod linked to the group of its role."""
+    """The composite group is created before its children, and each Pod is linked to the group of its role."""
     server = FakeApiServer()
     Controller(server).reconcile(job(TREE))
     assert _kinds(server)[:4] == ["create Workload", "create CompositePodGroup", "create PodGroup", "create PodGroup"]
@@ -105,7 +105,7 @@ def test_a_job_with_roles_gets_a_tree() -> None:
 
 @pytest.mark.parametrize("broken", ["Workload", "CompositePodGroup", "PodGroup", "Pod "])
 def test_a_failure_anywhere_is_completed_by_the_next_pass(broken: str) -> None:
-    """The order of what is stored is the same, with or without a failure in between, and nothing is made twice."""
+    """A retry after a failure gives the same writes in the same order, without duplicates."""
     server, undisturbed = FakeApiServer(), FakeApiServer()
     server.broken = f"create {broken}"
     with pytest.raises(ApiError, match="500"):
@@ -126,7 +126,7 @@ def test_a_failure_anywhere_is_completed_by_the_next_pass(broken: str) -> None:
     ],
 )
 def test_a_job_that_ever_started_gets_no_groups(started: dict[str, Any]) -> None:
-    """It began without, and its Pods cannot join."""
+    """The job started without a group, and its Pods cannot join one later."""
     server = FakeApiServer()
     Controller(server).reconcile(job(FLAT, status=started))
     assert _kinds(server) == ["create Pod", "create Pod"]
@@ -134,7 +134,7 @@ def test_a_job_that_ever_started_gets_no_groups(started: dict[str, Any]) -> None
 
 
 def test_a_job_with_pods_gets_no_groups() -> None:
-    """The same, where the status is behind."""
+    """Existing Pods show that the job has started, even if its status lags."""
     server = FakeApiServer()
     one = job({**FLAT, "parallelism": 1}, status={"succeeded": 1})
     Controller(server).reconcile(one)
@@ -143,7 +143,7 @@ def test_a_job_with_pods_gets_no_groups() -> None:
 
 
 def test_a_running_job_uses_the_groups_that_it_has() -> None:
-    """A Pod that is made anew is linked like the one before it."""
+    """A recreated Pod is linked to the same group as the Pod that it replaces."""
     server = FakeApiServer()
     Controller(server).reconcile(job(FLAT))
     (pod, _) = server.list(Pod, "ml")
@@ -154,7 +154,7 @@ def test_a_running_job_uses_the_groups_that_it_has() -> None:
 
 
 def test_objects_of_others_are_neither_used_nor_touched() -> None:
-    """A Workload and a group that name the job, but that the job does not own, are the user's business."""
+    """The controller ignores a Workload and a group that refer to the job but are not owned by it."""
     mine = builder_of(job(FLAT)).build_workload()
     theirs = replace(mine, metadata=ObjectMeta(name="byo", namespace="ml"))
     server = FakeApiServer(theirs)
@@ -175,7 +175,7 @@ def test_objects_of_others_are_neither_used_nor_touched() -> None:
 
 
 def test_a_workload_of_the_job_that_it_does_not_control_is_used_and_not_changed() -> None:
-    """Somebody made it under the name that the job looks for; its count stays what it is."""
+    """The Workload has the expected name but no owner reference, so its count is not updated."""
     mine = builder_of(job(FLAT)).build_workload()
     server = FakeApiServer(replace(mine, metadata=replace(mine.metadata, owner_references=())))
     Controller(server).reconcile(job({**FLAT, "parallelism": 3}))
@@ -184,7 +184,7 @@ def test_a_workload_of_the_job_that_it_does_not_control_is_used_and_not_changed(
 
 
 def test_a_workload_of_another_job_under_the_name_is_an_error() -> None:
-    """It is not adopted; a person has to look."""
+    """The Workload is not adopted; an operator must resolve the conflict."""
     mine = builder_of(job(FLAT)).build_workload()
     other = TypedLocalObjectReference(api_group="batch", kind="Job", name="x")
     server = FakeApiServer(replace(mine, spec=replace(mine.spec, controller_ref=other)))
@@ -194,7 +194,6 @@ def test_a_workload_of_another_job_under_the_name_is_an_error() -> None:
 
 
 def test_a_group_of_another_template_under_the_name_is_an_error() -> None:
-    """The same, one level below."""
     server = FakeApiServer()
     Controller(server).reconcile(job(FLAT))
     (group,) = server.list(PodGroup, "ml")
@@ -207,7 +206,7 @@ def test_a_group_of_another_template_under_the_name_is_an_error() -> None:
 
 
 def test_names_are_those_of_kubernetes() -> None:
-    """Whoever knows the job's name and UID finds its objects."""
+    """The object names can be derived from the job's name and UID."""
     server = FakeApiServer()
     Controller(server).reconcile(job(FLAT))
     workload = generate_workload_name("training", "job-uid")
@@ -217,7 +216,7 @@ def test_names_are_those_of_kubernetes() -> None:
 
 
 def test_a_gang_of_a_job_without_pods_has_a_count(caplog: pytest.LogCaptureFixture) -> None:
-    """Parallelism may be 0, a count may not. Nothing is odd about it, so nothing is logged as odd."""
+    """Parallelism may be 0, but minCount must be at least 1. This is normal, so no warning is logged."""
     server = FakeApiServer()
     with caplog.at_level(logging.WARNING):
         Controller(server).reconcile(job({**FLAT, "parallelism": 0}))
@@ -227,14 +226,14 @@ def test_a_gang_of_a_job_without_pods_has_a_count(caplog: pytest.LogCaptureFixtu
 
 
 def test_counts_change_gangs_only() -> None:
-    """A policy never changes its variant, whatever count there is for its name."""
+    """A basic policy stays basic, even if a count is given for its template."""
     workload = builder_of(job({"roles": [role("a"), role("b", 2, schedulingPolicy=gang())]})).build_workload()
     (root,) = with_counts(workload, {"a": 7, "b": 7}).spec.composite_pod_group_templates
     assert [leaf.scheduling_policy for leaf in root.pod_group_templates] == [basic(), gang_policy(7)]
 
 
 def test_a_workload_of_another_shape_is_an_error() -> None:
-    """It is tried again, and a person sees why; Pods wait."""
+    """The error is retryable and names the cause. No Pods are created."""
     mine = builder_of(job(TREE)).build_workload()
     server = FakeApiServer(mine)
     with pytest.raises(NotReadyError, match="has the templates driver, root, workers"):
@@ -258,7 +257,7 @@ def test_a_workload_of_another_shape_is_an_error() -> None:
     ],
 )
 def test_a_changed_count_reaches_workload_and_group(spec: dict[str, Any], changed: dict[str, Any]) -> None:
-    """Also of a running job; nothing else is written, and the update is made from what is stored."""
+    """This also applies to a running job. The update is based on the stored objects, and nothing else is rewritten."""
     server = FakeApiServer(classes=[PriorityClass(metadata=ObjectMeta(name="d"), value=7, global_default=True)])
     Controller(server).reconcile(job(spec))
     server.writes.clear()
@@ -289,7 +288,7 @@ def _parent_workload(*names: str) -> Workload:
 
 
 def test_a_delegated_job_gets_its_pod_group_only() -> None:
-    """Owned by the job alone, without a parent group, and its count follows the template of the Workload above."""
+    """The group is owned only by the job and has no parent. Its count follows the parent Workload's template."""
     server = FakeApiServer(_parent_workload("workers", "driver"))
     Controller(server).reconcile(job({"parallelism": 1}, metadata=DELEGATED))
     assert _kinds(server) == ["create PodGroup", "create Pod"]
@@ -305,7 +304,7 @@ def test_a_delegated_job_gets_its_pod_group_only() -> None:
 
 @pytest.mark.parametrize("template", ["workers", "driver"])
 def test_a_delegated_job_that_started_gets_no_pod_group(template: str) -> None:
-    """As for any other job, what exists is used and nothing is made."""
+    """As with any started job, the controller creates no new group."""
     server = FakeApiServer(_parent_workload("workers", "driver"))
     metadata = {**DELEGATED, "annotations": {**DELEGATION, TEMPLATE_ANNOTATION: template}}
     Controller(server).reconcile(job(metadata=metadata, status={"failed": 1}))
@@ -314,7 +313,7 @@ def test_a_delegated_job_that_started_gets_no_pod_group(template: str) -> None:
 
 
 def test_a_delegated_job_that_is_new_uses_the_pod_group_that_it_has() -> None:
-    """A pass that failed after the group was made is completed."""
+    """The next pass completes one that failed after it created the group."""
     server = FakeApiServer(_parent_workload("workers"))
     server.broken = "create Pod "
     with pytest.raises(ApiError):
@@ -325,7 +324,7 @@ def test_a_delegated_job_that_is_new_uses_the_pod_group_that_it_has() -> None:
 
 
 def test_a_delegated_job_waits_for_the_workload_above() -> None:
-    """No Pod is made before its group can be."""
+    """No Pod is created until its group can be."""
     server = FakeApiServer()
     with pytest.raises(NotReadyError, match="no Workload set yet"):
         Controller(server).reconcile(job(metadata=DELEGATED))
@@ -343,7 +342,7 @@ def test_a_delegated_job_waits_for_the_workload_above() -> None:
     ],
 )
 def test_a_delegation_that_cannot_be_followed_is_tried_again(annotations: dict[str, str], want: str) -> None:
-    """What is not there yet may come; no Pod runs without its group meanwhile."""
+    """The missing template or annotation may appear later. Meanwhile no Pod is created without its group."""
     server = FakeApiServer(_parent_workload("workers"))
     with pytest.raises(NotReadyError, match=want):
         Controller(server).reconcile(job(metadata={**DELEGATED, "annotations": annotations}))
@@ -351,7 +350,7 @@ def test_a_delegation_that_cannot_be_followed_is_tried_again(annotations: dict[s
 
 
 def test_a_delegated_job_of_its_own_goes_below_the_parent_that_it_names() -> None:
-    """A user makes Workload and CompositePodGroup; nobody has to control the job."""
+    """The user creates the Workload and the CompositePodGroup; the job needs no controlling owner."""
     server = FakeApiServer(_parent_workload("workers"))
     Controller(server).reconcile(job(metadata={"annotations": {**DELEGATION, PARENT_ANNOTATION: "root-0"}}))
     (group,) = server.list(PodGroup, "ml")
@@ -398,12 +397,11 @@ LINKED = {**TEMPLATE, "spec": {**TEMPLATE["spec"], "schedulingGroup": {"podGroup
     ],
 )
 def test_what_is_managed(given: Job, want: Management) -> None:
-    """A job belongs to whoever is above it, and a linked Pod to whoever made its group."""
+    """A job with a controlling owner is left to that owner by default, and a Pod linked by the user to the user."""
     assert management_of(given) == want
 
 
 def test_a_link_of_the_user_is_kept() -> None:
-    """The Pods go where the user put them."""
     server = FakeApiServer()
     Controller(server).reconcile(job({"template": LINKED}))
     assert _links(server) == ["mine"]
@@ -420,7 +418,7 @@ def test_groups_of_a_quiet_class_say_so() -> None:
 
 
 def test_pods_keep_what_the_controller_does_not_know() -> None:
-    """The template's containers and labels arrive."""
+    """The Pod keeps the template's containers and labels."""
     server = FakeApiServer()
     Controller(server).reconcile(job({"template": LINKED}))
     (pod,) = server.list(Pod, "ml")

@@ -1,4 +1,4 @@
-"""What `make demo` compares with is what the oracle says; and a difference is shown."""
+"""The golden file of `make demo` agrees with the oracle, and differences are shown as a diff."""
 
 import re
 
@@ -17,7 +17,7 @@ def rows_below(heading: str) -> dict[str, str]:
 
 
 def oracle() -> Outcome:
-    """Place every Run by the oracle. Retry delays follow the real clock, which is long past the one of the example."""
+    """Place every Run with the oracle, ignoring retry delays: they use the real clock, so they have long expired."""
     cluster = load_cluster(str(CLUSTER), SCHEME)
     for run in cluster.objects:
         if run["metadata"]["name"] == "import-flaky":
@@ -43,7 +43,7 @@ def test_every_placement_is_that_of_the_oracle() -> None:
 
 
 def test_every_reason_is_that_of_the_oracle() -> None:
-    """Word for word, for each Run that waits for something to change, as it stands once all others are placed."""
+    """Each unschedulable Run has exactly the oracle's message, evaluated after all other Runs are placed."""
     outcome, as_of = oracle(), load_cluster(str(CLUSTER), SCHEME).as_of
     waiting = {run: text for run, text in rows_below("RUN  ").items() if "runtime pods: " in text}
     want_waiting = {}
@@ -54,12 +54,11 @@ def test_every_reason_is_that_of_the_oracle() -> None:
 
 
 def test_it_can_be_read_without_scrolling() -> None:
-    """Wide lines are only those that a single long word makes."""
+    """A line may exceed the width only because of a single long word."""
     wide = [line for line in GOLDEN.read_text(encoding="utf-8").splitlines() if len(line) > WIDTH]
     assert all(len(line.split()) <= 2 for line in wide)
 
 
 def test_a_difference_is_shown_as_a_diff() -> None:
-    """And no difference as nothing."""
     assert differences("a\nb\n", "a\nb\n") == ""
     assert differences("a\nb\n", "a\nc\n").splitlines()[3:] == [" a", "-b", "+c"]

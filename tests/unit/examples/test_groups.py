@@ -1,4 +1,4 @@
-"""Groups from a Workload that exists: what every API server gives, and how they are made."""
+"""Creating groups from an existing Workload: the API server contract, and the order of creation."""
 
 import pytest
 from msgspec.structs import replace
@@ -11,11 +11,10 @@ from tests.contract.controller_contract import ControllerContract, Place, stored
 
 
 class TestInMemory(ControllerContract):
-    """The suite that a real API server passes, too."""
+    """Runs the contract suite that a real API server also passes."""
 
     @pytest.fixture
     def place(self) -> Place:
-        """A new API server."""
         return Place(FakeApiServer(), "ml")
 
 
@@ -33,7 +32,7 @@ def test_the_order_of_creation() -> None:
 
 
 def test_a_failure_leaves_a_start_that_the_next_call_completes() -> None:
-    """What exists is never without its parent."""
+    """A group never exists without its parent."""
     server = FakeApiServer()
     workload = stored_workload(server, "ml")
     server.broken = "workload-workers"
@@ -46,7 +45,7 @@ def test_a_failure_leaves_a_start_that_the_next_call_completes() -> None:
 
 
 def test_a_name_that_is_taken_by_another_template_is_no_match() -> None:
-    """Tying Pods to somebody else's group would be worse than no group."""
+    """Linking Pods to another Workload's group would be worse than having no group."""
     server = FakeApiServer()
     workload = stored_workload(server, "ml")
     (*_, driver) = create_groups(server, workload, "workload")

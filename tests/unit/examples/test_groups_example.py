@@ -1,4 +1,4 @@
-"""The example of docs/concepts/groups.md: what it says comes of examples/groups.yaml comes of it."""
+"""examples/groups.yaml is placed as docs/concepts/groups.md describes."""
 
 from pathlib import Path
 
@@ -16,7 +16,7 @@ EXAMPLE = Path(__file__).parents[3] / "examples/groups.yaml"
 
 
 async def test_a_zone_and_its_racks() -> None:
-    """Zone a takes the driver only; in zone b the workers get the one rack that takes all eight."""
+    """The workers do not fit in zone a. In zone b they get the only rack that fits all eight."""
     kinds = Kinds([RunKind(), PodKind(SCHEDULING)], FOLLOWED)
     harness = await stage(*load_cluster(str(EXAMPLE), Scheme(kinds.followed, kinds.decoder)).objects)
     answer = await harness.service.plan_group(PlanGroupRequest(GroupRef("PodGroup", "default", "training-workers")))

@@ -1,4 +1,4 @@
-"""The client over HTTP: paths, bodies, errors, against a server on loopback that answers from memory."""
+"""The HTTP client's paths, bodies and errors, against a fake API server on loopback."""
 
 from collections.abc import Iterator
 
@@ -28,7 +28,7 @@ def _group() -> PodGroup:
 
 
 def test_the_controller_works_over_http(served: tuple[HttpClient, type[Handler]]) -> None:
-    """The same objects as in memory, with the token in every request."""
+    """The controller creates the same objects as in memory, and every request carries the token."""
     client, handler = served
     spec = tree(role("workers", 2, schedulingPolicy={"gang": {}}))
     Controller(client).reconcile(job(spec))
@@ -41,7 +41,7 @@ def test_the_controller_works_over_http(served: tuple[HttpClient, type[Handler]]
 
 
 def test_one_object_there_and_back(served: tuple[HttpClient, type[Handler]]) -> None:
-    """Create, get, replace: each answers with what is stored."""
+    """Create, get and replace each return the stored object."""
     client, handler = served
     created = client.create(_group())
     assert client.get(PodGroup, "ml", "g") == created
@@ -55,7 +55,7 @@ def test_one_object_there_and_back(served: tuple[HttpClient, type[Handler]]) -> 
 
 
 def test_errors_have_their_kind(served: tuple[HttpClient, type[Handler]]) -> None:
-    """A name that is taken, a stale update, an object that is not there, a refusal with the server's reason."""
+    """Covers a duplicate name, a stale update, a missing object, and a validation error with the server's reason."""
     client, _ = served
     created = client.create(_group())
     with pytest.raises(Conflict, match="already exists"):
@@ -74,7 +74,7 @@ def test_errors_have_their_kind(served: tuple[HttpClient, type[Handler]]) -> Non
 
 
 def test_an_answer_that_is_no_json(served: tuple[HttpClient, type[Handler]]) -> None:
-    """Something else than an API server answers, such as a proxy's page."""
+    """The response comes from something other than an API server, such as a proxy's error page."""
     client, handler = served
     handler.store.create(Pod(metadata=ObjectMeta(name="html", namespace="ml"), spec=PodSpec()))
     with pytest.raises(ApiError, match="no JSON"):

@@ -1,4 +1,4 @@
-"""Names within the API's limits, and no two alike."""
+"""Generated names are unique and within the API's limits."""
 
 import pytest
 
@@ -19,18 +19,18 @@ LONG = "a" * 253
     ],
 )
 def test_template_names_are_labels(job: str, want: str) -> None:
-    """Any name of a job gives a template that the API server takes."""
+    """Any job name gives a template name that the API server accepts."""
     assert template_name(job) == want
     assert not list(short_name(want))
 
 
 def test_long_names_are_cut_and_stay_apart() -> None:
-    """What is cut is in the hash."""
+    """The hash covers the truncated part."""
     names = [pod_name(LONG, "a", 0), pod_name(LONG, "a", 1), pod_name(LONG, "b", 0)]
     assert len(set(names)) == len(names)
     assert not [problem for name in names for problem in long_name(name)]
 
 
 def test_where_one_name_ends_does_not_matter() -> None:
-    """`a-b` with `c` is not `a` with `b-c`."""
+    """`a-b` with `c` gives a different name than `a` with `b-c`."""
     assert pod_name("a-b", "c", 0) != pod_name("a", "b-c", 0)

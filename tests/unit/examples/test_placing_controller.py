@@ -32,8 +32,6 @@ async def test_it_asks_again_when_its_candidate_fails(tmp_path: Path) -> None:
 
 
 async def test_a_failed_preparation_releases_the_room(tmp_path: Path) -> None:
-    """Nothing is bound."""
-
     async def prepare(_: Reservation) -> None:
         raise OSError("disk full")
 

@@ -1,4 +1,4 @@
-"""The quickstart cluster does what its comments say, as the oracle judges it."""
+"""According to the oracle, the quickstart cluster behaves as its comments describe."""
 
 import json
 import re
@@ -33,7 +33,7 @@ WANT_WAITING = {
     "web/cdn-warmer": "UnsatisfiedRunAffinity",
     "web/resize-images": "NoRuntimePods",
 }
-"""The reason that counts most."""
+"""The leading rejection reason of each unschedulable Run."""
 WANT_INELIGIBLE = {
     "data/import-flaky": "RetryDelay",
     "data/changed-my-mind": "Cancelled",
@@ -46,7 +46,7 @@ WANT_INELIGIBLE = {
 
 
 class Outcome:
-    """Every Run of the example judged, and placed where it can be, in order of creation."""
+    """The result of evaluating every Run of the example in creation order, and placing those that fit."""
 
     def __init__(self, cluster: LoadedCluster) -> None:
         kinds = {"Run", "Pod", "PersistentWorkspace", "Node"}
@@ -60,7 +60,6 @@ class Outcome:
             self._place(run, cluster.as_of)
 
     def of(self, kind: str) -> list[dict[str, Any]]:
-        """Return the objects of a kind."""
         return [raw for raw in self.objects if raw["kind"] == kind]
 
     def _place(self, run: dict[str, Any], as_of: datetime) -> None:
@@ -87,18 +86,17 @@ def cluster() -> LoadedCluster:
 
 @pytest.fixture(scope="module")
 def outcome(cluster: LoadedCluster) -> Outcome:
-    """What becomes of its Runs."""
     return Outcome(cluster)
 
 
 def test_its_clock_stands_where_it_says(cluster: LoadedCluster) -> None:
-    """The newest heartbeat, whatever today is."""
+    """The clock is stopped at the newest heartbeat, regardless of today's date."""
     assert cluster.as_of == datetime(2026, 1, 1, tzinfo=UTC)
     assert cluster.as_of_origin == "newest lastProbeTime, of Pod data/python-3"
 
 
 def test_pods_are_named_by_their_uids(outcome: Outcome) -> None:
-    """What refers to a Pod refers to one that is there, but for the workspace whose Pod is gone on purpose."""
+    """Every Pod UID reference resolves, except in the one workspace whose Pod is deliberately missing."""
     uids = {raw["metadata"]["uid"] for raw in outcome.of("Pod")}
     assigned = {
         raw["status"]["assignedPodUID"] for raw in outcome.of("Run") if "assignedPodUID" in raw.get("status", {})
@@ -109,14 +107,13 @@ def test_pods_are_named_by_their_uids(outcome: Outcome) -> None:
 
 
 def test_what_waits_waits_for_the_reason_in_its_comment(outcome: Outcome) -> None:
-    """These Runs and no others."""
     # The first word with a capital letter: "0/8 runtime pods: 6 InsufficientCapacity, 1 StaleHeartbeat".
     leading = {key: re.findall(r"[A-Z]\w+", message)[0] for key, message in outcome.messages.items()}
     assert leading == WANT_WAITING
 
 
 def test_what_takes_no_part_takes_none_for_the_reason_in_its_comment(outcome: Outcome) -> None:
-    """These Runs, and those that are under way or over."""
+    """Assigned and terminal Runs are left out of the comparison."""
     others = {
         key: why for key, why in outcome.eligibility.items() if why not in {"Eligible", "AlreadyAssigned", "Terminal"}
     }
@@ -124,7 +121,7 @@ def test_what_takes_no_part_takes_none_for_the_reason_in_its_comment(outcome: Ou
 
 
 def test_what_is_drawn_to_a_pod_goes_there(outcome: Outcome) -> None:
-    """By affinity, by its workspace, or because only there is room."""
+    """Covers Runs constrained by affinity, by a workspace, or by capacity."""
     assert {key: outcome.placed[key] for key in WANT_PLACED} == WANT_PLACED
 
 
@@ -138,7 +135,7 @@ def test_a_cohort_is_together_and_replicas_are_apart(outcome: Outcome) -> None:
 
 
 def test_each_odd_pod_rejects_for_the_reason_in_its_comment(outcome: Outcome) -> None:
-    """The drained, the silent, the unready one, and the one that another Run keeps to itself."""
+    """Covers Pods that are drained, stale, not ready, excluded by anti-affinity, or ruled out by a workspace."""
     plain = outcome.rejections["data/etl-orders"]
     assert {pod: reason for pod, (_, reason) in plain.items()} == {
         "python-7": "InsufficientCapacity",
@@ -150,7 +147,6 @@ def test_each_odd_pod_rejects_for_the_reason_in_its_comment(outcome: Outcome) ->
 
 
 def test_it_is_as_large_as_the_readme_says(outcome: Outcome) -> None:
-    """The table of examples counts right."""
     text = (QUICKSTART.parent / "README.md").read_text(encoding="utf-8")
     runtime_pods = [pod for pod in outcome.of("Pod") if "runtime" in pod["metadata"].get("labels", {})]
     others = len(outcome.of("Pod")) - len(runtime_pods)

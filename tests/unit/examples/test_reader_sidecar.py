@@ -1,4 +1,4 @@
-"""The example of a reader beside its caller: its flags are ours, and its rights are what a reader needs."""
+"""The reader sidecar example has valid flags, and exactly the permissions that a reader needs."""
 
 from pathlib import Path
 from typing import Any, Final
@@ -15,7 +15,6 @@ EVERY: Final[list[dict[str, Any]]] = list(yaml.safe_load_all((ROOT / "examples" 
 
 
 def of_kind(kind: str) -> list[dict[str, Any]]:
-    """Return the objects of a kind."""
     return [each for each in EVERY if each["kind"] == kind]
 
 
@@ -31,7 +30,7 @@ def rights(kind: str) -> dict[tuple[str, str], list[str]]:
 
 
 def test_its_flags_are_understood() -> None:
-    """It reads, on a socket, and tells its health where kubelet asks."""
+    """The flags configure a reader on a unix socket, with health checks on the port of the readiness probe."""
     (deployment,) = of_kind("Deployment")
     reader = next(each for each in deployment["spec"]["template"]["spec"]["containers"] if each["name"] == "reader")
     flags = dict(each.removeprefix("--").split("=", 1) for each in reader["args"])
@@ -43,7 +42,7 @@ def test_its_flags_are_understood() -> None:
 
 
 def test_its_rights_are_those_of_a_reader() -> None:
-    """It may read what runs are placed by, and the one Lease; nothing may be written."""
+    """The reader can read the objects that Run placement needs, and the Lease. It can write nothing."""
     followed = Kinds((RunKind(),)).followed.values()
     want = {(each.api.group, each.api.plural): ["get", "list", "watch"] for each in followed}
     assert rights("ClusterRole") == want

@@ -1,4 +1,4 @@
-"""The job's own rules and the builder's together, against an API server's verdicts on Jobs."""
+"""The job's own validation combined with the builder's, compared with an API server's responses for Jobs."""
 
 from typing import Any
 
@@ -18,14 +18,13 @@ def _shown(errors: Any) -> list[tuple[str, str]]:
 
 @pytest.mark.parametrize("case", [pytest.param(case, id=case["id"]) for case in VERDICTS])
 def test_verdicts_of_an_api_server_on_jobs(case: dict[str, Any]) -> None:
-    """A job without roles is judged as the Job of Kubernetes v1.38 is."""
+    """A job without roles is validated like a Kubernetes v1.38 Job."""
     old = read_job(case["old"]) if "old" in case else None
     want = sorted((cause["field"], cause["reason"].removeprefix("FieldValue")) for cause in case["causes"])
     assert _shown(validate_job(read_job(case["object"]), old)) == want
 
 
 def test_there_are_verdicts() -> None:
-    """The corpus is where it should be."""
     assert len(VERDICTS) > 20
 
 
@@ -114,5 +113,5 @@ def test_create(spec: dict[str, Any], want: list[tuple[str, str]]) -> None:
     ],
 )
 def test_update(old: dict[str, Any], new: dict[str, Any], want: list[tuple[str, str]]) -> None:
-    """What the Workload's templates cannot follow is refused where the user wrote it."""
+    """A change that the Workload's templates do not allow is rejected at the field that the user wrote."""
     assert _shown(validate_job(job(new), job(old))) == want

@@ -13,7 +13,7 @@ V1BETA1 = "scheduling.k8s.io/v1beta1"
 
 
 def findings(text: str | bytes, target: Target | None = None, *, strict: bool = False) -> tuple[list[Finding], Summary]:
-    """Return everything that is said of a text, and the counts."""
+    """Return all findings for a text, and the summary."""
     summary = Summary()
     return list(lint(documents("f", text), target or Target(), summary, strict=strict)), summary
 
@@ -24,6 +24,6 @@ def lines(text: str, target: Target | None = None) -> list[str]:
 
 
 def manifest(*bodies: Any) -> str:
-    """Return the text of objects; one with a kind and without a version is of v1beta1."""
+    """Serialize objects as a manifest. An object with a kind but no apiVersion defaults to v1beta1."""
     whole = ({"apiVersion": V1BETA1, **body} if "kind" in body else body for body in bodies)
     return "\n---\n".join(json.dumps(body) for body in whole)

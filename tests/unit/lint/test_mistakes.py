@@ -1,4 +1,4 @@
-"""A newcomer's mistakes: what is said of each, with its line."""
+"""Common beginner mistakes, and the message and line number reported for each."""
 
 from typing import Any
 
@@ -54,7 +54,7 @@ spec:
     ],
 )  # fmt: skip
 def test_mistakes_in_a_group(spec: str, want: str) -> None:
-    """One line, with the line of the field."""
+    """Each mistake gives one message, with the line number of the field."""
     found = lines(GROUP + spec)
     assert found == [want]
 
@@ -88,12 +88,11 @@ def test_numbers_as_kubectl_sends_them(text: str, want: bool) -> None:  # noqa: 
     ],
 )  # fmt: skip
 def test_everything_is_counted(text: str, want: str) -> None:
-    """Nothing is passed over in silence."""
+    """No object is skipped silently."""
     assert str(findings(text)[1]) == want
 
 
 def test_strict_refuses_what_is_skipped() -> None:
-    """An error in place of a count."""
     found, summary = findings(manifest({"kind": "JobSet", "apiVersion": "jobset.x-k8s.io/v1alpha2"}), strict=True)
     assert ([each.message for each in found], summary.refused) == (["no rules for JobSet"], 1)
 
@@ -119,12 +118,12 @@ def test_strict_refuses_what_is_skipped() -> None:
     ],
 )  # fmt: skip
 def test_lists(body: Any, want: list[str]) -> None:
-    """Items get their kind as kubectl gives it."""
+    """List items inherit their kind in the same way as in kubectl."""
     assert lines(manifest(body)) == want
 
 
 def test_an_object_out_of_a_cluster_is_right() -> None:
-    """What a server has filled in is set aside."""
+    """Fields that the API server populates are ignored."""
     live = stored_pod_group(
         {
             "resourceVersion": "12",
@@ -138,7 +137,7 @@ def test_an_object_out_of_a_cluster_is_right() -> None:
 
 
 def test_closed_gates_drop_fields_with_a_warning() -> None:
-    """A server says nothing of it."""
+    """The API server would drop them silently."""
     text = manifest(pod_group(schedulingConstraints={"topology": [{"key": "rack"}]}))
     target = Target(gates=frozenset({Gate.GENERIC_WORKLOAD}))
     assert [line.partition("PodGroup/")[2] for line in lines(text, target)] == [
@@ -148,7 +147,7 @@ def test_closed_gates_drop_fields_with_a_warning() -> None:
 
 
 def test_kinds_of_closed_gates_are_not_served() -> None:
-    """A 404 for a server."""
+    """The API server would return 404."""
     (line,) = lines(manifest(pod_group()), Target(gates=frozenset()))
     assert line == "f:1: PodGroup/workers-0: kind: a server with these feature gates does not serve PodGroup"
 
@@ -160,7 +159,7 @@ def test_names_are_shown_in_one_line() -> None:
 
 
 def test_many_classes_are_read_once() -> None:
-    """Each group is judged by its own class and by the defaults."""
+    """Each group is validated against its own PriorityClass."""
     classes = [
         {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": f"c{each}"}, "value": each}
         for each in range(3)

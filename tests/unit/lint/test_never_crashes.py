@@ -1,4 +1,4 @@
-"""Whatever the input, the linter says something about it and ends; each finding is one line."""
+"""The linter terminates without crashing on any input, and each finding is one line."""
 
 import json
 from typing import Any
@@ -41,7 +41,7 @@ _objects = st.fixed_dictionaries(
 
 @given(bodies=st.lists(_objects | _values, max_size=4))
 def test_any_objects(bodies: list[Any]) -> None:
-    """Every object is counted once."""
+    """Error findings agree with the summary's counts."""
     found, summary = findings("\n---\n".join(json.dumps(body) for body in bodies))
     for each in found:
         assert len(line_of_text(each).splitlines()) == len(line_for_github(each).splitlines()) == 1
@@ -55,12 +55,11 @@ def test_any_objects(bodies: list[Any]) -> None:
     )
 )
 def test_any_text(text: str) -> None:
-    """It is read, or it is unreadable."""
     findings(text)
 
 
 @given(data=st.binary(max_size=60))
 def test_any_bytes(data: bytes) -> None:
-    """So are bytes, with every byte order mark before them."""
+    """The bytes are also tried after each byte order mark."""
     for mark in (b"", b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"):
         findings(mark + data)

@@ -1,4 +1,4 @@
-"""Objects of one input beside each other."""
+"""References between the objects of one input."""
 
 from typing import Any
 
@@ -72,6 +72,6 @@ def ref(workload_name: str, template: str, **spec: Any) -> dict[str, Any]:
     ],
 )  # fmt: skip
 def test_references(bodies: list[dict[str, Any]], want: list[str]) -> None:
-    """What is named is there and agrees; what is not in the input is a warning."""
+    """A referenced object must agree with the reference. One that is missing from the input is a warning."""
     found, _ = findings(manifest(*bodies))
     assert [f"{each.severity} {each.field}" for each in found] == want

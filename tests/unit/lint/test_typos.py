@@ -1,4 +1,4 @@
-"""Every slip of one letter in kind, group and version is an error: nothing is green that a server would not find."""
+"""Every one-letter typo in a kind, group or version is an error, so nothing passes that a server would not find."""
 
 import string
 from collections.abc import Iterator
@@ -19,7 +19,7 @@ POD = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}, "spec": {"s
 
 
 def typos(word: str) -> Iterator[str]:
-    """Every word that is one letter left out, put in, changed, swapped or written in the other case."""
+    """Yield every variant of `word` with one letter deleted, inserted, replaced or transposed."""
     letters = string.ascii_letters + string.digits + "./-_ "
     yield from {
         *(word[:at] + word[at + 1 :] for at in range(len(word))),
@@ -32,7 +32,7 @@ def typos(word: str) -> Iterator[str]:
 @pytest.mark.parametrize("field", ["kind", "apiVersion"])
 @pytest.mark.parametrize("body", [WORKLOAD, POD_GROUP, POD], ids=["workload", "pod-group", "pod"])
 def test_no_typo_is_green(body: dict[str, Any], field: str) -> None:
-    """None is accepted, none is skipped."""
+    """No typo is accepted or skipped."""
     target = Target()
     words = list(typos(body[field]))
     green = [word for word in words if isinstance(identify({**body, field: word}, target), Identity)]
@@ -40,7 +40,7 @@ def test_no_typo_is_green(body: dict[str, Any], field: str) -> None:
 
 
 def test_typos_through_the_whole_run() -> None:
-    """The count says so, too."""
+    """The summary counts every typo as refused."""
     bodies = [{**WORKLOAD, "kind": word} for word in typos("Workload")]
     _, summary = findings(manifest(*bodies))
     assert (summary.refused, summary.ok, summary.skipped.total()) == (len(bodies), 0, 0)
@@ -77,7 +77,6 @@ def test_typos_through_the_whole_run() -> None:
     ],
 )  # fmt: skip
 def test_the_message_says_what_to_write(api_version: Any, kind: Any, want_field: str, want: str) -> None:
-    """The field, and the right words for it."""
     body = {name: value for name, value in (("apiVersion", api_version), ("kind", kind)) if value is not None}
     found = identify(body, Target())
     assert isinstance(found, Mistake)
@@ -115,7 +114,7 @@ def test_a_misspelt_field_name() -> None:
     ],
 )
 def test_what_is_somebody_elses_is_skipped(api_version: str, kind: str, want: str) -> None:
-    """Named with its group, where the kind is called as one of ours."""
+    """The name includes the API group if the kind has the same name as one of ours."""
     assert identify({"apiVersion": api_version, "kind": kind}, Target()) == Identity(want, api_version, known=False)
 
 
@@ -131,12 +130,12 @@ def test_what_is_somebody_elses_is_skipped(api_version: str, kind: str, want: st
     ],
 )
 def test_distance(word: str, other: str, want: int) -> None:
-    """Letters put in, left out, changed or swapped."""
+    """The edit distance counts insertions, deletions, substitutions and transpositions."""
     assert distance(word, other) == want
 
 
 def test_nearest() -> None:
-    """A short word has to be nearer."""
+    """A short word needs a closer match."""
     assert (nearest("PodGrp", ["Pod", "PodGroup"]), nearest("Pox", ["Pod"]), nearest("Job", ["Pod"])) == (
         "PodGroup",
         "Pod",

@@ -1,4 +1,4 @@
-"""Documents: told apart as kubectl does, and one that cannot be read hides no other."""
+"""Documents are split as kubectl splits them, and an unreadable one does not hide the others."""
 
 import json
 from typing import Any
@@ -12,7 +12,7 @@ MARK = "\ufeff"
 
 
 def read(data: bytes | str, *, json_only: bool = False) -> list[Any]:
-    """Return value and line of each document; of a fault the text."""
+    """Return the line and value of each document, or the error message if it is unreadable."""
     found = documents("f", data, json_only=json_only)
     return [str(each) if isinstance(each, Fault) else (each.line, each.value) for each in found]
 
@@ -56,7 +56,7 @@ def read(data: bytes | str, *, json_only: bool = False) -> list[Any]:
     ],
 )  # fmt: skip
 def test_documents(text: str, want: list[Any]) -> None:
-    """Value and line, or what is wrong and where; bytes and text alike."""
+    """Bytes and text give the same values, errors and line numbers."""
     assert read(text.removeprefix(MARK)) == want
     assert read(text.encode()) == want
 
@@ -75,12 +75,12 @@ def test_byte_order_marks_tell_the_encoding(encoding: str) -> None:
     ],
 )
 def test_bytes_that_are_no_text(data: bytes, want: str) -> None:
-    """One fault for the source."""
+    """The whole source gives a single error."""
     assert read(data) == [want]
 
 
 def test_json_alone() -> None:
-    """A file that says that it is JSON gets the error of a JSON reader."""
+    """A file declared as JSON gets the JSON parser's error, with no fallback to YAML."""
     assert read('{"a":\nyes}', json_only=True) == ["f: line 2: broken JSON: Expecting value"]
     assert read("a: 1", json_only=True) == ["f: line 1: broken JSON: Expecting value"]
     assert read(json.dumps({"a": 1}), json_only=True) == [(1, {"a": 1})]
@@ -98,7 +98,7 @@ def test_json_alone() -> None:
     ],
 )
 def test_lines_of_fields(text: str, path: tuple[str | int, ...], want: int) -> None:
-    """Of a key, of an item, else of what is nearest above."""
+    """The line is that of the key or list item, or else of its nearest ancestor."""
     found = Document("f", 1, 1, None, text)
     assert found.line_of(path) == want
 

@@ -1,4 +1,4 @@
-"""Exact JSON: doubles become what was meant or an error, never something near it."""
+"""Exact JSON: a double converts to the intended value or raises an error. It is never approximated."""
 
 from datetime import date
 from typing import Any
@@ -23,7 +23,7 @@ from berth.manifests.exact import InexactError, plain
     ],
 )
 def test_says_what_was_meant(value: dict[str, Any], want: bytes) -> None:
-    """Whole doubles become integers at every depth; the rest is as it was."""
+    """Whole doubles become integers at every depth; other values are unchanged."""
     assert msgspec.json.encode(plain(value)) == want
 
 
@@ -50,7 +50,7 @@ def test_says_what_was_meant(value: dict[str, Any], want: bytes) -> None:
     ],
 )
 def test_refuses_what_json_cannot_say(value: dict[str, Any], want: str) -> None:
-    """One clause with the path of the value."""
+    """The error gives the path of the value."""
     with pytest.raises(InexactError) as caught:
         plain(value)
     assert str(caught.value) == want

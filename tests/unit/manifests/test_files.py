@@ -1,4 +1,4 @@
-"""Sources: files, folders, standard input; what cannot be read is told beside what can."""
+"""Reading files, directories and stdin. Unreadable sources are reported along with the readable ones."""
 
 import io
 from pathlib import Path
@@ -12,13 +12,13 @@ from berth.manifests.objects import objects
 
 
 def told(source: str, stdin: Any = None, **options: Any) -> list[str]:
-    """Return the names of sources with their values, or faults."""
+    """Return the source name and value of each document, or its error message."""
     found = read(source, stdin, **options)
     return [f"{Path(each.source).name} {each.value}" if isinstance(each, Document) else str(each) for each in found]
 
 
 def test_folders(tmp_path: Path) -> None:
-    """In the order of paths, in any case, without what is hidden; all below only if asked."""
+    """Files are sorted by path, extensions are case-insensitive, hidden entries are skipped, recursion is optional."""
     for path in ("b.YML", "a/2.Json", "a/1.yaml", "a/notes.txt", "..data/b.yml", ".hidden.yaml"):
         (tmp_path / path).parent.mkdir(exist_ok=True)
         (tmp_path / path).write_text('{"a": 1}')
@@ -35,7 +35,6 @@ def test_what_cannot_be_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
 
 
 def test_stdin() -> None:
-    """Read, absent, or closed."""
     assert told("-", io.BytesIO(b"a: 1")) == ["stdin {'a': 1}"]
     assert told("-", None) == ["stdin: is closed"]
     closed = io.BytesIO()
@@ -61,5 +60,5 @@ def test_stdin() -> None:
     ],
 )  # fmt: skip
 def test_objects(value: Any, want: list[tuple[str, int]]) -> None:
-    """How they are named, and in how many lists they are."""
+    """Checks the label of each object, and its depth of list nesting."""
     assert [(one.label, one.lists) for one in objects(Document("f", 1, 1, value, ""))] == want

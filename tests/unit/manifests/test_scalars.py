@@ -1,4 +1,4 @@
-"""Scalars: each value is what kubectl 1.37 makes of it (`kubectl label --local -o json`), but for digits it loses."""
+"""Scalars parse as in kubectl 1.37 (`kubectl label --local -o json`), except where kubectl loses digits."""
 
 from typing import Any
 
@@ -38,7 +38,6 @@ from berth.manifests.yaml_values import yaml_value
     ids=lambda value: repr(value)[:24],
 )
 def test_reads_what_kubectl_reads(text: str, want: Any) -> None:
-    """Value and type."""
     found = yaml_value(f"a: {text}\n")
     assert found == {"a": want}
     assert type(found["a"]) is type(want)
@@ -65,7 +64,6 @@ def test_reads_what_kubectl_reads(text: str, want: Any) -> None:
     ids=lambda value: repr(value)[:24],
 )
 def test_refuses_what_kubectl_refuses(text: str, want: str) -> None:
-    """With the line, and in one clause."""
     with pytest.raises(UnreadableError) as caught:
         yaml_value(f"# a comment\na: {text}\n")
     assert str(caught.value) == want
@@ -84,12 +82,12 @@ def test_refuses_what_kubectl_refuses(text: str, want: str) -> None:
     ],
 )
 def test_mappings(text: str, want: Any) -> None:
-    """Keys are strings, and merges happen where they stand."""
+    """Keys become strings, and merge keys apply in document order."""
     assert yaml_value(text) == want
 
 
 def test_a_bomb_of_aliases_is_refused() -> None:
-    """Ten of ten of ten, and so on: little text, a million values."""
+    """Nested aliases expand a short text to a million values."""
     rows = ["a: &a [1,1,1,1,1,1,1,1,1,1]"]
     rows += [
         f"{name}: &{name} [{','.join([f'*{before}'] * 10)}]" for before, name in zip("abcde", "bcdef", strict=True)
@@ -99,6 +97,6 @@ def test_a_bomb_of_aliases_is_refused() -> None:
 
 
 def test_ordinary_aliases_are_read() -> None:
-    """Anchors of scalars, lists and mappings, each as often as somebody likes."""
+    """Anchors of scalars and lists can be referenced repeatedly."""
     text = "a: &a 1\nb: &b [*a, *a]\nc: {d: *b, e: *b}\n"
     assert yaml_value(text) == {"a": 1, "b": [1, 1], "c": {"d": [1, 1], "e": [1, 1]}}

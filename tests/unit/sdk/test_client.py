@@ -43,7 +43,7 @@ async def rig(tmp_path: Path) -> AsyncIterator[Rig]:
 
 @pytest.fixture(params=["async", "sync"])
 async def client(rig: Rig, request: pytest.FixtureRequest) -> AsyncIterator[berth.Client]:
-    """A client of that server; the one without a loop must pass the same tests."""
+    """A client of that server. SyncClient must pass the same tests as Client."""
     target = str(rig.server.addresses[0])
     if request.param == "async":
         async with berth.Client(target) as opened:
@@ -55,7 +55,7 @@ async def client(rig: Rig, request: pytest.FixtureRequest) -> AsyncIterator[bert
 
 
 class InThreads:
-    """The blocking client, called from threads so that the server beside it goes on."""
+    """Calls the blocking client from threads, so that it does not block the server's event loop."""
 
     def __init__(self, client: berth.SyncClient) -> None:
         self._client = client
@@ -96,7 +96,7 @@ async def _rows_in_threads(method: Callable[..., Iterator[Any]], **arguments: An
     ],
 )
 async def test_takes_an_item_in_every_form(rig: Rig, client: berth.Client, item: Any, want: Any) -> None:
-    """An item is a name, a manifest, or what the helpers make."""
+    """An item is a name, a manifest, or a message such as the helpers build."""
     await client.score(item)
     asked = rig.service.asked[0].item
     if isinstance(want, HypotheticalItem):
@@ -122,7 +122,7 @@ async def test_filter_passes_everything_on(rig: Rig, client: berth.Client) -> No
 
 
 async def test_score_passes_everything_on(rig: Rig, client: berth.Client) -> None:
-    """Every argument of Score reaches the service; the leader is asked unless any replica will do."""
+    """Every argument of Score reaches the service, and consistency defaults to LEADER."""
     answer = await client.score("train", limit=5, candidates=["py-1"], profile="p", max_view_age=0)
     assert answer.chosen.name == "py-1"
     assert _asked(rig) == ScoreRequest(TRAIN, ReadOptions("p", 0.0, Consistency.LEADER), 5, ("py-1",))
@@ -164,7 +164,7 @@ async def test_plan_passes_everything_on(rig: Rig, client: berth.Client) -> None
     ],
 )
 async def test_plan_group_takes_a_group_in_every_form(rig: Rig, client: berth.Client, group: Any, want: Any) -> None:
-    """And passes on how it is to be read; what the caller made stays as it is."""
+    """Read options reach the service, and the caller's message is not modified."""
     await client.plan_group(group, profile="p", any_replica=True)
     (question,) = rig.service.asked
     assert (question.what, question.read.profile, question.read.consistency) == (want, "p", Consistency.ANY)
@@ -188,7 +188,7 @@ async def test_lists_pass_everything_on(rig: Rig, client: berth.Client) -> None:
 
 
 async def test_the_queue_passes_everything_on(rig: Rig, client: berth.Client) -> None:
-    """Every argument of Pop and Done reaches the service, and what was taken reaches the caller."""
+    """Every argument of Pop and Done reaches the service, and the popped items reach the caller."""
     item = ExistingItem("Run", "default", "train", "u")
     rig.service.popped = [PoppedItem("attempt", item, 1, time.monotonic() + 5)]
     (popped,) = await client.pop(max_items=3, wait=0.5, lease=5)
@@ -203,7 +203,7 @@ async def test_the_queue_passes_everything_on(rig: Rig, client: berth.Client) ->
 
 
 async def test_an_error_carries_what_the_server_said(rig: Rig, client: berth.Client) -> None:
-    """Reason, sentence, values and time to wait, without touching a message."""
+    """The reason, message, metadata and retry delay are attributes, so the caller parses no protobuf."""
     rig.service.failure = PlacementError(
         Reason.STALE_TARGET, "The candidate is gone: plan again.", metadata={"name": "py-1"}, retry_after=0.5
     )
@@ -219,7 +219,6 @@ async def test_an_error_carries_what_the_server_said(rig: Rig, client: berth.Cli
 
 
 async def test_an_error_carries_every_wrong_field(client: berth.Client) -> None:
-    """What the server finds wrong is there as a list."""
     with pytest.raises(berth.BerthError) as caught:
         await client.score("", limit=-1)
     assert caught.value.reason == "INVALID_FIELD"
@@ -240,7 +239,7 @@ async def test_retries_a_server_that_is_not_ready(rig: Rig, client: berth.Client
 
 @pytest.mark.parametrize("reason", [Reason.OVER_LIMIT, Reason.STALE_ITEM, Reason.UNKNOWN_ITEM, Reason.INTERNAL])
 async def test_retries_nothing_else(rig: Rig, client: berth.Client, reason: Reason) -> None:
-    """Every other code says something about the request or the state."""
+    """The other status codes describe the request or the state, so a retry would not help."""
     rig.service.failure = PlacementError(reason, "No.")
     with pytest.raises(berth.BerthError):
         await client.score("train")
@@ -248,7 +247,7 @@ async def test_retries_nothing_else(rig: Rig, client: berth.Client, reason: Reas
 
 
 async def test_a_server_that_is_not_there_is_a_berth_error(tmp_path: Path) -> None:
-    """No connection has a code and a sentence, and no reason of the server's."""
+    """A connection failure has a status code and a message, but no reason."""
     async with berth.Client(f"unix://{tmp_path}/nobody.sock", deadline=5) as client:
         with pytest.raises(berth.BerthError) as caught:
             await client.server_info()
@@ -258,7 +257,6 @@ async def test_a_server_that_is_not_there_is_a_berth_error(tmp_path: Path) -> No
 
 
 async def test_a_call_ends_by_its_deadline(rig: Rig) -> None:
-    """The client's deadline is sent, and the server hears that the call is over."""
     rig.service.gate = asyncio.Event()
     async with berth.Client(str(rig.server.addresses[0]), deadline=0.05) as client:
         with pytest.raises(berth.BerthError) as caught:
@@ -267,7 +265,7 @@ async def test_a_call_ends_by_its_deadline(rig: Rig) -> None:
 
 
 async def test_a_client_is_open_inside_its_block_only(rig: Rig) -> None:
-    """A client that is not open says how to open it; closing twice is nothing."""
+    """Using a closed client raises an error that explains how to open it. Closing twice is harmless."""
     client = berth.Client(str(rig.server.addresses[0]))
     with pytest.raises(RuntimeError, match="async with"):
         await client.server_info()
@@ -287,7 +285,7 @@ async def test_a_client_is_open_inside_its_block_only(rig: Rig) -> None:
     ],
 )
 def test_refuses_a_manifest_that_json_cannot_hold(content: dict[str, Any]) -> None:
-    """What can't be sent is refused where it is written."""
+    """The error is raised when the manifest is built, not when it is sent."""
     with pytest.raises(ValueError, match=r"."):
         berth.manifest(content)
 
@@ -300,13 +298,13 @@ def test_refuses_a_manifest_that_json_cannot_hold(content: dict[str, Any]) -> No
     ],
 )
 def test_half_a_surrogate_pair_is_refused_with_its_path(content: dict[str, Any], want: str) -> None:
-    """No encoding of Unicode can say it."""
+    """No Unicode encoding can represent a lone surrogate."""
     with pytest.raises(ValueError, match=f"^{want} is not a valid character$"):
         berth.manifest(content)
 
 
 def _asked(rig: Rig) -> Any:
-    """The last question without its deadline, which depends on when it was asked."""
+    """Return the last request without its deadline, which depends on the time of the call."""
     question = rig.service.asked[-1]
     assert question.read.deadline is not None
     read = structs.replace(question.read, deadline=None)
@@ -318,7 +316,7 @@ def _json(data: bytes) -> Any:
 
 
 async def test_closing_ends_calls_with_an_error_of_ours(rig: Rig) -> None:
-    """Whoever waits for an answer was not cancelled, and is not told so."""
+    """The waiting tasks were not cancelled, so they get a BerthError rather than CancelledError."""
     rig.service.gate = asyncio.Event()
     client = berth.Client(str(rig.server.addresses[0]))
     async with client:
@@ -331,7 +329,7 @@ async def test_closing_ends_calls_with_an_error_of_ours(rig: Rig) -> None:
 
 
 async def test_a_caller_that_is_cancelled_is_told_so(rig: Rig) -> None:
-    """Also if the client is closed in the same step."""
+    """It gets CancelledError even if the client is closed in the same event loop step."""
     rig.service.gate = asyncio.Event()
     client = berth.Client(str(rig.server.addresses[0]))
     async with client:
@@ -343,13 +341,13 @@ async def test_a_caller_that_is_cancelled_is_told_so(rig: Rig) -> None:
 
 
 def not_leader(address: str) -> PlacementError:
-    """Build what a replica says that does not lead."""
+    """Build the error that a non-leader replica returns."""
     metadata = {"leader_address": address} if address else {}
     return PlacementError(Reason.NOT_LEADER, "this replica does not lead.", metadata=metadata)
 
 
 async def test_follows_to_the_leader_once(tmp_path: Path, rig: Rig, client: berth.Client) -> None:
-    """The call that another replica must answer is sent to it, over one connection however many they are."""
+    """Each call that fails with NOT_LEADER is sent again, to the leader's address."""
     (tmp_path / "leader").mkdir()
     async with serving(socket_in(tmp_path / "leader")) as leader:
         rig.service.failure = not_leader(str(leader.server.addresses[0]))
@@ -359,7 +357,7 @@ async def test_follows_to_the_leader_once(tmp_path: Path, rig: Rig, client: bert
 
 
 async def test_does_not_follow_for_ever(rig: Rig, client: berth.Client) -> None:
-    """Two replicas that send callers to each other are an error after the second."""
+    """The client follows only one redirect, so a redirect loop ends in an error."""
     rig.service.failure = not_leader(str(rig.server.addresses[0]))
     with pytest.raises(berth.BerthError) as caught:
         await client.plan(berth.run("train", uid="u"))
@@ -368,7 +366,6 @@ async def test_does_not_follow_for_ever(rig: Rig, client: berth.Client) -> None:
 
 
 async def test_a_leader_without_an_address_is_an_error(rig: Rig, client: berth.Client) -> None:
-    """There is nothing to follow."""
     rig.service.failure = not_leader("")
     with pytest.raises(berth.BerthError) as caught:
         await client.plan(berth.run("train", uid="u"))

@@ -43,7 +43,7 @@ async def item_of(client: berth.Client, name: str) -> pb.Item:
 
 
 async def test_plan_then_bind_assigns_where_the_plan_said(client: berth.Client) -> None:
-    """A reservation is listed while it is held, and binding it assigns the Run there, once."""
+    """A reservation is listed while it is held. Binding it assigns the Run to its candidate, and is idempotent."""
     item = await item_of(client, WAITING)
     planned = await client.plan(item, hold=60, owner_token=OWNER)
     assert planned.WhichOneof("result") == "reserved"
@@ -57,7 +57,7 @@ async def test_plan_then_bind_assigns_where_the_plan_said(client: berth.Client) 
 
 
 async def test_reserve_renews_and_release_gives_back(client: berth.Client) -> None:
-    """Reserving the same again is the same reservation; releasing it twice finds nothing the second time."""
+    """Reserving again renews the same reservation. A second release finds nothing."""
     item = await item_of(client, WAITING)
     chosen = (await client.score(item)).chosen
     first = await client.reserve(item, chosen, hold=10)
@@ -69,7 +69,7 @@ async def test_reserve_renews_and_release_gives_back(client: berth.Client) -> No
 
 
 async def test_a_batch_plans_one_after_another(client: berth.Client) -> None:
-    """A plan that fails stands in its place, and the others are decided."""
+    """A failed plan keeps its position in the results, and does not affect the others."""
     good = placement_pb.PlanRequest(item=await item_of(client, WAITING))
     bad = placement_pb.PlanRequest(item=berth.run("nobody", uid="u"))
     batch = await client.plan_batch([good, bad, good])
@@ -79,7 +79,7 @@ async def test_a_batch_plans_one_after_another(client: berth.Client) -> None:
 
 
 async def test_pending_lists_what_waits(client: berth.Client) -> None:
-    """With nobody driving, every Pending Run of the quickstart waits in the queue, next first."""
+    """With the driver off, the quickstart's Pending Runs stay in the queue, and are listed in queue order."""
     listed = await client.list_pending(namespace="web", page_size=1000)
     positions = [row.position for row in listed.items]
     assert positions == sorted(positions)

@@ -14,7 +14,7 @@ CODES = sorted({rule.code.name for rule in TABLE.values()} - {"INTERNAL", "UNIMP
 
 @pytest.mark.parametrize("code", CODES)
 def test_every_code_of_the_server_has_a_class(code: str) -> None:
-    """It survives pickling, as between the processes of a pool."""
+    """The error also survives pickling, as between the processes of a pool."""
     error = berth.BerthError(grpc.StatusCode[code], "No.", reason="R", metadata={"a": "b"}, retry_after=1.0)
     again = pickle.loads(pickle.dumps(error))  # noqa: S301 - our own
     assert type(error) is type(again) is getattr(berth.errors, f"{code.title().replace('_', '')}Error")
@@ -22,7 +22,7 @@ def test_every_code_of_the_server_has_a_class(code: str) -> None:
 
 
 def test_a_batch_is_split_into_answers_and_errors() -> None:
-    """In order; a code of a newer gRPC is a plain BerthError."""
+    """Results keep their order. An unknown status code gives a plain BerthError."""
     batch = placement_pb.PlanBatchResponse()
     batch.results.add().response.fits.candidate.name = "p1"
     batch.results.add(failure=placement_pb.Failure(code=5, reason="UNKNOWN_ITEM", metadata={"name": "a"}))
@@ -42,6 +42,5 @@ def test_ref_needs_a_stored_object() -> None:
 
 
 def test_a_certificate_needs_its_key() -> None:
-    """The pair is checked before gRPC sees half of it."""
     with pytest.raises(ValueError, match="both cert_file and key_file"):
         berth.tls_credentials(cert_file="me.crt")

@@ -1,4 +1,4 @@
-"""`async for` over lists: all rows of all pages, and nothing held open."""
+"""`async for` over lists yields the rows of all pages, and holds nothing open."""
 
 from typing import Any
 
@@ -8,7 +8,7 @@ from berth import listing
 
 
 class Pages:
-    """A client whose lists have three pages; `asked` are the arguments of each call."""
+    """A fake client whose lists have three pages. `asked` records the arguments of each call."""
 
     def __init__(self, field: str) -> None:
         self.asked: list[dict[str, Any]] = []
@@ -51,7 +51,6 @@ async def test_all_rows_of_all_pages(rows: Any, field: str, method: str, selecti
 
 
 async def test_verdicts() -> None:
-    """The rows of a Filter."""
     client = Pages("rows")
     found = listing.verdicts(client, "train", all_plugins=True, profile="p")  # type: ignore[arg-type]  # a fake
     assert [row async for row in found] == [0, 1, 2, 3, 4, 5]
@@ -60,7 +59,7 @@ async def test_verdicts() -> None:
 
 
 async def test_a_page_is_asked_for_when_it_is_needed() -> None:
-    """A loop that is left early asks for no more."""
+    """Leaving the loop early fetches no more pages."""
     client = Pages("runs")
     rows = listing.runs(client)  # type: ignore[arg-type]  # a fake
     async for row in rows:

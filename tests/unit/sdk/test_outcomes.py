@@ -1,4 +1,4 @@
-"""Every outcome of a Plan as a value."""
+"""Each outcome of a Plan converts to a typed value."""
 
 from datetime import UTC, datetime
 from typing import Any
@@ -43,12 +43,11 @@ POD = pb.CandidateRef(name="p1")
     ],
 )
 def test_outcome(result: dict[str, Any], want: berth.Outcome) -> None:
-    """One value for each branch of the answer."""
     assert berth.outcome(placement_pb.PlanResponse(**result)) == want
 
 
 def test_every_outcome_of_the_api_has_one() -> None:
-    """A branch that is added to the API is noticed here."""
+    """Fails if a branch is added to the `result` oneof without an outcome class."""
     branches = placement_pb.PlanResponse.DESCRIPTOR.oneofs_by_name["result"].fields
     for branch in branches:
         answer = placement_pb.PlanResponse()

@@ -1,4 +1,4 @@
-"""What the client without a loop has of its own: it opens, closes, goes through lists, and has every method."""
+"""Behavior specific to SyncClient: opening, closing, iterating over lists, and parity with Client."""
 
 import asyncio
 import inspect
@@ -23,7 +23,7 @@ async def rig(tmp_path: Path) -> AsyncIterator[Rig]:
 
 
 def test_has_every_method_of_the_other() -> None:
-    """With its arguments; what is added to one is missed here in the other."""
+    """Fails if a method or parameter is added to only one of the two clients."""
     here, there = _methods(berth.SyncClient), _methods(berth.Client)
     assert here.keys() - {"ask", "each"} == there.keys()
     for name, method in there.items():
@@ -35,7 +35,7 @@ def _methods(client: type) -> dict[str, Callable[..., Any]]:
 
 
 async def test_goes_through_lists_and_asks_what_is_no_method(rig: Rig) -> None:
-    """Functions of the async client, whatever they are."""
+    """`each` and `ask` run any function that takes the async client."""
 
     def use() -> tuple[list[str], str]:
         with berth.SyncClient(str(rig.server.addresses[0])) as client:
@@ -46,7 +46,7 @@ async def test_goes_through_lists_and_asks_what_is_no_method(rig: Rig) -> None:
 
 
 async def test_a_loop_over_a_list_may_be_left(rig: Rig) -> None:
-    """The fake has a further page for ever."""
+    """The fake always returns a next page token."""
 
     def use() -> str:
         with berth.SyncClient(str(rig.server.addresses[0])) as client:
@@ -58,7 +58,7 @@ async def test_a_loop_over_a_list_may_be_left(rig: Rig) -> None:
 
 
 async def test_leaves_no_thread(rig: Rig) -> None:
-    """Closing twice is nothing; outside of its block it says how to open it."""
+    """Closing twice is harmless. Using a closed client raises an error that explains how to open it."""
 
     def use() -> None:
         client = berth.SyncClient(str(rig.server.addresses[0]))
@@ -77,7 +77,7 @@ async def test_leaves_no_thread(rig: Rig) -> None:
 
 
 async def test_closing_ends_calls_of_other_threads(rig: Rig) -> None:
-    """With the error that the async client gives."""
+    """They get the same error as with the async client."""
     rig.service.gate = asyncio.Event()
     client = await asyncio.to_thread(berth.SyncClient(str(rig.server.addresses[0])).__enter__)
     call = asyncio.create_task(asyncio.to_thread(client.score, "train"))

@@ -21,7 +21,7 @@ RUN = {"kind": "Run", "metadata": {"name": "a"}, "spec": {"runtime": "py"}}
 
 
 def python(*arguments: str, folder: Path) -> str:
-    """Run a fresh interpreter, which has imported nothing that an example forgot."""
+    """Run a fresh interpreter, so that a missing import in an example fails."""
     command = [sys.executable, *arguments]
     done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)  # noqa: S603 - our own page
     assert done.returncode == 0, done.stdout + done.stderr
@@ -29,7 +29,7 @@ def python(*arguments: str, folder: Path) -> str:
 
 
 def test_the_programs_of_the_page_work(tmp_path: Path) -> None:
-    """As printed, but for the address."""
+    """The programs run as written, except for the address."""
     wants = ["gpu-", "finetune-large 0/4 runtime pods", "UNKNOWN_ITEM no-such-run", "3\n"]
     simulations = blocks((ROOT / "docs" / "tasks" / "simulate.md").read_text(encoding="utf-8"), "python")
     with Cluster(QUICKSTART, driver=True) as cluster:
@@ -38,7 +38,7 @@ def test_the_programs_of_the_page_work(tmp_path: Path) -> None:
 
 
 def test_the_fixture_works_in_another_project(tmp_path: Path) -> None:
-    """The test of the page, and one without a marker."""
+    """Runs the documented test, and a test without a marker."""
     plain = "\ndef test_empty(berth_cluster):\n    assert not berth_cluster.client.list_runs().runs\n"
     (tmp_path / "conftest.py").write_text('pytest_plugins = ["berth.testing.plugin"]', encoding="utf-8")
     (tmp_path / "test_theirs.py").write_text(TEST + plain, encoding="utf-8")
@@ -51,7 +51,6 @@ def test_the_published_service_config_is_the_one_in_use() -> None:
 
 
 def test_each_change_is_visible_when_it_returns() -> None:
-    """Create, patch and delete, of candidates and of items."""
     with Cluster() as cluster:
         pod = cluster.add_runtime_pod("p", runtime="py", capacity={"runs": 1})
         first = cluster.create(RUN)
@@ -83,7 +82,6 @@ async def test_an_async_client_can_call_it() -> None:
     ],
 )
 def test_a_wrong_object_is_refused(manifest: dict[str, Any], want: str) -> None:
-    """With one sentence."""
     with Cluster() as cluster:
         cluster.create(RUN)
         with pytest.raises(ValueError, match=want):
@@ -91,7 +89,7 @@ def test_a_wrong_object_is_refused(manifest: dict[str, Any], want: str) -> None:
 
 
 def test_no_thread_is_left() -> None:
-    """Neither after the block nor after a failed start."""
+    """No thread remains after the block ends, or after a failed start."""
     with Cluster(driver=True):
         pass
     with pytest.raises(EmbeddedError, match="No such file"), Cluster("none.yaml"):

@@ -1,4 +1,4 @@
-"""The SDK with a token: over TLS, read again when kubelet has renewed it, and a sentence when there is none."""
+"""Token authentication in the SDK: sent over TLS, reloaded after kubelet rotates it, and an error if it is missing."""
 
 from pathlib import Path
 
@@ -16,7 +16,7 @@ from tests.unit.rpc.test_tls import Files
 
 
 async def test_the_token_of_a_file_goes_with_each_call(tmp_path: Path) -> None:
-    """A new one is used within a minute; a file that is gone is told, and nothing hangs."""
+    """A rotated token is used within a minute. A missing file fails the call instead of hanging it."""
     files = Files(tmp_path)
     files.write()
     reviewer = FakeReviewer({"one": User("first"), "two": User("second")}, {("second", Right("list", "items"))})

@@ -41,7 +41,7 @@ def pod_group(metadata: dict[str, Any] | None = None, status: Any = None, **spec
 
 
 def stored_pod_group(metadata: dict[str, Any] | None = None, **spec: Any) -> dict[str, Any]:
-    """The same as a server stores it, with resourceVersion 1."""
+    """A PodGroup as the API server stores it, with defaults filled in and resourceVersion 1."""
     filled = {"disruptionMode": {"single": {}}, "priority": 0, "preemptionPolicy": "PreemptLowerPriority", **spec}
     return pod_group({"resourceVersion": "1", **(metadata or {})}, **filled)
 

@@ -1,4 +1,4 @@
-"""Building blocks that another API embeds: each judged by itself."""
+"""Standalone validation of the building blocks that other APIs embed."""
 
 from typing import Any
 
@@ -67,7 +67,7 @@ def test_blocks(errors: Any, want: list[tuple[str, str]]) -> None:
 
 
 def test_a_claim_has_one_source() -> None:
-    """The shorthand refuses what the API would."""
+    """The `claim` helper rejects what the API would reject."""
     with pytest.raises(ValueError, match="exactly one"):
         claim("a")
     with pytest.raises(ValueError, match="exactly one"):

@@ -1,4 +1,4 @@
-"""Decoding as the API server decodes, and times."""
+"""Decoding that matches the API server's, and timestamp handling."""
 
 from datetime import UTC, datetime, timedelta, timezone
 from typing import Any
@@ -38,14 +38,14 @@ from berth.workload.times import format_time, parse_time
     ],
 )
 def test_another_type_than_the_field(model: type[Model], body: Any, want_field: str) -> None:
-    """No object can be made, and the error says where."""
+    """Decoding fails, and the error names the field."""
     with pytest.raises(DecodeError) as caught:
         decode(model, body, Reading())
     assert caught.value.field == want_field
 
 
 def test_null_is_absent() -> None:
-    """In fields, list items and maps alike."""
+    """This holds for fields, list items and map values."""
     assert decode(WorkloadSpec, {"podGroupTemplates": None, "controllerRef": None}, Reading()) == WorkloadSpec()
     assert decode(ObjectMeta, {"labels": {"a": None}, "finalizers": [None]}, Reading()) == ObjectMeta(
         labels={"a": ""}, finalizers=("",)
@@ -53,7 +53,7 @@ def test_null_is_absent() -> None:
 
 
 def test_a_partly_modelled_kind_keeps_the_rest() -> None:
-    """What a Pod has beyond its group is neither lost nor called unknown; inside the group it is."""
+    """Unmodelled Pod fields are preserved and not reported, except for unknown fields inside `schedulingGroup`."""
     reading = Reading()
     body = {"spec": {"containers": [1], "schedulingGroup": {"podGroupName": "a", "x": 1}}, "status": {}}
     pod = decode(Pod, body, reading)
@@ -91,13 +91,13 @@ def test_served_objects_show_what_servers_show() -> None:
     ],
 )
 def test_times(text: str, want: str | None) -> None:
-    """RFC 3339 in, whole seconds in UTC out."""
+    """Input is RFC 3339, and output is whole seconds in UTC."""
     time = parse_time(text)
     assert (format_time(time) if time else None) == want
 
 
 def test_a_time_needs_a_zone() -> None:
-    """A naive time could be anything."""
+    """A naive datetime is ambiguous."""
     with pytest.raises(ValueError, match="time zone"):
         format_time(datetime(2026, 9, 1))  # noqa: DTZ001
     assert format_time(datetime(2026, 9, 1, tzinfo=timezone(timedelta(hours=2)))) == "2026-08-31T22:00:00Z"

@@ -1,4 +1,4 @@
-"""Every verdict of both corpora, asked of `review` with the server's rules."""
+"""Replay every case of both corpora through `review`, with the server's rules."""
 
 from collections import Counter
 
@@ -22,7 +22,7 @@ def test_same_answer_as_the_server(case: CorpusCase) -> None:
 
 
 def test_what_is_accepted_goes_through_both_versions_unchanged() -> None:
-    """Every stored group of both corpora: v1beta1 to v1alpha3 and back, and the other way round."""
+    """Every stored group of both corpora round-trips between v1beta1 and v1alpha3, in both directions."""
     kinds = Counter[str]()
     for case in JUDGED:
         stored = replay(case, "server").object
@@ -38,7 +38,7 @@ def test_what_is_accepted_goes_through_both_versions_unchanged() -> None:
 
 @pytest.mark.parametrize("case", EXCLUDED, ids=lambda case: case.id)
 def test_excluded_cases_are_needed(case: CorpusCase) -> None:
-    """A case leaves the list of exclusions as soon as it is judged right."""
+    """A case must be removed from the exclusions once `review` gets it right."""
     assert causes_of(replay(case, "server")) != case.want
 
 
@@ -46,7 +46,7 @@ def test_excluded_cases_are_needed(case: CorpusCase) -> None:
     ("kubernetes", "want_groups", "want_all"), [pytest.param("1.37", 573, 589), pytest.param("1.38", 701, 725)]
 )
 def test_the_corpus_is_whole(kubernetes: str, want_groups: int, want_all: int) -> None:
-    """All cases of groups, 16 of Jobs aside, and few that are not judged."""
+    """The corpus has all group cases plus the Job cases, and at most 30 are excluded."""
     ids = {case.data["id"] for case in cases(kubernetes)}
     assert len(ids) == want_groups
     assert len({case.data["id"] for case in all_cases() if case.kubernetes == kubernetes}) == want_all

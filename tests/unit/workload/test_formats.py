@@ -1,4 +1,4 @@
-"""The formats of names, at their edges."""
+"""Edge cases of the name formats."""
 
 from collections.abc import Callable, Iterator
 
@@ -49,5 +49,5 @@ LONG = ".".join(["a" * 63] * 3) + "." + "a" * 61
     ],
 )
 def test_formats(check: Callable[[str], Iterator[str]], text: str, want_problems: int) -> None:
-    """As many problems as the API server reports."""
+    """The number of errors matches the API server's."""
     assert len(list(check(text))) == want_problems

@@ -1,4 +1,4 @@
-"""What `review` decides beyond the corpus: the request's own errors, and rules that meet in one object."""
+"""`review` cases that the corpus lacks: errors in the request itself, and interactions between rules."""
 
 from typing import Any
 
@@ -31,7 +31,7 @@ def _causes(operation: Any, body: Any, **how: Any) -> list[tuple[str, str]]:
     ],
 )
 def test_senseless_arguments_raise(argument: str, value: Any) -> None:
-    """Only the objects are judged; a caller's mistake is an exception."""
+    """Invalid objects get a response, but invalid arguments raise an exception."""
     arguments: dict[str, Any] = {"operation": "create", "version": "v1beta1", argument: value}
     with pytest.raises(ValueError, match=r"\w"):
         review(object=workload(), **arguments)
@@ -39,7 +39,7 @@ def test_senseless_arguments_raise(argument: str, value: Any) -> None:
 
 @pytest.mark.parametrize("release", RELEASES)
 def test_all_opens_every_gate_of_the_release(release: str) -> None:
-    """Also the gate of preemptionPolicy, which only 1.37 has. A gate can be subtracted from it."""
+    """ALL includes the preemptionPolicy gate, which only 1.37 has. A gate can be subtracted from ALL."""
     group = pod_group()
     group["spec"]["preemptionPolicy"] = "PreemptLowerPriority"
     answer = review("create", group, version="v1beta1", gates=ALL, kubernetes=release)
@@ -69,7 +69,7 @@ def test_all_opens_every_gate_of_the_release(release: str) -> None:
     ],
 )
 def test_requests_that_end_early(body: Any, how: dict[str, Any], want_code: int) -> None:
-    """Before an object is looked at, the request itself must make sense."""
+    """The request is checked before the object is validated."""
     answer = review("create", body, version="v1beta1", **how)
     assert (answer.code, answer.causes) == (want_code, ())
     assert answer.accepted == (want_code == 201)
@@ -96,13 +96,13 @@ def test_an_update_must_match_the_stored_object(metadata: dict[str, Any], want_c
 
 
 def test_an_update_of_nothing_is_not_found() -> None:
-    """There is no create by update."""
+    """An update never creates an object."""
     assert review("update", workload(), version="v1beta1").code == 404
     assert review("status", stored_pod_group(), version="v1beta1").reason == "NotFound"
 
 
 def test_the_stored_object_may_be_a_manifest() -> None:
-    """A group is completed as its creation would have; a PUT of the bare manifest still lacks the priority."""
+    """`old` is defaulted as on create. A PUT of the bare manifest is still rejected, because it lacks the priority."""
     high = {"metadata": {"name": "high"}, "value": 9}
     old = pod_group(priorityClassName="high")
     same = stored_pod_group(priorityClassName="high", priority=9)
@@ -128,7 +128,7 @@ def test_a_workload_has_no_status() -> None:
 
 
 def test_models_are_reviewed_like_json() -> None:
-    """A group made in Python needs no detour over JSON."""
+    """A model object does not have to be converted to JSON first."""
     group = PodGroup(metadata=ObjectMeta(name="a"), spec=PodGroupSpec(scheduling_policy=gang(2)))
     high = PriorityClass(metadata=ObjectMeta(name="high"), value=9, global_default=True)
     answer = review("create", group, version="v1alpha3", classes=[high])
@@ -138,7 +138,7 @@ def test_models_are_reviewed_like_json() -> None:
 
 
 def test_unknown_fields_by_field_validation() -> None:
-    """Dropped with a warning each, dropped silently, or refused; field names are case-sensitive."""
+    """Unknown fields are dropped with a warning, dropped silently, or rejected. Field names are case-sensitive."""
     body = workload(leaf(Priority=3, x={"y": 1}))
     warned = review("create", body, version="v1beta1", rules="server")
     assert warned.warnings == (
@@ -201,7 +201,7 @@ RULES_THAT_MEET = [
 
 @pytest.mark.parametrize(("body", "old", "want"), RULES_THAT_MEET)
 def test_rules_that_meet_in_an_update(body: Any, old: Any, want: list[tuple[str, str]]) -> None:
-    """Which rule hides which, as the API server's generated validation has it."""
+    """One error suppresses another in the same way as in the API server's generated validation."""
     assert _causes("update", body, old=old) == want
 
 
@@ -220,7 +220,7 @@ def test_rules_that_meet_in_an_update(body: Any, old: Any, want: list[tuple[str,
     ],
 )
 def test_conditions(fields: dict[str, Any], want: list[tuple[str, str]]) -> None:
-    """metav1.Condition, one breach at a time."""
+    """Each case violates one field of metav1.Condition."""
     body = {**stored_pod_group(), "status": {"conditions": [condition(**fields)]}}
     want_causes = [(f"status.conditions[0].{name}", reason) for name, reason in want]
     assert _causes("status", body, old=stored_pod_group()) == want_causes
@@ -270,12 +270,12 @@ def test_conditions(fields: dict[str, Any], want: list[tuple[str, str]]) -> None
     ],
 )
 def test_metadata(metadata: dict[str, Any], want: list[tuple[str, str]]) -> None:
-    """Apimachinery's rules for metadata, one breach at a time."""
+    """Each case exercises apimachinery's validation of one metadata field."""
     assert _causes("create", workload(**metadata)) == [(f"metadata.{field}", reason) for field, reason in want]
 
 
 def test_hidden_fields_are_matched_as_the_server_does() -> None:
-    """With a gate closed, flat templates are compared by place, composite ones by name."""
+    """With a gate disabled, flat templates are compared by index rather than by name."""
     rack, zone = ({"schedulingConstraints": {"topology": [{"key": key}]}} for key in ("rack", "zone"))
     swapped = review(
         "update",
@@ -292,7 +292,7 @@ def test_hidden_fields_are_matched_as_the_server_does() -> None:
 
 
 def test_the_second_default_class_is_refused_after_validation() -> None:
-    """Only one PriorityClass may be the default, but a class that is wrong is told so first."""
+    """Only one PriorityClass may be the default, but validation errors are reported first."""
     default = {"metadata": {"name": "standard"}, "value": 1, "globalDefault": True}
     second = {"kind": "PriorityClass", "metadata": {"name": "other"}, "value": 2, "globalDefault": True}
     assert review("create", second, version="v1", classes=[default]).code == 403
@@ -301,7 +301,7 @@ def test_the_second_default_class_is_refused_after_validation() -> None:
 
 
 def test_of_two_default_classes_the_lowest_value_counts() -> None:
-    """A race can leave two defaults; of equal values the first name wins, so that the answer is the same each time."""
+    """A race can leave two defaults. Ties go to the first name, so that the result is deterministic."""
     classes = [
         {"metadata": {"name": name}, "value": value, "globalDefault": True}
         for name, value in (("c", 3), ("b", 2), ("a", 2))

@@ -1,4 +1,4 @@
-"""The differences between releases and rule sets: listed, each rule with its switch, and none unseen."""
+"""The differences between releases and rule sets are all listed, and each rule has a switch."""
 
 from dataclasses import fields, replace
 
@@ -12,18 +12,18 @@ SWITCHES = [field.name for field in fields(Rules)]
 
 
 def test_the_list_of_differences_is_up_to_date() -> None:
-    """Whoever changes the rules sees what changes: run `python -m testkit.generators.rule_sets`."""
+    """After changing the rules, run `python -m testkit.generators.rule_sets` and review the diff."""
     assert FILE.read_text(encoding="utf-8") == generate()
 
 
 def test_the_corpora_differ_where_the_list_says() -> None:
-    """Two corpora that are one would make every other test of the newer release worthless."""
+    """If the two corpora were identical, the other tests of the newer release would prove nothing."""
     assert len(list(moved())) > 30
 
 
 @pytest.mark.parametrize("switch", SWITCHES)
 def test_each_switch_does_something_and_is_explained(switch: str) -> None:
-    """No rule is dead, and documented has them all."""
+    """Every rule affects some case, and the `documented` rule set enables them all."""
     assert switch in WHY
     assert list(differences(switch))
     assert getattr(DOCUMENTED, switch)
@@ -31,7 +31,7 @@ def test_each_switch_does_something_and_is_explained(switch: str) -> None:
 
 
 def test_documented_never_accepts_what_a_server_refuses() -> None:
-    """It only adds rules."""
+    """The `documented` rule set only adds rules."""
     for case in cases():
         if case.data["id"] not in NOT_JUDGED:
             server, documented = replay(case, SERVER), replay(case, DOCUMENTED)
@@ -40,7 +40,7 @@ def test_documented_never_accepts_what_a_server_refuses() -> None:
 
 
 def test_documented_is_what_the_next_release_refuses() -> None:
-    """On the older release it refuses with the same fields as the next one, wherever only the new rules decide."""
+    """Where only the new rules matter, `documented` on the older release rejects the same fields as the next."""
     for case in MORE:
         documented = replay(case, DOCUMENTED)
         newest = replay(on_newest(case), SERVER)
@@ -51,7 +51,7 @@ def test_documented_is_what_the_next_release_refuses() -> None:
 
 
 def test_a_workload_that_the_next_release_will_never_update_earns_a_warning() -> None:
-    """Also under the rules of a server; and there is no release after the newest that could refuse it."""
+    """The warning also appears with the `server` rules. The newest release has no successor, so it never warns."""
     for case in MORE:
         stuck = any("will refuse every update" in text for text in replay(case, SERVER).warnings)
         update = {"operation": "update", "old": case.data.get("old", case.data["object"])}

@@ -1,4 +1,4 @@
-"""Reading and writing versions: the documentation's examples, v1alpha2 fixtures, and what cannot be said."""
+"""Reading and writing API versions: documented examples, v1alpha2 fixtures, and fields that a version lacks."""
 
 from pathlib import Path
 from typing import Any
@@ -47,7 +47,7 @@ def _documents() -> list[Any]:
 
 @pytest.mark.parametrize("body", _documents())
 def test_the_documentations_examples_come_back(body: dict[str, Any]) -> None:
-    """Each example is understood whole and written back as it was."""
+    """Each example decodes without unknown fields, and is written back unchanged."""
     version = body["apiVersion"].partition("/")[2]
     assert write(normalise(body, unknown="refuse"), version) == body
 
@@ -89,7 +89,7 @@ def test_a_pod_group_of_v1alpha2_is_normalised() -> None:
     ],
 )
 def test_v1alpha2_with_words_of_another_version_is_refused(spec: dict[str, Any], want_field: str) -> None:
-    """A field of a later version is no unknown field that could be kept: it would change its meaning."""
+    """A later version's field cannot be kept as an unknown field, because conversion would give it a meaning."""
     with pytest.raises(DecodeError) as caught:
         normalise({**V1ALPHA2, "kind": "PodGroup", "spec": spec})
     assert caught.value.field == want_field
@@ -128,7 +128,7 @@ def test_what_v1alpha2_cannot_say_is_refused(obj: Any, want_field: str) -> None:
 
 
 def test_composite_groups_have_another_version_in_an_older_release() -> None:
-    """Unless asked otherwise they are written as the newest servers store them; v1.37 knows them in v1alpha3 only."""
+    """By default they are written in the newest release's storage version. v1.37 serves them only in v1alpha3."""
     assert write(CompositePodGroup())["apiVersion"] == "scheduling.k8s.io/v1beta1"
     assert stored_version("CompositePodGroup", "1.37") == "v1alpha3"
     assert stored_version("PodGroup", "1.37") == "v1beta1"
@@ -149,7 +149,7 @@ def test_composite_groups_have_another_version_in_an_older_release() -> None:
     ],
 )
 def test_what_is_no_group_object_is_refused(body: Any) -> None:
-    """Only the three kinds of the group are read."""
+    """Only Workload, PodGroup and CompositePodGroup are accepted."""
     with pytest.raises(DecodeError):
         normalise(body)
 
@@ -171,14 +171,14 @@ def test_unknown_fields_are_kept_dropped_or_refused() -> None:
 
 
 def test_a_building_block_is_read_and_written_by_itself() -> None:
-    """An API that embeds a policy reads it from its own spec; a count that is left out stays out."""
+    """An API that embeds a policy can decode it alone. An omitted count stays omitted."""
     assert read_part(PodGroupSchedulingPolicy, {"gang": {}}) == gang()
     assert write_part(gang()) == {"gang": {}}
     assert write_part(PodGroupSchedulingPolicy(basic=Empty())) == {"basic": {}}
 
 
 def test_models_are_values() -> None:
-    """They are frozen, equal by what they say, and hashable where they hold no mapping."""
+    """Models are frozen, compare by value, and are hashable unless they hold a mapping."""
     template = PodGroupTemplate(name="a", scheduling_policy=gang(4))
     assert hash(template) == hash(PodGroupTemplate(name="a", scheduling_policy=gang(4)))
     assert msgspec.structs.replace(template, name="b") != template

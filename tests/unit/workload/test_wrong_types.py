@@ -1,4 +1,4 @@
-"""Python checks no types: a value of the wrong one is one typed error with its path, never an accident inside."""
+"""Python does not enforce types, so a value of the wrong type must raise a typed error with its path."""
 
 from typing import Any
 
@@ -53,14 +53,14 @@ NONE: Any = None
     ],
 )  # fmt: skip
 def test_writing(obj: Any, want: str) -> None:
-    """The path of the value, and what it should be."""
+    """The error gives the path of the value and the expected type."""
     with pytest.raises(DecodeError) as caught:
         write(obj)
     assert str(caught.value) == want
 
 
 def test_review_never_raises_because_of_an_object() -> None:
-    """A 400, as for JSON of the wrong type."""
+    """It returns 400, as for JSON of the wrong type."""
     answer = review("create", PodGroup(spec=DICT), version="v1beta1")
     assert (answer.code, answer.message) == (400, "cannot decode: spec: expected PodGroupSpec, not an object")
 
@@ -75,6 +75,5 @@ def test_unknown_fields_of_a_part_are_reported() -> None:
 
 
 def test_replace_and_the_names_of_blocks_are_exported() -> None:
-    """A changed copy, and the names under which other APIs embed the parts."""
     assert WorkloadPodGroupSchedulingPolicy is PodGroupSchedulingPolicy
     assert replace(gang(4), gang=GangSchedulingPolicy(min_count=5)) == gang(5)

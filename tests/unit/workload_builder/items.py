@@ -24,7 +24,7 @@ def blocks(
     mode: DisruptionMode | None = None,
     claims: Sequence[PodGroupResourceClaim] | None = None,
 ) -> WorkloadInput:
-    """What a user said, at the paths that a Job has."""
+    """The user's input, at the field paths of a Job."""
     return WorkloadInput(
         policy=Block(policy, "schedulingPolicy"),
         constraints=Block(constraints, "schedulingConstraints"),
@@ -34,12 +34,12 @@ def blocks(
 
 
 def leaf(name: str = "workers", *, path: str = "spec.scheduling", **fields: Any) -> WorkloadItem:
-    """An item with Pods."""
+    """A leaf item, which has Pods."""
     return WorkloadItem(name=name, path=path, **{"input": blocks(), **fields})
 
 
 def node(name: str, *children: WorkloadItem, path: str = "spec", **fields: Any) -> WorkloadItem:
-    """An item of items."""
+    """A composite item, which has child items."""
     return WorkloadItem(name=name, path=path, children=children, **{"input": blocks(), **fields})
 
 
@@ -49,7 +49,7 @@ def default(**fields: Any) -> SchedulingConfig:
 
 
 def options(**fields: Any) -> BuildOptions:
-    """A controller that allows everything."""
+    """Options that allow every policy and disruption mode."""
     everything: dict[str, Any] = {
         "name": "training-wl",
         "namespace": "ml",

@@ -1,4 +1,4 @@
-"""What the API server makes of built objects: the rules that a controller author meets first, one by one."""
+"""How the API server treats built objects: one test for each rule that a controller author meets first."""
 
 from typing import Any
 
@@ -67,21 +67,21 @@ def _group(**spec: Any) -> PodGroup:
 def test_the_priority_of_a_group_is_its_class(
     group: PodGroup, classes: list[PriorityClass], want: tuple[int, str | None, int | None]
 ) -> None:
-    """Admission fills in name and number, or refuses."""
+    """Admission fills in the class name and the priority, or rejects the group."""
     answer = review("create", group, version="v1beta1", classes=classes, rules="server")
     spec = answer.object["spec"] if answer.object else {}
     assert (answer.code, spec.get("priorityClassName"), spec.get("priority")) == want
 
 
 def test_system_classes_are_above_what_groups_of_an_older_release_may_have() -> None:
-    """Since v1.38 a group may have them."""
+    """A group may use a system PriorityClass only since v1.38."""
     group = _group(priority_class_name="system-node-critical")
     answer = review("create", group, version="v1beta1", kubernetes="1.37")
     assert [(cause.field, cause.reason) for cause in answer.causes] == [("spec.priority", "FieldValueInvalid")]
 
 
 def test_the_default_of_value_0_is_a_class_all_the_same() -> None:
-    """Its name is filled in, not only its number."""
+    """Admission fills in the class name, not only the priority."""
     answer = review("create", _group(), version="v1beta1", classes=[STANDARD])
     assert answer.object is not None
     assert answer.object["spec"]["priorityClassName"] == "standard"
@@ -98,7 +98,7 @@ def test_the_default_of_value_0_is_a_class_all_the_same() -> None:
     ],
 )
 def test_a_class_of_policy_never(policy: str | None, classes: list[PriorityClass], kubernetes: str, want: int) -> None:
-    """The group gets its class's policy; in v1.37 it has to say it itself, and only then."""
+    """In v1.38 the group inherits its class's policy. In v1.37 it must set the policy explicitly."""
     group = _group(priority_class_name="quiet", preemption_policy=policy)
     answer = review("create", group, version="v1beta1", classes=classes, kubernetes=kubernetes)
     assert answer.code == want
@@ -107,7 +107,7 @@ def test_a_class_of_policy_never(policy: str | None, classes: list[PriorityClass
 
 
 def test_never_without_any_class() -> None:
-    """No class is a class of policy PreemptLowerPriority."""
+    """Without a class, the policy must be PreemptLowerPriority."""
     assert review("create", _group(preemption_policy="Never"), version="v1beta1").code == 403
 
 
@@ -124,7 +124,7 @@ def test_an_update_must_carry_the_priority_that_admission_filled_in() -> None:
 
 
 def test_the_documented_group_with_a_class_and_no_policy() -> None:
-    """As printed it is invalid; with `basic: {}` everything else is filled in."""
+    """The example is invalid as documented. With `basic: {}` added, everything else is defaulted."""
     printed = {"kind": "PodGroup", "metadata": {"name": "job-1"}, "spec": {"priorityClassName": "high"}}
     answer = review("create", printed, version="v1beta1", classes=[HIGH])
     assert [(cause.field, cause.reason) for cause in answer.causes] == [("spec.schedulingPolicy", "FieldValueInvalid")]
@@ -208,7 +208,7 @@ NODES = "spec.compositePodGroupTemplates"
 )
 @pytest.mark.parametrize("rules", ["server", "documented"])
 def test_the_shape_of_a_workload(workload: Workload, want: Causes, rules: str) -> None:
-    """One breach at a time, alike in both rule sets."""
+    """Each case violates one rule, with the same result in both rule sets."""
     answer = review("create", workload, version="v1beta1", rules=rules)
     assert [(cause.field, cause.reason.removeprefix("FieldValue")) for cause in answer.causes] == want
 
@@ -255,13 +255,13 @@ OLD_TREE = _workload(_node("root", _leaf("a"), scheduling_policy=composite_gang(
 )
 @pytest.mark.parametrize("rules", ["server", "documented"])
 def test_what_may_change_in_a_workload(old: Workload, new: Workload, want: Causes, rules: str) -> None:
-    """Counts and the order of templates, nothing else."""
+    """Only the counts and the order of templates may change."""
     answer = review("update", new, version="v1beta1", old=old, rules=rules)
     assert [(cause.field, cause.reason.removeprefix("FieldValue")) for cause in answer.causes] == want
 
 
 @pytest.mark.parametrize("kubernetes", RELEASES)
 def test_the_group_count_of_a_composite_template(kubernetes: str) -> None:
-    """It may change, although in v1.37 no CompositePodGroup can follow."""
+    """The template's count may change, although in v1.37 a CompositePodGroup's count cannot."""
     new = _workload(_node("root", _leaf("a"), scheduling_policy=composite_gang(2)))
     assert review("update", new, version="v1beta1", old=OLD_TREE, kubernetes=kubernetes).accepted

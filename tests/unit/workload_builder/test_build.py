@@ -82,14 +82,13 @@ def _spec(root: WorkloadItem, **fields: Any) -> WorkloadSpec:
     ],
 )
 def test_a_leaf_becomes_one_leaf_template(item: WorkloadItem, want: PodGroupTemplate) -> None:
-    """The only one of the Workload."""
     spec = _spec(item)
     assert spec.pod_group_templates == (want,)
     assert spec.composite_pod_group_templates == ()
 
 
 def test_a_tree_becomes_one_composite_template() -> None:
-    """Leaves and composites side by side, each in its list, in the order given."""
+    """Leaf and composite children go into separate lists, in the order given."""
     root = node(
         "root",
         node("inner", leaf("c")),
@@ -129,7 +128,7 @@ def test_a_tree_becomes_one_composite_template() -> None:
     ],
 )
 def test_the_owner_becomes_the_controller(api_version: str, want_group: str) -> None:
-    """The owner reference as given, and a reference by name for tools."""
+    """The owner reference is copied unchanged, and `controllerRef` names the owner for tools."""
     owner = OwnerReference(api_version=api_version, kind="Job", name="training", uid="u")
     workload = Builder(leaf(), options(owner=owner)).build_workload()
     assert workload.metadata == ObjectMeta(name="training-wl", namespace="ml", owner_references=(owner,))
@@ -188,13 +187,13 @@ TOO_DEEP = node("1", node("2", node("3", node("4", node("5", leaf("6"), path="sp
     ],
 )
 def test_what_stands_in_the_way_is_raised(root: WorkloadItem, fields: dict[str, Any], want: str) -> None:
-    """One error, the first, with the path of the item."""
+    """Only the first error is raised."""
     with pytest.raises(BuilderError, match=want):
         Builder(root, options(**fields)).build_workload()
 
 
 def test_the_largest_tree_that_fits() -> None:
-    """Eight leaves and eight composites below one composite, five levels, four claims: the API server agrees."""
+    """The API server accepts eight leaves and eight composites under one parent, five levels and four claims."""
     claims = [claim(f"c{n}", claim_name="x") for n in range(4)]
     deep = node("n0", node("c", node("d", leaf("e", input=blocks(claims=claims)))))
     others = [node(f"n{n}", leaf(f"m{n}")) for n in range(1, 8)]
@@ -216,7 +215,7 @@ def _tree() -> Builder:
 
 
 def test_groups_are_copies_of_their_templates() -> None:
-    """Leaves at any level; namespace and owner are the Workload's, the parent is the caller's."""
+    """Templates are found at any level. The Workload supplies namespace and owner, and the caller the parent."""
     builder = _tree()
     builder.build_workload()
     group = builder.new_pod_group("training-workers", "workers", parent="training-inner")
@@ -247,7 +246,7 @@ def test_groups_are_copies_of_their_templates() -> None:
     ],
 )
 def test_an_unknown_template_is_named_with_those_that_there_are(make: Callable[[Builder], Any], want: str) -> None:
-    """Whoever mistyped sees the right name."""
+    """The error lists the valid names, which helps with a typo."""
     builder = _tree()
     builder.build_workload()
     with pytest.raises(BuilderError, match=want):
@@ -255,13 +254,13 @@ def test_an_unknown_template_is_named_with_those_that_there_are(make: Callable[[
 
 
 def test_groups_need_a_workload() -> None:
-    """Before it is built there is nothing to copy."""
+    """There are no templates to copy until the Workload is built."""
     with pytest.raises(BuilderError, match="call build_workload"):
         _tree().new_pod_group("x", "workers")
 
 
 def test_a_stored_workload_gives_groups_only() -> None:
-    """A Workload of another controller is the truth: it is neither validated nor compiled anew."""
+    """Another controller's Workload is used as it is, without being validated or rebuilt."""
     template = PodGroupTemplate(name="workers", scheduling_policy=gang(4), priority=7, preemption_policy="Never")
     stored = Workload(metadata=ObjectMeta(name="w", namespace="ml"), spec=WorkloadSpec(pod_group_templates=(template,)))
     builder = Builder.from_existing_workload(stored)

@@ -1,7 +1,7 @@
-"""The builder against Kubernetes' own: what the Go library v0.38.0-beta.0 made of random trees.
+"""Compare the builder with the results of Kubernetes' Go library v0.38.0-beta.0 on random trees.
 
-The answers beside golden/workloadbuilder/main.go are the library's. Where the two differ on purpose is left out of the
-trees, and is in the guide for controller authors.
+The library's results are stored beside golden/workloadbuilder/main.go. The trees avoid the intentional differences,
+which the guide for controller authors lists.
 """
 
 import json
@@ -27,7 +27,7 @@ def _without_empty(value: Any) -> Any:
 
 @pytest.mark.parametrize("answer", [pytest.param(answer, id=str(number)) for number, answer in enumerate(ANSWERS)])
 def test_the_same_errors_and_the_same_workload(answer: dict[str, Any]) -> None:
-    """Fields, reasons and their order; a wrong call is raised here, and is an InternalError there."""
+    """Fields, reasons and order match. Misuse raises BuilderError here, and is an InternalError in Go."""
     tree = answer["tree"]
     builder = Builder(item_of(tree["root"]), options_of(tree))
     try:
@@ -37,7 +37,7 @@ def test_the_same_errors_and_the_same_workload(answer: dict[str, Any]) -> None:
         got = [[error.field, "InternalError"]]
     if answer["errors"] or answer["workload"]:
         assert got == answer["errors"]
-    else:  # there it is left to building, which fails: a gang has no count
+    else:  # Go reports a gang without a count only when it builds the Workload
         assert [reason for _, reason in got] in ([], ["FieldValueRequired"])
     try:
         workload = write(builder.build_workload())
@@ -49,7 +49,7 @@ def test_the_same_errors_and_the_same_workload(answer: dict[str, Any]) -> None:
 
 
 def test_the_trees_reach_every_sort_of_answer() -> None:
-    """A table of one sort would prove little."""
+    """The comparison would prove little if all trees had the same kind of result."""
     reasons = {reason for answer in ANSWERS for _, reason in answer["errors"]}
     assert reasons == {
         "InternalError",

@@ -1,7 +1,7 @@
-"""The guide for controller authors: each block of code is run, and what stands under it is what comes out.
+"""Run each code block of the guide for controller authors, and check the output shown below it.
 
-A `text` block is what the code before it printed. A `yaml` block begins with a comment: an expression, and the block is
-its value.
+A `text` block is what the preceding code printed. A `yaml` block starts with a comment that holds an expression, and
+the rest of the block is its value.
 """
 
 import contextlib
@@ -33,7 +33,7 @@ FENCES = [Fence(*found) for found in _FENCE.findall(GUIDE.read_text(encoding="ut
 
 
 def _run_up_to(last: int) -> tuple[dict[str, Any], str]:
-    """Run the code up to a block, in one namespace; with what the last code printed."""
+    """Run the Python blocks up to `last` in one namespace. Return the namespace and the last block's output."""
     names: dict[str, Any] = {}
     printed = io.StringIO()
     for number, fence in enumerate(FENCES[: last + 1]):
@@ -48,7 +48,6 @@ def _run_up_to(last: int) -> tuple[dict[str, Any], str]:
     "number", [pytest.param(number, id=f"{number}-{fence.language}") for number, fence in enumerate(FENCES)]
 )
 def test_every_block_is_true(number: int) -> None:
-    """Code runs, and its result is the one that is printed."""
     fence = FENCES[number]
     names, printed = _run_up_to(number)
     match fence.language:
@@ -63,7 +62,7 @@ def test_every_block_is_true(number: int) -> None:
 
 @pytest.mark.parametrize("file", ["gang-v1alpha2.yaml", "rack.yaml", "composite.yaml"])
 def test_the_examples_of_the_documentation_are_in_it(file: str) -> None:
-    """Their specs, apart from the controller that the guide's trees have; of the tree also all its groups."""
+    """The specs match, ignoring the guide's `controllerRef`. For the composite example, the groups match too."""
     shown = [yaml.safe_load(fence.text) for fence in FENCES if fence.language == "yaml"]
     specs = [block.get("spec", block) for block in shown]
     documented = list(yaml.safe_load_all((EXAMPLES / file).read_text(encoding="utf-8")))

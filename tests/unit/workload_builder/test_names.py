@@ -1,4 +1,4 @@
-"""Deterministic names: those that Kubernetes' own library gives, at every length."""
+"""Generated names are deterministic, and match those of Kubernetes' own library at every length."""
 
 import pytest
 
@@ -18,7 +18,7 @@ LONG = "a" * 250
     ],
 )
 def test_workload_names(owner: str, uid: str, want: str) -> None:
-    """The owner's name for people, its UID in the hash."""
+    """The name is the owner's name, for readability, followed by a hash of its UID."""
     assert generate_workload_name(owner, uid) == want
     assert not list(long_name(want))
     assert generate_workload_name(owner, "uid-2") != want
@@ -35,7 +35,7 @@ def test_workload_names(owner: str, uid: str, want: str) -> None:
     ],
 )
 def test_pod_group_names(workload: str, template: str, uid: str, want: str) -> None:
-    """Workload and template, and all three in the hash."""
+    """The name joins the Workload and template names with a hash of both and of the UID."""
     assert generate_pod_group_name(workload, template, uid) == want
 
 
@@ -48,7 +48,7 @@ def test_pod_group_names(workload: str, template: str, uid: str, want: str) -> N
     ],
 )
 def test_long_names_share_the_room(workload: str, template: str, want_lengths: tuple[int, int]) -> None:
-    """A short one stays whole; of two long ones each keeps half. All 253 letters are used."""
+    """A short part is kept whole, and two long parts get half each. All 253 characters are used."""
     name = generate_pod_group_name(workload, template)
     assert len(name) == 253
     first, second, _ = name.split("-")

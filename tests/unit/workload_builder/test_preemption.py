@@ -1,4 +1,4 @@
-"""The preemption policy of what is built, against what admission makes of it."""
+"""The preemption policy of built objects, compared with what admission requires."""
 
 from typing import Any
 
@@ -45,7 +45,7 @@ DEFAULT_QUIET = _class("quiet", preemption_policy="Never", global_default=True)
 def test_what_the_class_says_is_written_into_every_template(
     classes: list[PriorityClass] | None, name: str, said: str | None, want: str | None
 ) -> None:
-    """Before the template is stored and can no longer change."""
+    """The policy must be set at build time, because it is immutable once the template is stored."""
     config = default(priority_class_name=name, preemption_policy=said)
     root = node("root", leaf(default_config=config), default_config=config)
     known = None if classes is None else PriorityClasses(classes)
@@ -71,7 +71,7 @@ def test_what_the_class_says_is_written_into_every_template(
 def test_contradicting_the_class_is_an_error(
     classes: list[PriorityClass], name: str, said: str | None, want: str
 ) -> None:
-    """Reported at the item by `validate`, raised by what builds; the groups would be refused with 403."""
+    """`validate` reports it at the item, and building raises. The API server would reject the groups with 403."""
     item = leaf(default_config=default(priority_class_name=name, preemption_policy=said))
     builder = Builder(item, options(priority_classes=PriorityClasses(classes)))
     (error,) = builder.validate()
@@ -93,7 +93,7 @@ def test_contradicting_the_class_is_an_error(
 
 @pytest.mark.parametrize("given", [pytest.param(True, id="classes-known"), pytest.param(False, id="not-known")])
 def test_a_quiet_class_needs_its_policy_in_the_groups(*, given: bool) -> None:
-    """Without the classes the builder makes groups of a class of policy Never that a v1.37 server refuses."""
+    """If the builder does not know that the class has policy Never, a v1.37 server rejects its groups."""
     config = default(priority_class_name="quiet")
     child = leaf(default_config=config, input=blocks(gang(1)))
     root = node("root", child, default_config=config, input=blocks(composite_gang(1)))

@@ -1,4 +1,4 @@
-"""Defaults, the user's blocks and callbacks: which of them has the last word."""
+"""Precedence between defaults, the user's blocks and callbacks."""
 
 from dataclasses import replace
 
@@ -67,7 +67,7 @@ BOTH_MODES = DisruptionMode(single=Empty(), all=Empty())
     ],
 )
 def test_a_block_replaces_the_default_as_a_whole(user: WorkloadInput, want: SchedulingConfig) -> None:
-    """Per block, never per field; the class is never the user's."""
+    """Blocks are not merged field by field, and the user's input never sets the PriorityClass."""
     assert resolve(leaf(default_config=DEFAULT, input=user)) == want
 
 
@@ -83,12 +83,12 @@ def test_a_block_replaces_the_default_as_a_whole(user: WorkloadInput, want: Sche
 def test_a_composite_resolves_in_the_shape_of_a_leaf(
     policy: CompositePodGroupSchedulingPolicy, want: PodGroupSchedulingPolicy | None
 ) -> None:
-    """Defaults and callbacks are written once for both sorts."""
+    """This lets the same defaults and callbacks serve both leaves and composites."""
     assert resolve(node("root", leaf(), input=blocks(policy))).policy == want
 
 
 def test_callbacks_have_the_last_word_in_order() -> None:
-    """Each sees what the one before returned; None is skipped."""
+    """Each callback receives the previous one's result. A None entry is skipped."""
     item = leaf(
         default_config=DEFAULT,
         callbacks=[
@@ -102,7 +102,7 @@ def test_callbacks_have_the_last_word_in_order() -> None:
 
 
 def test_a_callback_that_returns_nothing_is_a_bug() -> None:
-    """Configs are frozen, so a callback that meant to change its argument is told so."""
+    """Configs are frozen, so a callback must return the new config instead of changing its argument."""
     item = leaf(callbacks=[lambda _: None])
     with pytest.raises(BuilderError, match="must return a SchedulingConfig") as raised:
         resolve(item)
@@ -121,11 +121,10 @@ def test_a_callback_that_returns_nothing_is_a_bug() -> None:
 def test_default_min_count_fills_in_what_is_missing(
     policy: PodGroupSchedulingPolicy | None, want: PodGroupSchedulingPolicy | None
 ) -> None:
-    """The callback that nearly every controller of gangs needs."""
     assert resolve(leaf(input=blocks(policy), callbacks=[default_min_count(4)])).policy == want
 
 
 def test_unknown_fields_of_a_block_end_here() -> None:
-    """What this version does not know is not written into a Workload."""
+    """Unknown fields are not written into a Workload."""
     odd = PodGroupResourceClaim(name="gpu", resource_claim_name="a", extra={"new": 1})
     assert resolve(leaf(input=blocks(claims=[odd]))).resource_claims == (claim("gpu", claim_name="a"),)

@@ -1,4 +1,4 @@
-"""What is wrong with the user's object, on create and on update: reasons, fields and their order."""
+"""Validation of the user's object on create and update: reasons, fields and their order."""
 
 from typing import Any
 
@@ -234,7 +234,7 @@ CREATE = [
 
 @pytest.mark.parametrize(("root", "fields", "want"), CREATE)
 def test_create(root: WorkloadItem, fields: dict[str, Any], want: list[tuple[str, str]]) -> None:
-    """Everything at once, in the order of the tree."""
+    """All errors are returned together, in tree order."""
     assert shown(Builder(root, options(**fields)).validate()) == want
 
 
@@ -388,7 +388,7 @@ UPDATE = [
 
 @pytest.mark.parametrize(("old", "new", "fields", "want"), UPDATE)
 def test_update(old: WorkloadItem, new: WorkloadItem, fields: dict[str, Any], want: list[tuple[str, str]]) -> None:
-    """What changed, against what may change; the old item gives names and inputs only."""
+    """Only mutable fields may change. Only the names and inputs of the old item are used."""
     assert shown(Builder(new, options(**fields)).validate(old)) == want
 
 
@@ -415,7 +415,7 @@ def test_an_unset_block_is_reported_where_it_would_stand() -> None:
     ],
 )
 def test_a_bug_of_the_controller_is_raised(builder: Builder, old: WorkloadItem | None, want: str) -> None:
-    """It is no fault of the user's object, so it is not in the list."""
+    """The user's object is not at fault, so this is an exception rather than a validation error."""
     with pytest.raises(BuilderError, match=want) as raised:
         builder.validate(old)
     assert raised.value.field == "spec.scheduling"

@@ -1,4 +1,4 @@
-"""`validate` finds everything: what it finds nothing in, API servers of every release take."""
+"""`validate` is complete: API servers of every release accept whatever passes it."""
 
 from dataclasses import replace
 from random import Random
@@ -15,7 +15,7 @@ CLASSES = [PriorityClass(metadata=ObjectMeta(name=name), value=7) for name in ("
 
 
 def builder_of(seed: int) -> Builder:
-    """A builder of a random tree, sometimes with a class or policy that no server takes."""
+    """Return a builder of a random tree, sometimes with an invalid class name or preemption policy."""
     tree, random = Trees(seed).tree(), Random(seed)
     root = item_of(tree["root"])
     if random.random() < 0.2:
@@ -31,7 +31,7 @@ def everywhere(item: WorkloadItem, fields: dict[str, Any]) -> WorkloadItem:
 
 
 def answers_of(builder: Builder, workload: Workload, kubernetes: str) -> list[Answer]:
-    """What a server says to a Workload and to the groups of all its templates."""
+    """Return the API server's responses to creating a Workload and a group for each of its templates."""
     how: dict[str, Any] = {"version": "v1alpha3", "classes": CLASSES, "rules": "server", "kubernetes": kubernetes}
     groups = [
         (builder.new_pod_group if isinstance(place.template, PodGroupTemplate) else builder.new_composite_pod_group)(
@@ -45,11 +45,11 @@ def answers_of(builder: Builder, workload: Workload, kubernetes: str) -> list[An
 @settings(max_examples=300)
 @given(seed=st.integers(0, 2**32))
 def test_what_validate_finds_nothing_in_is_accepted(seed: int) -> None:
-    """The Workload, and each group of it, in both releases; and what does not build has an error."""
+    """Both releases accept the Workload and its groups. A tree that fails to build has validation errors."""
     try:
         errors = builder_of(seed).validate()
     except BuilderError:
-        return  # no tree
+        return  # the tree is malformed
     builder = builder_of(seed)
     try:
         workload = builder.build_workload()

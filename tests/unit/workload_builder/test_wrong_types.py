@@ -1,4 +1,4 @@
-"""What a controller hands over in the wrong type is a BuilderError at once, with the path."""
+"""A value of the wrong type from a controller raises BuilderError immediately, with its path."""
 
 from collections.abc import Callable
 from typing import Any
@@ -51,14 +51,13 @@ CLAIM: Any = claim("a", claim_name="b")
     ],
 )  # fmt: skip
 def test_wrong_types(make: Callable[[], object], want: str) -> None:
-    """One error, where the value is handed over."""
     with pytest.raises(BuilderError) as caught:
         make()
     assert str(caught.value) == want
 
 
 def test_right_types() -> None:
-    """Either policy, lists and tuples of claims, and nothing."""
+    """Both policy types, lists and tuples of claims, and None are accepted."""
     WorkloadInput(policy=Block(composite_gang(1)), resource_claims=Block([claim("a", claim_name="b")]))
     WorkloadInput(policy=Block(gang(1)), resource_claims=Block(()))
     WorkloadInput(policy=Block(None), constraints=Block(None))
