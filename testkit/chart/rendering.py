@@ -1,4 +1,4 @@
-"""Renders the chart with some values, and finds objects in what comes out."""
+"""Renders the Helm chart with given values, and looks up objects in the output."""
 
 import json
 import subprocess
@@ -13,7 +13,7 @@ Json = dict[str, Any]
 
 
 class RefusedError(Exception):
-    """helm would not render: what it said."""
+    """helm failed. The message is its stderr."""
 
 
 class Rendered:
@@ -29,11 +29,9 @@ class Rendered:
         return found
 
     def all(self, kind: str) -> list[Json]:
-        """Return the objects of a kind."""
         return [each for each in self.objects if each["kind"] == kind]
 
     def named(self, kind: str, name: str) -> Json:
-        """Return the object of a kind and name."""
         (found,) = (each for each in self.all(kind) if each["metadata"]["name"] == name)
         return found
 
@@ -44,7 +42,6 @@ class Rendered:
 
     @property
     def kinds(self) -> set[str]:
-        """The kinds that there are."""
         return {each["kind"] for each in self.objects}
 
     @property
@@ -61,13 +58,11 @@ class Rendered:
 
 
 class Chart:
-    """The chart, and helm."""
-
     def __init__(self, helm: Path) -> None:
         self._helm = helm
 
     def render(self, values=None, namespace="placing", *, operator=True, apis=(), flags=(), folder=CHART) -> Rendered:
-        """Render as release `berth`, for a cluster that serves `apis` and maybe the Prometheus `operator`.
+        """Render the release `berth` for a cluster that serves `apis`, and the Prometheus Operator's API if `operator`.
 
         Raises RefusedError.
         """

@@ -1,8 +1,8 @@
-"""Random worlds on a real API server, each Pod judged by kube-scheduler, by the service and by the oracle.
+"""Compares kube-scheduler, the service and the oracle on the Pods of random worlds, on a real API server.
 
-All three judge the very same objects: those that the API server shows. Worlds come one after another, for Nodes can't
-be kept apart otherwise; each is deleted before the next. kube-scheduler may judge before its watches have shown it
-everything, so on a difference it is asked once more, about a new Pod of the same shape.
+All three evaluate the same objects, as the API server returns them. Nodes have no namespace, so each world is deleted
+before the next is created. kube-scheduler's watches may lag, so after a difference the comparison is repeated with a
+new Pod of the same shape.
 """
 
 import asyncio
@@ -40,9 +40,9 @@ _MESSAGE: Final = re.compile(r"0/(\d+) nodes are available: (.*?)\.(?: |$)")
 
 @dataclass(frozen=True)
 class Said:
-    """What kube-scheduler says of a Pod that it could not place.
+    """kube-scheduler's diagnosis of a Pod that it could not place.
 
-    `considered` 0: its view was not whole yet; it saw no Node, or tried again between the extender and the message.
+    `considered` is 0 if its view was incomplete: it saw no Node, or retried between the extender call and the message.
     """
 
     feasible: set[str]
@@ -52,14 +52,14 @@ class Said:
 
 
 class Agreement:
-    """One API server, kube-scheduler and its extender, and how often all agreed."""
+    """Runs the comparisons on one API server, with kube-scheduler and its extender."""
 
     def __init__(self, api: Api, extender: Extender) -> None:
         self._api = api
         self._extender = extender
         self._numbers = count()
         self.judged: Counter[str] = Counter()
-        """How many Pods were judged and placed, and how often which reason was given."""
+        """Counts of the Pods evaluated, the Pods placed, and each rejection reason."""
 
     async def begin(self) -> None:
         """Create the namespaces of all worlds."""
@@ -68,7 +68,7 @@ class Agreement:
             await self._api.create({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})
 
     async def check(self, seed: int) -> list[str]:
-        """Make a world, judge and place Pods in it, delete it; return the differences."""
+        """Create a world, evaluate and place Pods in it, and delete it. Return the differences."""
         rng = Random(seed)
         there = world(rng)
         shapes = [pod(rng, f"shape-{number}", there.claims) for number in range(SHAPES)]
@@ -193,7 +193,7 @@ def _path(raw: JSON) -> str:
 
 
 def _new(raw: JSON) -> JSON:
-    """Return what is sent to create an object."""
+    """Return the object without the metadata that the API server sets."""
     metadata = {key: value for key, value in raw["metadata"].items() if key not in ("uid", "deletionTimestamp")}
     return {**raw, "metadata": metadata}
 
@@ -213,7 +213,7 @@ def _world_of(objects: Sequence[JSON]) -> World:
 
 
 def _as_kube_scheduler_counts(pod: JSON, got: Verdict) -> Counter[str]:
-    """Return our counts, with the differences that docs/concepts/pods.md explains."""
+    """Convert our rejection counts to kube-scheduler's. docs/concepts/pods.md explains the differences."""
     named = _only_nodes(pod)
     if named is None:
         return got.words
@@ -223,7 +223,7 @@ def _as_kube_scheduler_counts(pod: JSON, got: Verdict) -> Counter[str]:
 
 
 def _only_nodes(pod: JSON) -> set[str] | None:
-    """Return the Nodes that required affinity names, if every term of it does."""
+    """Return the Nodes that the required node affinity selects by name, or None unless every term selects by name."""
     affinity = pod["spec"].get("affinity", {}).get("nodeAffinity", {})
     terms = affinity.get("requiredDuringSchedulingIgnoredDuringExecution", {}).get("nodeSelectorTerms", [])
     every: set[str] = set()

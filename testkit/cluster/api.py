@@ -1,4 +1,4 @@
-"""The other components' way to the API server: create, replace, delete and patch whole objects, as they would."""
+"""An API server client with which tests create, replace, delete and patch objects, as other components would."""
 
 import secrets
 from collections.abc import AsyncIterator
@@ -33,7 +33,7 @@ def path_of(kind: str, namespace: str = "", name: str = "") -> str:
 
 
 class Api:
-    """Raw requests. Raises the KubeError of a write that is no success."""
+    """Sends raw requests. Raises KubeError if one fails."""
 
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
@@ -70,40 +70,36 @@ class Api:
         return await self.send("PATCH", path, body, content_type=MERGE_PATCH)
 
     async def clear(self, namespace: str) -> None:
-        """Delete what tests of other namespaces would meet: every Run and Pod."""
+        """Delete every Run and Pod of a namespace, so that they do not affect other tests."""
         for kind in ("Run", "Pod"):
             await self.send("DELETE", path_of(kind, namespace), {"gracePeriodSeconds": 0})
 
     async def new_namespace(self) -> str:
-        """Create a namespace of the test's own."""
+        """Create a namespace with a random name, and return the name."""
         name = f"t-{secrets.token_hex(4)}"
         await self.create({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}})
         return name
 
 
 class WritableKubernetesStore(KubernetesStore):
-    """The store under test, with the writes of the others."""
+    """The store under test, plus the writes that other components make."""
 
     def __init__(self, connection: Connection) -> None:
         super().__init__(connection, SCHEME, new_metrics(), NullLog(), SystemClock().monotonic)
         self.api = Api(connection)
 
     async def create(self, raw: JSON) -> JSON:
-        """See Api."""
         return await self.api.create(raw)
 
     async def update(self, raw: JSON) -> JSON:
-        """See Api."""
         return await self.api.update(raw)
 
     async def delete(self, ref: ObjectRef) -> None:
-        """See Api."""
         await self.api.delete(ref)
 
 
 @asynccontextmanager
 async def connected(kubeconfig: Path) -> AsyncIterator[Api]:
-    """Connect with a kubeconfig."""
     async with Connection(Source(str(kubeconfig)), "berth-tests") as connection:
         yield Api(connection)
 

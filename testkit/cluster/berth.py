@@ -1,4 +1,4 @@
-"""Berth, whole and in this process, on a real API server: what `berth-server serve` wires, without its gRPC server."""
+"""Runs Berth in this process on a real API server, wired as by `berth-server serve` but without the gRPC server."""
 
 import asyncio
 import gc
@@ -16,11 +16,11 @@ from berth_server.observability.collector import reading_much
 from testkit.fakes.log import NullLog
 
 PATIENCE = 60.0
-"""Seconds after which a test that waits for something has failed; never waited for otherwise."""
+"""The default timeout of waits, in seconds. Only a failing test reaches it."""
 
 
 class Berth:
-    """A running Berth, and its numbers."""
+    """A Berth instance and its metrics."""
 
     def __init__(self, parts: Parts, driver: Driver, log: NullLog) -> None:
         self.parts = parts
@@ -39,11 +39,11 @@ class Berth:
 
     @property
     def scheduled(self) -> int:
-        """How many assignments are counted."""
+        """The number of assignments, according to the metrics."""
         return int(self._sample("kruntimes_scheduler_sync_total", result="scheduled"))
 
     async def quiet(self) -> None:
-        """Wait until nothing is to be tried at once, and nothing is on its way."""
+        """Wait until no item is active or in flight, and no reservation is left."""
 
         def rests() -> bool:
             counts = self.service.work.counts()
@@ -88,7 +88,7 @@ async def serving(
 
 
 async def until(condition: Callable[[], bool], what: str, *, patience: float = PATIENCE) -> None:
-    """Look until it is so."""
+    """Poll until the condition holds. Fails after `patience` seconds."""
     try:
         async with asyncio.timeout(patience):
             while not condition():

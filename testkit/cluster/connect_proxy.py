@@ -1,6 +1,6 @@
-"""An HTTP proxy that carries connections (CONNECT), as companies have between their clusters and the rest.
+"""An HTTP CONNECT proxy, like a corporate proxy in front of a cluster.
 
-It resolves names itself: every name leads to one port of this machine.
+It ignores the requested host and connects every tunnel to one local port.
 """
 
 import asyncio
@@ -14,9 +14,9 @@ _DONE = b"HTTP/1.1 200 Connection established\r\n\r\n"
 
 
 class ConnectProxy:
-    """Leads to `port`. `users`: "user:password" of those who may; empty: everybody. `heads`: what it was asked.
+    """Tunnels to `port`, and records the request headers in `heads`. If `silent`, it never responds to CONNECT.
 
-    A `silent` one never says whether it connected.
+    `users` holds the accepted "user:password" pairs. If it is empty, no credentials are needed.
     """
 
     def __init__(self, port: int, *, users: frozenset[str] = frozenset(), silent: bool = False) -> None:
@@ -28,7 +28,7 @@ class ConnectProxy:
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def serve(self, reader: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
-        """Carry one connection."""
+        """Handle one client connection."""
         task = asyncio.current_task()
         assert task is not None
         self._tasks.add(task)
@@ -41,7 +41,7 @@ class ConnectProxy:
             self._tasks.discard(task)
 
     async def stop(self) -> None:
-        """Cut what goes on."""
+        """Close all open tunnels."""
         tasks = list(self._tasks)
         for task in tasks:
             task.cancel()
@@ -73,7 +73,7 @@ async def _pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> N
 
 @asynccontextmanager
 async def running_proxy(proxy: ConnectProxy, *, tls: ssl.SSLContext | None = None) -> AsyncIterator[ConnectProxy]:
-    """Run it on a port of its own; with `tls` it is reached by https."""
+    """Run the proxy on a free port, over HTTPS if `tls` is given."""
     server = await asyncio.start_server(proxy.serve, "127.0.0.1", 0, ssl=tls)
     proxy.port = server.sockets[0].getsockname()[1]
     try:

@@ -1,8 +1,8 @@
-"""The corpus of API server verdicts, asked of an API server: one request a case, in a namespace of its own.
+"""Replays the corpus of API server verdicts on a real API server: one request per case, each in its own namespace.
 
-A question has two steps, since the object that it starts from may come from a server with other gates: `begun`, then
-`ask`. PriorityClasses are of the whole cluster, and one may be the default of every other case: questions must not
-overlap, and leave none behind. Nothing here knows what the answer should be but `moved`.
+A case has two steps, `begun` and `ask`, because a server with other feature gates may store its initial object.
+PriorityClasses are cluster-scoped and one may be the global default, so cases must not overlap or leave one behind.
+Only `moved` looks at the expected verdict.
 """
 
 from collections.abc import Iterable, Mapping
@@ -21,12 +21,12 @@ _OTHERS: Final = {
     "Pod": ("v1", "pods"),
     "PriorityClass": ("scheduling.k8s.io/v1", "priorityclasses"),
 }
-"""Kind -> apiVersion and resource; the version of a case is not theirs."""
+"""Kind -> (apiVersion, resource), for kinds that do not use the API version of the case."""
 
 
 @dataclass(frozen=True)
 class Verdict:
-    """What the server said. `stored`: the values that the case names, by path."""
+    """The API server's response. `stored` holds the values that the case checks, by field path."""
 
     verdict: str
     code: int
@@ -36,12 +36,12 @@ class Verdict:
 
     @classmethod
     def wanted(cls, case: CorpusCase) -> Self:
-        """What the corpus says."""
+        """Return the verdict that the corpus expects."""
         return cls(*case.want, stored=case.data.get("stored") or {})
 
 
 def moved(case: CorpusCase, got: Verdict) -> list[str]:
-    """Return one text that names the case and what is no longer as the corpus has it; nothing if all is."""
+    """Return one message that lists how the verdict differs from the corpus, or an empty list if it matches."""
     want = Verdict.wanted(case)
     lines = [
         f"    {field}: want {getattr(want, field)!r}, got {getattr(got, field)!r}"
@@ -62,9 +62,9 @@ class Question:
 
     @classmethod
     async def begun(cls, case: CorpusCase, api: Api) -> Self:
-        """Create the namespace, and what an update starts from. What was set up for that is gone then.
+        """Create the namespace and, for an update, the initial object. Then delete the PriorityClasses of the set-up.
 
-        The server is of the release that stored it, which may know the kind in another version.
+        `api` is a server of the release that stored the initial object, which may serve the kind in another version.
         """
         question = cls(case, await api.new_namespace())
         if "old" in case.data:
@@ -130,17 +130,17 @@ class Question:
                 await self._until_admission(api, item["metadata"]["name"], knows=True)
 
     async def _withdraw(self, api: Api, items: Iterable[JSON]) -> None:
-        """Delete those that are PriorityClasses; all of them exist."""
+        """Delete the PriorityClasses among `items`. All of them must exist."""
         for item in items:
             if item["kind"] == "PriorityClass":
                 name = item["metadata"]["name"]
-                # One that was not known yet could still become known after it has been deleted.
+                # Admission may not have seen the class yet, and could otherwise see it after the deletion.
                 await self._until_admission(api, name, knows=True)
                 await api.send("DELETE", self._path(item, name))
                 await self._until_admission(api, name, knows=False)
 
     async def _until_admission(self, api: Api, name: str, *, knows: bool) -> None:
-        """Wait until the server's admission, which follows PriorityClasses by a watch, has seen what was stored."""
+        """Wait until admission, which watches PriorityClasses, has seen the creation (`knows`) or deletion of one."""
         spec = {"priorityClassName": name, "containers": [{"name": "main", "image": "busybox"}]}
         probe = self._body({"kind": "Pod", "metadata": {"name": "probe"}, "spec": spec})
         code = 0
@@ -166,7 +166,7 @@ class Question:
 
 
 async def _answer(api: Api, method: str, path: str, body: JSON, params: Mapping[str, str]) -> tuple[int, JSON]:
-    """Send a request that may be refused; an answer that is no JSON is as good as empty."""
+    """Return the status code and body, also of a failed request. A body that is not JSON is returned as {}."""
     answer = await api.connection.request(method, path, params=params, body=msgspec.json.encode(body))
     try:
         return answer.code, msgspec.json.decode(answer.body, type=JSON)
@@ -175,5 +175,5 @@ async def _answer(api: Api, method: str, path: str, body: JSON, params: Mapping[
 
 
 def _with_uid(body: JSON, uid: str) -> JSON:
-    """Put the uid of the stored object where the corpus has UID."""
+    """Replace the corpus's placeholder "UID" with the UID of the stored object."""
     return msgspec.json.decode(msgspec.json.encode(body).replace(b'"UID"', msgspec.json.encode(uid)), type=JSON)

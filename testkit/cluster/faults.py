@@ -1,4 +1,4 @@
-"""What the proxy can do to one request, as a network or an API server in trouble would. Watches: `watch_faults`."""
+"""Network and API server faults that the proxy can inject into one request. For watches, see `watch_faults`."""
 
 import asyncio
 import re
@@ -14,12 +14,12 @@ from testkit.cluster.proxy import Exchange, Fault, passing
 
 
 def breaking_objects(piece: bytes) -> bytes:
-    """Rewrite every object so that it can't be decoded; who it is can be read all the same."""
+    """Corrupt every object's creationTimestamp, so that decoding fails but its identity is still readable."""
     return re.sub(rb'("creationTimestamp":)("[^"]*")', lambda found: found[1] + b"7".ljust(len(found[2])), piece)
 
 
 async def passing_broken_objects(exchange: Exchange) -> None:
-    """Pass everything on, with objects that can't be decoded."""
+    """Forward the request, and corrupt the objects in the response."""
     exchange.rewrite = breaking_objects
     await passing(exchange)
 
@@ -30,7 +30,7 @@ async def resetting(exchange: Exchange) -> None:
 
 
 def answering(code: int, body: object, *, retry_after: str = "") -> Fault:
-    """Return what answers in the server's place."""
+    """Return a fault that responds without contacting the server."""
 
     async def answer(exchange: Exchange) -> None:
         await exchange.reply(code, body, retry_after=retry_after)
@@ -39,14 +39,14 @@ def answering(code: int, body: object, *, retry_after: str = "") -> Fault:
 
 
 def failing(code: int, *, retry_after: str = "") -> Fault:
-    """Return what answers with a Status of that code; the server hears nothing."""
+    """Return a fault that responds with a Status of that code, without contacting the server."""
     reason = HTTPStatus(code).phrase.replace(" ", "")
     status = {"kind": "Status", "code": code, "reason": reason, "message": "the proxy says so"}
     return answering(code, status, retry_after=retry_after)
 
 
 def landing(then: Fault) -> Fault:
-    """Return what lets the server act, drops its answer, and goes on with another fault."""
+    """Return a fault that lets the server apply the request, drops the response, and then runs `then`."""
 
     async def land(exchange: Exchange) -> None:
         await exchange.send()
@@ -58,7 +58,7 @@ def landing(then: Fault) -> Fault:
 
 
 def delaying(seconds: float) -> Fault:
-    """Return what passes a request on late."""
+    """Return a fault that forwards the request after a delay."""
 
     async def delay(exchange: Exchange) -> None:
         await asyncio.sleep(seconds)
@@ -68,7 +68,7 @@ def delaying(seconds: float) -> Fault:
 
 
 def landing_late(seconds: float) -> Fault:
-    """Return what resets the client at once, and gives the server the last byte later: a race with the fence."""
+    """Return a fault that resets the client at once and sends the last byte later, to race with the invalidation."""
 
     async def land(exchange: Exchange) -> None:
         await exchange.send(withheld=1)
@@ -83,7 +83,7 @@ def landing_late(seconds: float) -> Fault:
 async def cutting_the_request(exchange: Exchange) -> None:
     """Break both connections before the server has the last byte."""
     await exchange.send(withheld=1)
-    await asyncio.sleep(0.01)  # what was written leaves with a later turn of the loop
+    await asyncio.sleep(0.01)  # the buffered bytes are sent in a later iteration of the event loop
     exchange.reset()
 
 
@@ -94,7 +94,7 @@ async def cutting_the_answer(exchange: Exchange) -> None:
 
 
 def listing_as_of(version: int) -> Fault:
-    """Return what answers a list as an API server would whose cache is still at that version."""
+    """Return a fault that serves a list as an API server would whose cache is still at that version."""
 
     async def list_old(exchange: Exchange) -> None:
         query = f"?resourceVersion={version}&resourceVersionMatch=Exact&".encode()
@@ -105,7 +105,7 @@ def listing_as_of(version: int) -> Fault:
 
 
 async def hanging(_exchange: Exchange) -> None:
-    """Say nothing, for ever."""
+    """Never respond."""
     await asyncio.Event().wait()
 
 
@@ -118,7 +118,6 @@ class Held:
         self._answer: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
 
     async def __call__(self, exchange: Exchange) -> None:
-        """See Fault."""
         await exchange.send(withheld=1)
         reading = asyncio.create_task(exchange.answer())
         self._reached.set()
@@ -128,7 +127,7 @@ class Held:
         self._answer.set_result(await reading)
 
     async def reached(self) -> None:
-        """Wait until all but the last byte is with the server."""
+        """Wait until all but the last byte has been sent to the server."""
         await asyncio.wait_for(self._reached.wait(), PATIENCE)
 
     async def release(self) -> int:
@@ -143,7 +142,7 @@ LANDED: Final[Mapping[str, Fault]] = {
     "answer cut short": cutting_the_answer,
     "500 that landed": landing(failing(500)),
     "504 that landed": landing(failing(504)),
-    # A mesh or a load balancer that retries: the second copy meets the version that the first one made.
+    # A mesh or load balancer retries, and the retry conflicts with the version that the first request wrote.
     "409 after its own success": landing(passing),
 }
 LOST: Final[Mapping[str, Fault]] = {
@@ -166,9 +165,9 @@ WRITE_FAULTS: Final = {**LANDED, **LOST, **REFUSED, **SLOW}
 
 
 class Shuffled:
-    """A fault that does one of `faults` to a `share` of the requests: each once before any repeats, in seeded order.
+    """A fault that injects one of `faults` into a `share` of the requests, in a seeded random order.
 
-    `done`: their names so far.
+    Each fault is used once before any repeats. `done` lists the names of those injected so far.
     """
 
     def __init__(self, faults: Mapping[str, Fault], seed: int, share: float) -> None:
@@ -179,7 +178,6 @@ class Shuffled:
         self._deck: list[str] = []
 
     async def __call__(self, exchange: Exchange) -> None:
-        """See Fault."""
         if self._random.random() >= self.share:
             await passing(exchange)
             return

@@ -14,7 +14,7 @@ GROUPS = Config(groups=GroupsConfig("v1beta1", "off"))
 
 
 async def create_rack(api: Api, namespace: str, number: int, room: int) -> list[JSON]:
-    """Create a Node in a rack of its own, with Runtime Pods that together have so much room."""
+    """Create a Node in its own rack, with Runtime Pods that have capacity for `room` Runs in total."""
     name = f"gangs-{number:02}"
     await api.create({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": {RACK: name}}})
     return [
@@ -32,7 +32,7 @@ async def create_pod(api: Api, namespace: str, name: str, node: str, room: int) 
 
 
 async def create_group(api: Api, namespace: str, name: str, size: int, key: str) -> None:
-    """Create the PodGroup of a gang; with a key, one that needs one domain of it."""
+    """Create the PodGroup of a gang. With a topology `key`, the gang must fit in one domain."""
     spec: JSON = {"schedulingPolicy": {"gang": {"minCount": size}}}
     if key:
         spec["schedulingConstraints"] = {"topology": [{"key": key}]}

@@ -1,18 +1,18 @@
-"""The Workload API as an API server of tests serves it: which versions, under which feature gates."""
+"""The flags that make a test API server serve the Workload API: its versions and feature gates."""
 
 from collections.abc import Collection
 
 from berth.workload import RELEASES
 from testkit.cluster.binaries import RELEASE
 
-# Not among the versions that are served by default, as everything before v1.
+# Like all versions before v1, these are not served by default.
 _VERSIONS = ("scheduling.k8s.io/v1beta1", "scheduling.k8s.io/v1alpha3")
 
 
 def workload_flags(gates: Collection[str] | None = None, release: str = RELEASE) -> tuple[str, ...]:
-    """Return the flags of an API server with exactly these gates open, of those that the Workload API depends on.
+    """Return API server flags that enable exactly `gates` among the feature gates that the Workload API depends on.
 
-    None is all that are about groups.
+    None enables all the gates for groups.
     """
     known = RELEASES[release]
     opened = known.all_gates if gates is None else gates

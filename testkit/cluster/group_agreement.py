@@ -1,7 +1,7 @@
-"""Compares what kube-scheduler made of a world of groups with what the service makes of a copy of it.
+"""Compares how kube-scheduler and the service schedule copies of the same world of groups.
 
-Both run until nothing more is placed. kube-scheduler breaks ties at random and the service by name, so where the
-results differ, the service is run again with its ties broken in every other way.
+Both run until nothing more is placed. kube-scheduler breaks ties at random and the service by name, so if the results
+differ, the service is run again with every other way of breaking its ties.
 """
 
 from collections import Counter
@@ -32,14 +32,13 @@ _CLAIMS: Final = Ownership(frozenset({"default-scheduler"}))
 
 @dataclass(frozen=True)
 class Result:
-    """`bound`: members by (PodGroup, Node). `conditions`: by group, status and reason of InitiallyScheduled."""
+    """`bound`: member counts by (PodGroup, Node). `conditions`: status and reason of InitiallyScheduled, by group."""
 
     bound: Counter[tuple[str, str]]
     conditions: dict[str, str]
 
 
 def result_of(objects: Iterable[JSON]) -> Result:
-    """Read a world's objects."""
     result = Result(Counter(), {})
     for each in objects:
         if each["kind"] == "Pod" and "nodeName" in each["spec"]:
@@ -51,7 +50,7 @@ def result_of(objects: Iterable[JSON]) -> Result:
 
 
 async def served(objects: Sequence[JSON], *, driven: bool = True) -> Result:
-    """Run the whole service on a copy of the objects until it rests."""
+    """Run the whole service on a copy of the objects until it is idle."""
     harness = await stage(*objects, claims=_CLAIMS)
     if driven:
         await harness.drive()
@@ -65,22 +64,22 @@ async def served(objects: Sequence[JSON], *, driven: bool = True) -> Result:
 
 
 class Comparison:
-    """Of one world, as it was before any scheduler saw it. `ours`: the service's result."""
+    """The comparison for one world. `objects` is its state before scheduling, and `ours` the service's result."""
 
     def __init__(self, objects: Sequence[JSON], ours: Result) -> None:
         self._objects = objects
         self.ours = ours
         self._possible: list[Result] = []
         self._scripts: list[list[int]] = [[]]
-        """Ways to break ties that were not tried yet: which of the best to take, tie by tie; then the first."""
+        """Tie-breaks still to try. Each lists the index to choose at each tie; later ties take the first."""
 
     async def verdict(self, theirs: Result) -> str:
-        """Name the way in which kube-scheduler's result relates to the service's."""
+        """Classify how kube-scheduler's result relates to the service's."""
         if theirs == self.ours:
             return SAME
         if not theirs.conditions and theirs.bound == self.ours.bound and await self._is_invalid_and_held():
             return EARLY
-        # The service calls a group Scheduled as soon as enough members are bound, kube-scheduler only if it binds one.
+        # The service marks a group Scheduled once enough members are bound; kube-scheduler only if it binds one.
         idle = await served(self._objects, driven=False)
         ran = {name: said for name, said in idle.conditions.items() if said.startswith("True")}
         theirs = Result(theirs.bound, theirs.conditions | ran)
@@ -95,7 +94,7 @@ class Comparison:
         return TIE
 
     async def _is_invalid_and_held(self) -> bool:
-        """Whether the tree would not be tried even if it were valid. kube-scheduler validates only what it tries."""
+        """Whether the tree is invalid and would not be tried even if valid. kube-scheduler only validates on a try."""
         if not any(said.endswith("GroupError") for said in self.ours.conditions.values()):
             return False
         with pytest.MonkeyPatch.context() as patch:

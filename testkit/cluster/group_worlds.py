@@ -1,7 +1,7 @@
 """Random trees of groups with their Pods and Nodes, as manifests for a real API server.
 
-Worlds share one cluster and can't see each other: each has its own namespace, label keys and Nodes. The members of one
-PodGroup are alike, because kube-scheduler orders members by when they reached its queue.
+Worlds share one cluster but are isolated: each has its own namespace, label keys and Nodes. The members of one PodGroup
+are identical, because kube-scheduler orders members by when they reached its queue.
 """
 
 from random import Random
@@ -40,7 +40,7 @@ class World:
         }
 
     def _tree(self, name: str, parent: str, depth: int, *, gang: bool) -> None:
-        """`gang`: the parent is one, so a basic policy makes the tree invalid."""
+        """Add a random subtree. `gang` means that the parent is a gang, so a basic policy makes the tree invalid."""
         rng = self._rng
         is_leaf = depth == 2 or rng.random() > (0.55, 0.2)[depth]
         size = rng.randrange(1, 6 if is_leaf else 4)

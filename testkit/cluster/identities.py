@@ -1,4 +1,4 @@
-"""Service accounts of tests, their tokens, and what RBAC gives them: made on a real API server."""
+"""Creates ServiceAccounts, their tokens and their RBAC permissions on a real API server."""
 
 import base64
 import json
@@ -28,7 +28,7 @@ async def add_account(api: Api, namespace: str, name: str, rights: Iterable[Righ
 
 
 async def grant(api: Api, account: JSON, right: Right, name: str) -> str:
-    """Give it a right, in a namespace or in the whole cluster; return the path of the binding."""
+    """Grant the account a namespaced or cluster-wide permission. Return the path of the binding."""
     metadata = account["metadata"]
     subject = {"kind": "ServiceAccount", "namespace": metadata["namespace"], "name": metadata["name"]}
     kind, where = ("Role", f"{_RBAC}/namespaces/{right.namespace}") if right.namespace else ("ClusterRole", _RBAC)
@@ -50,9 +50,9 @@ async def token_of(api: Api, account: JSON, audience: str) -> str:
 
 
 def signed(cluster: Cluster, account: JSON, *, seconds: float) -> str:
-    """Sign a token for Berth that is good until in so many seconds, which may be in the past.
+    """Sign a token for Berth that expires in `seconds`, which may be negative.
 
-    The API server itself issues none that is good for less than ten minutes.
+    The API server does not issue tokens that are valid for less than ten minutes.
     """
     metadata, now = account["metadata"], time.time()
     bound = {"name": metadata["name"], "uid": metadata["uid"]}

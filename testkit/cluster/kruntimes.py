@@ -1,8 +1,8 @@
-"""The other components of kruntimes as far as they write what Berth reads: Runtime Pods, runtimed, the reaper.
+"""Simulates the kruntimes components whose writes Berth reads: Runtime Pods, runtimed and the reaper.
 
-Their protocol: runtimed claims a Run that is Scheduled on its Pod (by name and UID) with a conditional write, runs it,
-and ends it; a failed attempt that may be retried goes back to Pending, unassigned, with attempt + 1 and condition
-Running=False; the reaper does that for Runs whose Runtime Pod is gone.
+runtimed claims a Run that is Scheduled on its Pod (by name and UID) with a conditional write, executes it and ends it.
+After a retryable failure the Run goes back to Pending, unassigned, with attempt + 1 and the condition Running=False.
+The reaper does the same for Runs whose Runtime Pod is gone.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ HEARTBEAT_SECONDS = 4.0
 
 
 def now() -> str:
-    """Return this instant as components write it."""
+    """Return the current time as a Kubernetes timestamp."""
     return format_time(datetime.now(UTC))
 
 
@@ -38,7 +38,7 @@ def run_manifest(namespace: str, name: str, *, labels: Mapping[str, str] | None 
 
 
 def alive(stamp: str | None = None) -> JSON:
-    """Return the status of a Runtime Pod that is up and was heard from now."""
+    """Return the status of a ready Runtime Pod whose last heartbeat is `stamp`, by default now."""
     stamp = stamp or now()
     conditions = [
         {"type": "Ready", "status": "True"},
@@ -57,7 +57,7 @@ async def add_pod(api: Api, namespace: str, name: str, capacity: Mapping[str, in
 
 
 async def in_parallel(work: Iterable[Any], at_once: int = 32) -> list[Any]:
-    """Await all of them, so many at once."""
+    """Await all of `work`, at most `at_once` at a time."""
     room = asyncio.Semaphore(at_once)
 
     async def one(each: Any) -> Any:
@@ -75,13 +75,13 @@ async def _report_alive(api: Api, namespace: str, name: str) -> None:
 async def beating(
     api: Api, pods: Iterable[JSON], heartbeat: Callable[[Api, str, str], Awaitable[None]] = _report_alive
 ) -> AsyncIterator[None]:
-    """Give heartbeats of these Pods, evenly spread over the period; a Pod that is gone gives none."""
+    """Send heartbeats for these Pods, spread evenly over the period. Deleted Pods get none."""
     names = [(pod["metadata"]["namespace"], pod["metadata"]["name"]) for pod in pods]
 
     async def beat(namespace: str, name: str, offset: float) -> None:
         await asyncio.sleep(offset)
         while True:
-            # An API server that is away answers nobody; the next heartbeat comes anyway.
+            # The API server may be down. The next heartbeat is sent anyway.
             with suppress(Exception):
                 await heartbeat(api, namespace, name)
             await asyncio.sleep(HEARTBEAT_SECONDS)
@@ -98,7 +98,7 @@ async def beating(
 
 
 async def write_status(api: Api, run: JSON, status: JSON, *own: OwnCondition) -> JSON | None:
-    """Write the status of a Run as it was read; None: somebody else was faster."""
+    """Patch a Run's status at the version that was read. Return None if it has since changed or been deleted."""
     metadata = run["metadata"]
     conditions = with_own(msgspec.json.encode(run.get("status", {}).get("conditions")), own, datetime.now(UTC))
     body = {
@@ -117,13 +117,13 @@ async def claim(api: Api, run: JSON) -> JSON | None:
 
 
 async def succeed(api: Api, run: JSON) -> JSON | None:
-    """End a Run well."""
+    """Mark a Run as Succeeded."""
     over = OwnCondition("Running", "False", "Succeeded"), OwnCondition("Completed", "True", "Succeeded")
     return await write_status(api, run, {"phase": "Succeeded", "completionTime": now()}, *over)
 
 
 async def send_back(api: Api, run: JSON, reason: str) -> JSON | None:
-    """Give a Run another attempt: what runtimed does after a failure, and the reaper for a Pod that is gone."""
+    """Return a Run to Pending for a retry, as runtimed does after a failure and the reaper when its Pod is gone."""
     attempt = run["status"].get("attempt", 1) + 1
     status = {"phase": "Pending", "attempt": attempt, "assignedPod": None, "assignedPodUID": None}
     return await write_status(api, run, status, OwnCondition("Running", "False", reason))

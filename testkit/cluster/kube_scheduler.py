@@ -1,8 +1,8 @@
-"""kube-scheduler as the judge of a test: which Nodes it finds feasible, what it says of the others, where it binds.
+"""Runs kube-scheduler as a reference: which Nodes it finds feasible, why it rejects the others, and where it binds.
 
-The set of feasible Nodes is what an HTTP extender is handed. The extender also decides what becomes of a Pod: one whose
-name begins with `look` is sent away from every Node, so that its message has the counts of all of them and nothing has
-changed; any other Pod is let through. It needs a cluster of its own: it schedules every Pod that names no scheduler.
+An HTTP extender records the feasible Nodes. For a Pod whose name begins with `look` it rejects them all, so that the
+Pod's message counts every Node and nothing is bound. Other Pods pass. kube-scheduler needs its own cluster, because it
+schedules every Pod that names no scheduler.
 """
 
 from collections.abc import AsyncIterator, Iterator
@@ -17,11 +17,11 @@ from testkit.cluster.processes import Cluster, Process, free_port
 
 LOOK: Final = "look"
 RECORDED: Final = "sent away by the test"
-"""The extender's reason for every Node that it was handed."""
+"""The reason with which the extender rejects Nodes."""
 
 
 class Extender:
-    """The extender's HTTP server. `feasible`: names of Nodes by (namespace, name) of the Pod, of its last attempt."""
+    """The extender's HTTP handler. `feasible`: the Node names of each Pod's last attempt, by (namespace, name)."""
 
     def __init__(self) -> None:
         self.feasible: dict[tuple[str, str], set[str]] = {}

@@ -1,4 +1,4 @@
-"""Kubeconfig files of tests, exec plugins among them, and whom the API server takes us for by one."""
+"""Kubeconfig files and exec plugins for tests, and helpers that ask the API server which user is authenticated."""
 
 import json
 import os
@@ -18,14 +18,14 @@ _VERSION: Final = "client.authentication.k8s.io/v1"
 
 
 async def user_of(connection: Connection) -> str:
-    """Return the user that the API server takes us for."""
+    """Return the user name that the API server authenticates the connection as."""
     review = {"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"}
     name: str = (await Api(connection).send("POST", SELF_REVIEWS, review))["status"]["userInfo"]["username"]
     return name
 
 
 async def whoami(path: str, context: str = "") -> str:
-    """Connect, and ask that."""
+    """Connect with a kubeconfig, and return the authenticated user name."""
     async with Connection(Source(path, context), "berth-tests") as connection:
         return await user_of(connection)
 
@@ -46,12 +46,12 @@ def kubeconfig(folder: Path, cluster: JSON, **users: JSON) -> str:
 
 
 def unverified(cluster: Cluster) -> JSON:
-    """Return a cluster for a kubeconfig whose certificate nobody looks at."""
+    """Return a kubeconfig cluster entry that skips TLS verification."""
     return {"server": cluster.url, "insecure-skip-tls-verify": True}
 
 
 class Plugin:
-    """An exec plugin, which prints what `gives` was told last, and counts how often it was asked."""
+    """An exec credential plugin that prints the status last passed to `gives`, and counts its invocations."""
 
     def __init__(self, folder: Path) -> None:
         self._status, self._calls = folder / "status", folder / "calls"
@@ -60,11 +60,11 @@ class Plugin:
         self.user: JSON = {"exec": command}
 
     def gives(self, **status: str) -> None:
-        """Give that from now on."""
+        """Set the ExecCredential status that the plugin prints."""
         self._status.write_text(json.dumps({"apiVersion": _VERSION, "kind": "ExecCredential", "status": status}))
 
     def gives_certificate(self, pair: tuple[bytes, bytes], *, seconds: float | None = None) -> None:
-        """Give that certificate and key, which expire in so many seconds."""
+        """Make the plugin print this certificate and key, with an expiry in `seconds` if given."""
         expires = {}
         if seconds is not None:
             instant = datetime.now(UTC) + timedelta(seconds=seconds)
@@ -73,12 +73,12 @@ class Plugin:
 
     @property
     def calls(self) -> int:
-        """How often it was asked."""
+        """The number of invocations."""
         return len(self._pids)
 
     @property
     def runs(self) -> bool:
-        """Whether it is asked now."""
+        """Whether the latest invocation is still running."""
         try:
             os.kill(self._pids[-1], 0)
         except ProcessLookupError:

@@ -1,4 +1,4 @@
-"""A witness apart from Berth: follows items from before the first one and judges every version of each."""
+"""An observer, independent of Berth, that watches items from the start and checks every version of each."""
 
 import asyncio
 import time
@@ -31,9 +31,9 @@ JSON_STORAGE = ("--storage-media-type=application/json",)
 
 
 class Ledger:
-    """Judges changes one by one. `capacity`: by UID of a Runtime Pod, or by name of a Node, where only `pods` counts.
+    """Checks watch events in order. `capacity` is keyed by Runtime Pod UID, or by Node name (only `pods` counts).
 
-    `overcommits`: one line for each time that a candidate came to have too much.
+    `overcommits` gets one line each time a candidate goes over its capacity.
     """
 
     def __init__(self, capacity: Mapping[str, Amounts]) -> None:
@@ -44,7 +44,7 @@ class Ledger:
         self._placed: dict[str, dict[int, str]] = {}
 
     def translate(self, event: WatchEvent) -> tuple[str, int] | None:
-        """Assert ONE, and return (UID, attempt) if the event is a new assignment."""
+        """Assert that an attempt is assigned to only one candidate (ONE). Return (UID, attempt) of a new assignment."""
         assert event.resource is not None
         uid, (attempt, candidate, amounts) = event.resource.metadata.uid, _assignment(event.resource)
         was_over = self._is_over(candidate)
@@ -69,7 +69,7 @@ class Ledger:
 
 
 def _assignment(resource: Resource) -> tuple[int, str, Amounts]:
-    """Return the attempt, the candidate whose room it takes (empty: none), and how much."""
+    """Return the attempt, the candidate whose capacity the item uses (empty if none), and the amounts."""
     if isinstance(resource, Run):
         item = item_of(resource, monotonic=0.0)
         return item.attempt, item.assigned_uid if item.holds_capacity else "", dict(item.requests)
@@ -79,14 +79,14 @@ def _assignment(resource: Resource) -> tuple[int, str, Amounts]:
 
 
 class Observer:
-    """`capacity`: Pod UID -> resource -> units. The events are kept in order and judged by `judge`."""
+    """Records events in order, for `judge` to check. `capacity`: Pod UID -> resource -> units."""
 
     def __init__(self) -> None:
         self.events: list[WatchEvent] = []
         self.capacity: dict[str, Amounts] = {}
 
     def knows(self, *pods: JSON) -> None:
-        """Take note of what Pods can hold."""
+        """Record the capacity of these Runtime Pods."""
         prefix = "kruntimes.io/capacity."
         for pod in pods:
             annotations = pod["metadata"]["annotations"]
@@ -95,7 +95,7 @@ class Observer:
             }
 
     def forget(self, namespace: str) -> None:
-        """Leave a namespace out that Berth has nothing to do with."""
+        """Drop the events of a namespace that Berth does not handle."""
         self.events = [
             each for each in self.events if each.resource is None or each.resource.metadata.namespace != namespace
         ]
@@ -116,7 +116,7 @@ class Observer:
         )
 
     def judge(self) -> Counter[tuple[str, int]]:
-        """Replay: use never exceeds capacity, no (UID, attempt) is assigned twice. Return what was assigned."""
+        """Assert that use never exceeded capacity and no (UID, attempt) was assigned twice. Return the assignments."""
         ledger, assigned = Ledger(self.capacity), Counter[tuple[str, int]]()
         for event in self.events:
             if key := ledger.translate(event):
@@ -139,7 +139,7 @@ async def changes(cluster: Cluster, kind: str, since: int) -> AsyncGenerator[Wat
                     if event.type is not EventType.BOOKMARK:
                         yield event
             except GoneError:
-                # An API server that was restarted begins its history anew; etcd has all of it.
+                # A restarted API server has lost its watch history, but etcd still has it.
                 newest = cluster.revision()
                 for event in _history(cluster, since, kind):
                     yield event
@@ -150,7 +150,7 @@ async def changes(cluster: Cluster, kind: str, since: int) -> AsyncGenerator[Wat
 
 @asynccontextmanager
 async def observing(cluster: Cluster) -> AsyncIterator[Observer]:
-    """Observe on a connection of its own, straight to the API server."""
+    """Watch Runs on a separate, direct connection to the API server."""
     observer, since = Observer(), cluster.revision()
 
     async def follow() -> None:
@@ -166,7 +166,7 @@ async def observing(cluster: Cluster) -> AsyncIterator[Observer]:
 
 
 def replayed(cluster: Cluster, since: int, *pods: JSON) -> Observer:
-    """Return an observer that saw every version after `since`, read off etcd after the fact."""
+    """Return an observer filled with every Run version after `since`, read from etcd's history."""
     observer = Observer()
     observer.knows(*pods)
     observer.events.extend(_history(cluster, since))
@@ -180,5 +180,5 @@ def _history(cluster: Cluster, since: int, kind: str = "Run") -> Iterator[WatchE
 
 
 async def until_phase(observer: Observer, phase: str, count: int, *, patience: float = 90.0) -> None:
-    """Wait until so many Runs are in a phase."""
+    """Wait until at least `count` Runs are in a phase."""
     await until(lambda: observer.count(phase) >= count, f"{count} Runs are {phase}", patience=patience)

@@ -1,4 +1,4 @@
-"""How fast Pods get onto Nodes of a real API server: by a bare loop of bindings, by Berth, and by kube-scheduler."""
+"""Measures how fast Pods are bound on a real API server: by a bare loop of bindings, Berth and kube-scheduler."""
 
 import asyncio
 import gc
@@ -15,7 +15,7 @@ from testkit.cluster.rate import AT_ONCE
 NODES, PODS = 1000, 2000
 ROOM = {"cpu": "4", "memory": "8Gi", "pods": "10"}
 MOST_PODS = 4
-"""As many as have room on a Node."""
+"""The number of Pods that fit on a Node."""
 
 
 async def create_nodes(api: Api) -> None:
@@ -27,7 +27,7 @@ async def create_nodes(api: Api) -> None:
         node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": labels}}
         made = await api.create({**node, "status": {"allocatable": ROOM, "capacity": ROOM}})
         if made["spec"].get("taints"):
-            # The server taints what is new as not ready.
+            # The API server gives new Nodes the not-ready taint.
             await api.update({**made, "spec": {}})
 
     await in_parallel(create(number) for number in range(NODES))
@@ -53,9 +53,9 @@ async def create_pods(api: Api, namespace: str, count: int, scheduler: str, *, g
 
 
 async def bare_rate(cluster: Cluster, pods: Sequence[JSON]) -> float:
-    """Return how many bindings a second a loop writes that decides nothing.
+    """Return the bindings per second of a loop that only writes, with no scheduling.
 
-    On new connections, and with the rest of the process out of the collector's way, as Berth does.
+    Like Berth, it uses new connections and freezes existing objects so that the garbage collector skips them.
     """
 
     def binding(pod: JSON) -> JSON:
@@ -77,7 +77,7 @@ async def bare_rate(cluster: Cluster, pods: Sequence[JSON]) -> float:
 
 
 async def bound_rate(api: Api, namespace: str, *, patience: float = 120) -> float:
-    """Return how many Pods a second somebody else binds, from the first one that is bound to the last."""
+    """Return the Pods per second that a running scheduler binds, measured from the first binding to the last."""
     waiting = f"/api/v1/namespaces/{namespace}/pods?limit=1&fieldSelector=spec.nodeName="
     bound = f"/api/v1/namespaces/{namespace}/pods?limit=1&fieldSelector=spec.nodeName!="
     async with asyncio.timeout(patience):

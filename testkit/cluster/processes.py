@@ -1,7 +1,7 @@
-"""etcd and kube-apiserver as processes of a test: started on free loopback ports, killed, restarted, always torn down.
+"""Runs etcd and kube-apiserver for a test on free loopback ports, and kills, restarts and tears them down.
 
-Starting never blocks; readiness is asked for apart, so that a test whose event loop serves Berth can wait for it in a
-thread. No controllers run: nothing claims, reaps or collects what a test does not.
+Starting a process never blocks. Waiting for readiness is a separate call, so a test whose event loop serves Berth can
+wait in a thread. No controllers run: only the test claims, reaps or garbage-collects objects.
 """
 
 import base64
@@ -31,16 +31,16 @@ CRDS: Final = Path(__file__).parent / "crds"
 USERS: Final = {"admin": "system:masters", "nobody": "tests", "revoked": "tests", "reader": "system:masters"}
 """User -> group. `admin` and `reader` may do everything; the others have no right unless a test gives them one."""
 _ALONE: Final = (
-    # It would refuse 127.0.0.1 as the address of the Service `kubernetes`.
+    # The reconciler would reject 127.0.0.1 as the endpoint of the Service `kubernetes`.
     "--endpoint-reconciler-type=none",
     "--disable-admission-plugins=ServiceAccount",
 )
-# The program must not outlive a test process that is killed, which runs no finaliser: PR_SET_PDEATHSIG, SIGKILL.
+# Sets PR_SET_PDEATHSIG to SIGKILL, so that the program dies with a test process that is killed before its teardown.
 _LAUNCHER: Final = "import ctypes, os, sys; ctypes.CDLL(None).prctl(1, 9); os.execv(sys.argv[1], sys.argv[1:])"
 
 
 def free_port() -> int:
-    """Return a loopback port that nobody listens on now."""
+    """Return a loopback port that is currently free."""
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         port: int = probe.getsockname()[1]
@@ -48,7 +48,7 @@ def free_port() -> int:
 
 
 class Process:
-    """One program. Its output goes to a file, whose end is told when it fails."""
+    """A child process. Its output goes to a log file, whose tail is included in errors."""
 
     def __init__(self, command: list[str], log: Path) -> None:
         self._command = command
@@ -56,7 +56,7 @@ class Process:
         self._process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
-        """Start it; returns at once. Call it on the main thread: the process dies with the thread that started it."""
+        """Start the process without waiting. Call on the main thread: it dies with the thread that started it."""
         assert self._process is None
         with self._log.open("ab") as output:
             self._process = subprocess.Popen(
@@ -64,14 +64,14 @@ class Process:
             )
 
     def kill(self) -> None:
-        """End it at once, as a crash would."""
+        """Kill the process with SIGKILL, like a crash."""
         if self._process is not None:
             self._process.kill()
             self._process.wait()
             self._process = None
 
     def wait_until(self, ready: Callable[[], bool]) -> None:
-        """Wait until `ready`; a process that ended, or a minute, is an error with the last lines of its log."""
+        """Wait until `ready()`. Raises RuntimeError with the log's tail if the process exits or a minute passes."""
         deadline = time.monotonic() + READY_SECONDS
         while not ready():
             ended = self._process is None or self._process.poll() is not None
@@ -82,9 +82,9 @@ class Process:
 
 
 class Cluster:
-    """An API server with its etcd, both with their data in `folder`. `url` stays the same over restarts.
+    """An API server and its etcd, with their data in `folder`. `url` stays the same across restarts.
 
-    `alone`: nothing else of Kubernetes runs, so that Pods need no service account and nobody has to reach the server.
+    `alone` means that no other component runs, so ServiceAccount admission and the endpoint reconciler are off.
     """
 
     def __init__(self, binaries: Binaries, folder: Path, *, flags: tuple[str, ...] = (), alone: bool = True) -> None:
@@ -111,13 +111,12 @@ class Cluster:
         self.wait_ready()
 
     def wait_ready(self) -> None:
-        """Wait until the API server serves."""
         self.apiserver.wait_until(self._ready)
 
     def restart(self, flags: tuple[str, ...], binaries: Binaries | None = None) -> None:
-        """Kill the API server and run it anew on the same data, with other `flags`, or of another release.
+        """Kill the API server and restart it on the same data, with new `flags` and optionally another release.
 
-        Waits until it serves.
+        Waits until it is ready.
         """
         self.apiserver.kill()
         if binaries is not None:
@@ -127,21 +126,20 @@ class Cluster:
         self.wait_ready()
 
     def save(self) -> None:
-        """Keep a copy of all data as it is now. Both programs are killed for that, and run anew."""
+        """Back up etcd's data. This kills and restarts both processes."""
         self._exchange(self._data, self._saved)
 
     def restore(self) -> None:
-        """Put the data back that were saved, as from a backup. Both programs are killed for that, and run anew."""
+        """Restore the data from `save`. This kills and restarts both processes."""
         self._exchange(self._saved, self._data)
 
     def stop(self) -> None:
-        """End both."""
         self.apiserver.kill()
         self.etcd.kill()
 
     @property
     def certificate(self) -> Path:
-        """What to trust: the API server made its own certificate."""
+        """The API server's self-signed certificate."""
         return self.folder / "certificates" / "apiserver.crt"
 
     def compact(self) -> None:
@@ -149,7 +147,7 @@ class Cluster:
         self._etcd_call("kv/compaction", {"revision": self.revision(), "physical": True})
 
     def revision(self) -> int:
-        """Return the newest version of anything."""
+        """Return etcd's current revision."""
         answer = self._etcd_call("kv/range", {"key": base64.b64encode(b"/").decode(), "limit": 1})
         return int(answer["header"]["revision"])
 
@@ -162,15 +160,15 @@ class Cluster:
             self._etcd_call("kv/txn", {"success": [{"request_put": each} for each in batch]})
 
     def history(self, resource: str, since: int) -> Iterator[tuple[str, int, dict[str, Any]]]:
-        """Yield (type, version, object) of every change of a custom resource after `since`, as etcd has them.
+        """Yield (type, version, object) for every change of a custom resource after `since`, read from etcd.
 
-        Whatever became of the API server meanwhile. A deletion comes with the object as it was.
+        This works across API server restarts. A deletion comes with the object's last state.
         """
         prefix, whole = f"/registry/{resource}/", ("/registry/", "/registry0")
         key, range_end = (base64.b64encode(text.encode()).decode() for text in whole)
         create = {"key": key, "range_end": range_end, "start_revision": since + 1, "prev_kv": True}
         newest = self.revision()
-        # One write that the watch must show, so that its end can be told; nobody else reads that key.
+        # Write an otherwise unused key, whose event marks the end of the history.
         self._etcd_call("kv/put", {"key": base64.b64encode(b"/registry/~").decode(), "value": ""})
         body = json.dumps({"create_request": create}).encode()
         request = urllib.request.Request(f"{self._etcd_url}/v3/watch", body, method="POST")
@@ -187,7 +185,7 @@ class Cluster:
                     yield "DELETED" if deleted else "MODIFIED", version, found
 
     def kubeconfig(self, user: str = "admin", *, server: str = "") -> Path:
-        """Write a kubeconfig for that user; `server` in place of the API server, for a proxy in front of it."""
+        """Write a kubeconfig for the user. `server` overrides the API server's URL, for example with a proxy's."""
         cluster = {"server": server or self.url, "insecure-skip-tls-verify": True}
         content = {
             "apiVersion": "v1",
@@ -202,7 +200,7 @@ class Cluster:
         return path
 
     def call(self, method: str, path: str, body: Any = None) -> Any:
-        """Send one request as admin and return the decoded answer; for what comes before Berth is there."""
+        """Send one blocking request as admin, and return the decoded response. For set-up before Berth runs."""
         headers = {"Authorization": f"Bearer {self.tokens['admin']}", "Content-Type": "application/json"}
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(self.url + path, data, headers, method=method)
@@ -249,7 +247,7 @@ class Cluster:
             f"--initial-advertise-peer-urls={peers}",
             f"--initial-cluster=default={peers}",
             "--unsafe-no-fsync",
-            # An API server compacts five minutes after its start: one that is restarted often never does.
+            # An API server first compacts five minutes after it starts, so one that restarts often never does.
             "--auto-compaction-retention=10m",
             "--log-level=error",
         ]
@@ -275,7 +273,7 @@ class Cluster:
 
 @contextmanager
 def running(binaries: Binaries, folder: Path, crds: Path, *, flags: tuple[str, ...] = ()) -> Iterator[Cluster]:
-    """Run a cluster that serves our custom resources, and end it whatever happens."""
+    """Run a cluster with the CRDs in `crds` installed, and always stop it afterwards."""
     cluster = Cluster(binaries, folder, flags=flags)
     try:
         cluster.start()
@@ -305,7 +303,7 @@ def _served(cluster: Cluster, path: str) -> bool:
 
 @cache
 def unverified() -> ssl.SSLContext:
-    """Return the TLS of a client that takes the API server's own certificate as it is. Made once: that takes 40 ms."""
+    """Return a client TLS context that skips certificate verification. Cached, because creating one takes 40 ms."""
     context = ssl.create_default_context()
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
@@ -314,7 +312,7 @@ def unverified() -> ssl.SSLContext:
 
 def _signing_key() -> str:
     """Return a new P-256 private key as PEM (SEC 1), which is what service account tokens are signed with."""
-    # 31 random bytes are below the order of the curve whatever they are.
+    # Any 31-byte number is below the order of the curve.
     secret = b"\x00" + secrets.token_bytes(31)
     curve = bytes.fromhex("06082a8648ce3d030107")
     fields = b"\x02\x01\x01" + b"\x04\x20" + secret + b"\xa0" + bytes([len(curve)]) + curve

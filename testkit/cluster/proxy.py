@@ -1,7 +1,7 @@
-"""A proxy in front of the API server that does to chosen requests what networks do.
+"""A proxy in front of the API server that injects network faults into selected requests.
 
-One connection carries one request. What a test does not choose passes unchanged, watches too. The faults are in
-`faults` and `watch_faults`.
+Each connection carries one request. Other requests, including watches, pass unchanged. The faults are in `faults` and
+`watch_faults`.
 """
 
 import asyncio
@@ -34,11 +34,9 @@ class Request:
 
     @property
     def is_watch(self) -> bool:
-        """Whether the answer is a stream of events."""
         return "watch=1" in self.target
 
     def is_watch_of(self, plural: str) -> bool:
-        """Whether it watches that kind."""
         return self.is_watch and f"/{plural}?" in self.target
 
     def is_list_of(self, plural: str) -> bool:
@@ -53,21 +51,21 @@ class Request:
 
     @property
     def is_message(self) -> bool:
-        """Whether it writes why a Run waits."""
+        """Whether it writes the status message that explains why a Run is pending."""
         return self.method == "PATCH" and b" runtime pods: " in self.body
 
     @property
     def is_fence(self) -> bool:
-        """Whether it settles an assignment of unknown outcome."""
+        """Whether it invalidates an assignment whose outcome is unknown."""
         return self.method == "PATCH" and b"was unknown: scheduling again" in self.body
 
 
 @dataclass(eq=False)
 class Exchange:
-    """One request on its way.
+    """One request in flight. `code` is the status of the forwarded response, or 0 until it arrives.
 
-    `silent`: what the server says is read, and not passed on. `rewrite`: what is made of each piece of it, of the same
-    length, as the answer says how long it is. `code`: of the answer that is passed on, 0 until it comes.
+    If `silent`, the response is read but not forwarded. `rewrite` transforms each chunk of the response, and must keep
+    its length, which the response declares.
     """
 
     request: Request
@@ -80,7 +78,7 @@ class Exchange:
     _writer: asyncio.StreamWriter | None = field(default=None, repr=False)
 
     async def send(self, *, withheld: int = 0) -> None:
-        """Send the request to the server, all but the last bytes of its body."""
+        """Send the request to the server, except for the last `withheld` bytes of its body."""
         url = urlsplit(self.cluster.url)
         self._reader, self._writer = await asyncio.open_connection(url.hostname, url.port, ssl=unverified())
         body = self.request.body
@@ -94,7 +92,7 @@ class Exchange:
         await self._writer.drain()
 
     async def answer(self) -> bytes:
-        """Read the server's whole answer, or what came of it, and pass nothing on."""
+        """Read the server's response until it ends or the connection breaks, without forwarding it."""
         assert self._reader is not None
         found = b""
         with suppress(OSError):
@@ -103,7 +101,7 @@ class Exchange:
         return found
 
     async def relay(self) -> None:
-        """Pass the server's answer on as it comes."""
+        """Stream the server's response to the client."""
         assert self._reader is not None
         while chunk := await self._reader.read(65536):
             self.code = self.code or int(chunk.split(b" ", 2)[1])
@@ -115,9 +113,9 @@ class Exchange:
             await asyncio.Event().wait()
 
     async def bursts(self) -> AsyncIterator[list[bytes]]:
-        """Pass the head of a watch's answer on, and yield its lines, as many at once as have come.
+        """Forward the headers of a watch response, and yield its lines in batches as they arrive.
 
-        The caller writes them to `client` without framing.
+        The caller writes them to `client` without chunked encoding.
         """
         assert self._reader is not None
         head = await self._reader.readuntil(b"\r\n\r\n")
@@ -135,7 +133,7 @@ class Exchange:
                 yield lines
 
     async def reply(self, code: int, body: object, *, retry_after: str = "") -> None:
-        """Answer in the server's place."""
+        """Respond to the client in place of the server."""
         data = msgspec.json.encode(body) + b"\n"
         extra = f"Retry-After: {retry_after}\r\n" if retry_after else ""
         head = f"HTTP/1.1 {code} X\r\nContent-Type: application/json\r\nContent-Length: {len(data)}\r\n{extra}"
@@ -143,18 +141,18 @@ class Exchange:
         await self.client.drain()
 
     def reset(self) -> None:
-        """Break the client's connection, and let go of the server."""
+        """Reset the client connection, and close the server connection."""
         if not self.client.is_closing():
-            # Without lingering the system sends RST in place of FIN.
+            # With a linger time of 0 the kernel sends RST instead of FIN.
             linger = struct.pack("ii", 1, 0)
             self.client.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
         self.client.transport.abort()
         self.close()
 
     def close(self) -> None:
-        """Let go of the server."""
+        """Close the server connection."""
         if self._writer is not None:
-            # No TLS shutdown: nobody would wait for its end, and the loop would close before the connection does.
+            # Skip the TLS shutdown: nothing would await it, so the event loop would close before the connection.
             self._writer.transport.abort()
 
 
@@ -169,7 +167,7 @@ class _Chosen:
 
 
 class Proxy:
-    """Choose with `on`; `open` are the exchanges that go on now, `seen` the requests that were chosen."""
+    """Injects faults. `open` holds the exchanges in progress, and `seen` the requests that `on` matched."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.url = ""
@@ -181,20 +179,19 @@ class Proxy:
         self._tasks: set[asyncio.Task[None]] = set()
 
     def on(self, match: Callable[[Request], bool], fault: Fault, *, times: int = 1) -> None:
-        """Do `fault` to the next requests that match. Calls with the same `match` make a script, in their order."""
+        """Inject `fault` into the next `times` matching requests. Faults with the same `match` apply in call order."""
         self._chosen.append(_Chosen(match, fault, times))
 
     def always(self, match: Callable[[Request], bool], fault: Fault) -> None:
-        """Do `fault` to every request that matches, unless `on` has chosen it. These are not kept in `seen`."""
+        """Inject `fault` into every matching request that `on` does not match. These are not recorded in `seen`."""
         self._standing.append((match, fault))
 
     @property
     def watches(self) -> list[Exchange]:
-        """The watches that are open."""
         return [each for each in self.open if each.request.is_watch]
 
     async def serve(self, reader: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
-        """Carry one request."""
+        """Handle one request."""
         task = asyncio.current_task()
         assert task is not None
         self._tasks.add(task)
@@ -206,7 +203,7 @@ class Proxy:
         except (OSError, asyncio.IncompleteReadError, asyncio.CancelledError):
             pass
         except RuntimeError:
-            # How uvloop refuses a write to a connection that is closed.
+            # uvloop raises this for a write to a closed connection.
             if not client.is_closing():
                 raise
         finally:
@@ -217,7 +214,7 @@ class Proxy:
             self._tasks.discard(task)
 
     async def stop(self) -> None:
-        """End what goes on."""
+        """Cancel all exchanges in progress."""
         tasks = list(self._tasks)
         for task in tasks:
             task.cancel()
@@ -235,7 +232,7 @@ class Proxy:
 
 
 async def passing(exchange: Exchange) -> None:
-    """Pass everything on."""
+    """Forward the request and its response unchanged."""
     try:
         await exchange.send()
     except OSError:
@@ -246,9 +243,9 @@ async def passing(exchange: Exchange) -> None:
 
 @asynccontextmanager
 async def pooling() -> AsyncIterator[Fault]:
-    """Yield what passes requests on over kept connections. A TLS handshake costs more than the write that follows it.
+    """Yield a handler that forwards requests over pooled connections, as a TLS handshake costs more than a write.
 
-    Only for requests whose answer is one JSON object.
+    Use it only for requests whose response is one JSON object.
     """
 
     async def pooled(exchange: Exchange) -> None:

@@ -1,4 +1,4 @@
-"""How fast Berth places 2,000 Runs on a real API server, and how fast a loop writes the same that decides nothing."""
+"""Measures how fast Berth places 2,000 Runs on a real API server, against a bare loop of the same writes."""
 
 import asyncio
 import gc
@@ -16,7 +16,7 @@ TENANTS = 3
 PODS = 100
 RUNS = 2000
 CAPACITY = {"runs": 21, "gpu": 40}
-"""Hardly more slots than Runs, so that the last Runs of a tenant fit in few places only."""
+"""Barely more slots than Runs, so that the last Runs of a tenant fit on only a few Pods."""
 AT_ONCE = 64
 
 
@@ -36,9 +36,9 @@ async def assign(api: Api, run: JSON) -> None:
 
 
 async def bare_rate(cluster: Cluster, runs: Sequence[JSON]) -> float:
-    """Return how many assignments a second a loop writes that decides nothing.
+    """Return the assignments per second of a loop that only writes, with no scheduling.
 
-    On new connections, and with the rest of the process out of the collector's way, as Berth does.
+    Like Berth, it uses new connections and freezes existing objects so that the garbage collector skips them.
     """
     async with admin(cluster) as api:
         with reading_much():
@@ -67,14 +67,14 @@ async def placing_rate(berth: Berth, count: int = RUNS) -> float:
 
 
 async def create_pods(api: Api, namespaces: Sequence[str]) -> list[JSON]:
-    """Create the Runtime Pods, in turn in each namespace."""
+    """Create the Runtime Pods, round-robin across the namespaces."""
     return await in_parallel(
         add_pod(api, namespaces[index % len(namespaces)], f"p{index}", CAPACITY) for index in range(PODS)
     )
 
 
 async def create_runs(api: Api, namespaces: Sequence[str], count: int) -> list[JSON]:
-    """Create Runs, in turn in each namespace, some of which want a gpu."""
+    """Create Runs that request 1 or 2 gpu, round-robin across the namespaces."""
     manifests = (
         run_manifest(
             namespaces[index % len(namespaces)],

@@ -1,6 +1,6 @@
-"""Replicas of berth-server as processes, each behind a proxy of its own.
+"""Runs replicas of berth-server as processes, each behind its own proxy.
 
-What each of them sends is seen on its proxy, so "the old leader sends nothing any more" is checked on the wire.
+The proxy sees every request, so tests can check on the wire that an old leader has stopped writing.
 """
 
 import asyncio
@@ -25,25 +25,24 @@ from testkit.e2e.process import Process
 
 _TIMING = Timing()
 FENCE_SECONDS = _TIMING.lease - _TIMING.margin - _TIMING.write + WRITE_CONNECT_SECONDS + UNACKNOWLEDGED_SECONDS
-"""After a renewal, how long a write may still arrive: the fence, and the time that the election allows for the way."""
+"""How long after a renewal a write may still arrive: the fence, plus the transit time that the election allows."""
 
 
 def is_write(request: Request) -> bool:
-    """Whether it is one that a leader alone may send."""
+    """Whether only the leader may send this request."""
     return request.method != "GET" and not is_of_lease(request)
 
 
 def is_of_lease(request: Request) -> bool:
-    """Whether it is about a Lease."""
     return "/leases" in request.target
 
 
 @dataclass(eq=False)
 class Replica:
-    """One process. `writes`: when each of its writes came to its proxy, and what it was.
+    """One replica. `writes`: the arrival time at the proxy, and the method and target, of each write.
 
-    `lease_fault`: what happens to its requests about the Lease. `renewed`: when its last renewal was passed on.
-    `renewals`: how many were accepted. `late`: how many writes came after its fence time.
+    `lease_fault`: the fault for its Lease requests. `renewed`: when its last renewal was forwarded. `renewals`: the
+    number accepted. `late`: the number of writes that arrived after its fence time.
     """
 
     process: Process
@@ -62,45 +61,45 @@ class Replica:
         await asyncio.to_thread(self.process.until_serving)
 
     async def until(self, message: str) -> float:
-        """Wait until it has said that, and return when that was seen."""
+        """Wait until the replica logs this message, and return the time at which it was seen."""
         await asyncio.to_thread(self.process.until, message)
         return time.monotonic()
 
     async def exit_code(self) -> int:
-        """Wait until it has ended."""
+        """Wait until the process exits."""
         return await asyncio.to_thread(self.process.exit_code)
 
     async def leads_on(self) -> bool:
-        """Wait until a leader has either ended or kept its lease, and return whether it kept it."""
-        # One that gives up may still have a renewal on its way, and release the Lease after it.
+        """Wait until the leader has either exited or kept its Lease, and return whether it kept it."""
+        # A leader that gives up may still write twice: a renewal in flight, and the release of the Lease.
         enough, popen = self.renewals + 3, self.process.popen
         await until(lambda: popen.poll() is not None or self.renewals >= enough, "the leader renews or ends")
         return popen.poll() is None
 
     def take_late(self) -> int:
-        """Return the number of late writes since this was last asked."""
+        """Return and reset the count of late writes."""
         late, self.late = self.late, 0
         return late
 
     def last_words(self) -> str:
-        """Return the end of what it said."""
+        """Return the tail of its stdout and stderr."""
         return "\n".join([*self.process.said[-5:], self.process.stderr()[-2000:]])
 
     async def close(self) -> None:
-        """End it, whatever it does."""
+        """Kill the process, even if it is stopped, and close its proxy."""
         with suppress(ProcessLookupError):
             self.process.signal(signal.SIGCONT)
         await asyncio.to_thread(self.process.close)
         await self.stack.aclose()
 
     async def carry_write(self, exchange: Exchange) -> None:
-        """Take note of a write, and pass it on."""
+        """Record a write, and forward it."""
         self.writes.append((time.monotonic(), f"{exchange.request.method} {exchange.request.target}"))
         self.late += time.monotonic() > self.renewed + FENCE_SECONDS
         await self.forward(exchange)
 
     async def carry_lease(self, exchange: Exchange) -> None:
-        """Do to a request about the Lease what the test says."""
+        """Apply `lease_fault` to a Lease request, and record renewals."""
         before = self.renewed
         if exchange.request.method != "GET" and self.lease_fault is passing:
             self.renewed = time.monotonic()
@@ -123,11 +122,11 @@ class Replica:
 
 
 async def start(cluster: Cluster, *flags: str, user: str = "admin") -> Replica:
-    """Start a replica; it is not waited for. See `skewed` for its wall clock."""
+    """Start a replica without waiting for it. See `skewed` for its wall clock."""
     stack = AsyncExitStack()
     forward = await stack.enter_async_context(pooling())
     proxy = await stack.enter_async_context(proxying(cluster))
-    # An address that no other test uses: nobody takes the port while the process starts.
+    # No other test uses this address, so the port stays free while the process starts.
     metrics = f"127.0.0.2:{free_port()}"
     process = Process(
         *("--cluster", "kubernetes", "--kubeconfig", str(cluster.kubeconfig(user, server=proxy.url))),
@@ -162,11 +161,11 @@ class Pair:
         await asyncio.gather(self.leader.close(), self.follower.close())
 
     async def follower_leads(self) -> float:
-        """Wait until the other one leads; return when that was."""
+        """Wait until the follower becomes the leader, and return the time."""
         return await self.follower.until("leading")
 
     async def replace(self) -> None:
-        """Let the one that led be followed by a new one."""
+        """Close the old leader, treat the follower as the leader, and start a new follower."""
         await self.leader.close()
         self.leader, self.follower = self.follower, await start(self._cluster, *self._flags)
         await self.follower.until_serving()

@@ -1,6 +1,6 @@
-"""One thing that goes wrong with a leader under load, from its beginning to the first bind of the next one.
+"""Leader failures under load. A round lasts from one fault to the next leader's first bind.
 
-`soak_leader` does many rounds of each.
+`testkit.soaks.leader` runs many rounds of each fault.
 """
 
 import asyncio
@@ -29,10 +29,10 @@ from testkit.cluster.tenant import SCHEDULER, Tenant, tenant_on
 
 CANDIDATES: Final = 10
 RATES: Final = {"Run": 50.0, "Pod": 20.0}
-"""Items a second. There are slots for two seconds of them, so the backlog of a failover fills every candidate."""
+"""Items per second. There are slots for two seconds' worth, so the backlog of a failover fills every candidate."""
 AWAY_SECONDS: Final = 4.0
 WITHIN: Final = {"kill -9": 20.0, "SIGTERM": 3.0, "lease requests hang": 20.0, "lease requests refused": 20.0}
-"""Seconds to the first bind of the next leader."""
+"""The time limit for the next leader's first bind, in seconds."""
 
 
 @dataclass
@@ -46,13 +46,13 @@ class Outcome:
 
     @property
     def is_in_time(self) -> bool:
-        """Whether work went on as soon as it must."""
+        """Whether binding resumed within the time limit."""
         return self.seconds <= WITHIN.get(self.fault, 60.0)
 
 
 @dataclass
 class Scene:
-    """What goes on while leaders fail."""
+    """The cluster, replicas and load on which the rounds run."""
 
     cluster: Cluster
     pair: Pair
@@ -61,7 +61,7 @@ class Scene:
     outcomes: list[Outcome] = field(default_factory=list)
 
     async def play(self, fault: str) -> Outcome:
-        """Do one round. Only writes in flight at a stop may be late or overcommit, and the next leader counts that."""
+        """Run one round. Only writes in flight at a SIGSTOP may be late or overcommit; overcommits must be counted."""
         follower = self.pair.follower
         counted = await asyncio.to_thread(follower.metric, "berth_overcommits_total")
         outcome = await FAULTS[fault](self)
@@ -76,7 +76,7 @@ class Scene:
 
 
 async def kill(scene: Scene) -> Outcome:
-    """The process is gone between two instructions."""
+    """Kill the leader with SIGKILL."""
     began = time.monotonic()
     scene.pair.leader.process.signal(signal.SIGKILL)
     bound = await _taken_over(scene)
@@ -84,7 +84,7 @@ async def kill(scene: Scene) -> Outcome:
 
 
 async def end(scene: Scene) -> Outcome:
-    """It is told to end, and ends in order."""
+    """Send SIGTERM to the leader, which must shut down cleanly."""
     began = time.monotonic()
     scene.pair.leader.process.signal(signal.SIGTERM)
     bound = await _taken_over(scene)
@@ -93,31 +93,31 @@ async def end(scene: Scene) -> Outcome:
 
 
 async def freeze(scene: Scene) -> Outcome:
-    """It stands still for longer than its lease, and goes on without knowing."""
+    """Stop the leader with SIGSTOP for longer than its lease, and then resume it."""
     return await _frozen(scene, scene.random.uniform(18, 40))
 
 
 async def freeze_shortly(scene: Scene) -> Outcome:
-    """It stands still, and whether it still leads afterwards is for the lease to say."""
+    """Stop the leader for 5 to 18 seconds, after which it may or may not still hold the Lease."""
     return await _frozen(scene, scene.random.uniform(5, 18))
 
 
 async def hang(scene: Scene) -> Outcome:
-    """Its requests about the Lease get no answer any more; everything else does."""
+    """Make the leader's Lease requests hang. Its other requests still work."""
     began = time.monotonic()
     scene.pair.leader.lease_fault = hanging
     return await _lost(scene, "lease requests hang", began)
 
 
 async def refuse(scene: Scene) -> Outcome:
-    """Its requests about the Lease are refused."""
+    """Fail the leader's Lease requests with status 500."""
     began = time.monotonic()
     scene.pair.leader.lease_fault = failing(500)
     return await _lost(scene, "lease requests refused", began)
 
 
 async def restart(scene: Scene) -> Outcome:
-    """The API server is away for a moment; whoever leads then goes on."""
+    """Take the API server down briefly. Either replica may lead afterwards."""
     began = time.monotonic()
     scene.cluster.apiserver.kill()
     await asyncio.sleep(AWAY_SECONDS)
@@ -132,9 +132,9 @@ async def restart(scene: Scene) -> Outcome:
 
 
 async def step_clocks(scene: Scene, hours: int) -> Outcome:
-    """Its wall clock jumps, and the follower's the other way, for longer than a lease. It leads on and binds Pods.
+    """Step the replicas' wall clocks in opposite directions for over a lease. The leader must stay and bind Pods.
 
-    Runs wait, since every heartbeat is an hour off. The time is from setting the clocks right to the first Run.
+    Runs wait, since every heartbeat is an hour off. The time is measured from resetting the clocks to the first Run.
     """
     pair, tenant = scene.pair, scene.tenant
     there, back = (signal.SIGUSR1, signal.SIGUSR2)[::hours]
@@ -200,9 +200,9 @@ async def _taken_over(scene: Scene) -> float:
 
 
 async def _outcome(scene: Scene, fault: str, seconds: float) -> Outcome:
-    """Tell how it went, and put another replica in the place of the one that ended."""
+    """Replace the old leader with a new replica, and return the outcome."""
     old, new = scene.pair.leader, scene.pair.follower
-    # A lease that is released ends before its fence time.
+    # A released Lease ends before the fence time, so also count writes after the new leader's first.
     overlapping = sum(at > new.writes[0][0] for at, _ in old.writes) if new.writes else 0
     await scene.pair.replace()
     return Outcome(fault, seconds, max(old.take_late(), overlapping))
@@ -210,7 +210,7 @@ async def _outcome(scene: Scene, fault: str, seconds: float) -> Outcome:
 
 @asynccontextmanager
 async def scene_on(binaries: Binaries, folder: Path, *, load: float, seed: int = 0) -> AsyncIterator[Scene]:
-    """Start an API server, candidates, a witness and two replicas. `load`: the share of RATES that arrives."""
+    """Start an API server, candidates, an observer and two replicas. `load` scales RATES."""
     rates = {kind: rate * load for kind, rate in RATES.items()}
     slots = {kind: [ceil(2 * rate / CANDIDATES)] * CANDIDATES for kind, rate in rates.items()}
     config = folder / "berth.yaml"

@@ -1,4 +1,4 @@
-"""An API server whose certificate can be verified, and which knows users by theirs."""
+"""An API server with a verifiable certificate, which authenticates users by client certificate."""
 
 import base64
 import ssl
@@ -17,13 +17,13 @@ from testkit.cluster.binaries import Binaries
 from testkit.cluster.processes import Cluster, running
 
 NAME: Final = "api.example"
-"""The only name in the API server's certificate. Nobody resolves it but the proxies of the tests."""
+"""The only name in the API server's certificate. Only the test proxies resolve it."""
 _YEAR: Final = timedelta(days=365)
 
 
 @dataclass(frozen=True)
 class Secured:
-    """The API server, and the authorities of both sides."""
+    """The API server, and the CAs for server and client certificates."""
 
     cluster: Cluster
     servers: trustme.CA
@@ -31,22 +31,21 @@ class Secured:
 
     @property
     def port(self) -> int:
-        """Where it listens."""
         port = urlsplit(self.cluster.url).port
         assert port is not None
         return port
 
     @property
     def entry(self) -> JSON:
-        """Return the cluster for a kubeconfig, with everything that verifying it needs."""
+        """The kubeconfig cluster entry, with the CA and server name for TLS verification."""
         data = base64.b64encode(self.servers.cert_pem.bytes()).decode()
         return {"server": self.cluster.url, "certificate-authority-data": data, "tls-server-name": NAME}
 
     def issue(self, user: str, *, expired: bool = False) -> tuple[bytes, bytes]:
-        """Return a certificate and its key for that user, who may do everything."""
+        """Return a client certificate and key for the user, in the group system:masters."""
         until = datetime.now(UTC) + (-timedelta(hours=1) if expired else _YEAR)
         issued = self.clients.issue_cert(
-            f"{user}.example",  # an empty list of names would be a critical extension that Go does not take
+            f"{user}.example",  # an empty list of names would be a critical extension that Go rejects
             common_name=user,
             organization_name="system:masters",
             not_before=until - 2 * _YEAR,
@@ -55,7 +54,7 @@ class Secured:
         return b"".join(each.bytes() for each in issued.cert_chain_pems), issued.private_key_pem.bytes()
 
     def server_tls(self) -> ssl.SSLContext:
-        """Return the TLS of another server of that name, or of this machine."""
+        """Return a server TLS context with a new certificate for NAME and 127.0.0.1."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self.servers.issue_cert(NAME, "127.0.0.1").configure_cert(context)
         return context
@@ -63,7 +62,7 @@ class Secured:
 
 @contextmanager
 def secured_by(binaries: Binaries, folder: Path) -> Iterator[Secured]:
-    """Run one, without our custom resources."""
+    """Run such an API server, without our CRDs."""
     servers, clients = trustme.CA(), trustme.CA()
     certificate = servers.issue_cert(NAME)
     files = {

@@ -1,6 +1,6 @@
-"""A namespace with candidates of its own, the items that arrive in it, and a witness of every assignment there.
+"""A namespace with its own candidates, a load of arriving items, and an observer of every assignment.
 
-It talks straight to the API server, never to Berth or through a proxy.
+It connects directly to the API server, never to Berth or through a proxy.
 """
 
 import asyncio
@@ -24,11 +24,11 @@ from testkit.cluster.processes import Cluster
 SCHEDULER: Final = "berth"
 BOTH_KINDS: Final = Config(pods=PodsConfig("schedule", (SCHEDULER,)))
 RUN_SECONDS: Final = 0.5
-"""How long an item of the load keeps its room."""
+"""How long an item of the load uses its slot."""
 
 
 class Tenant:
-    """`assigned`: assignments by kind. `waiting`: UIDs of items without one. `nodes`: the names of its Nodes."""
+    """`assigned`: assignment counts by kind. `waiting`: UIDs of unassigned items. `nodes`: the names of its Nodes."""
 
     def __init__(self, api: Api, namespace: str, group: asyncio.TaskGroup) -> None:
         self.api = api
@@ -44,7 +44,7 @@ class Tenant:
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def add_candidate(self, kind: str, slots: int) -> JSON:
-        """Create a Runtime Pod or a Node with room for so many items of a kind."""
+        """Create a Runtime Pod or a Node with capacity for `slots` items of the kind."""
         name = f"{self.namespace}-{next(self._numbers)}"
         if kind == "Run":
             pod = await add_pod(self.api, self.namespace, name, {"runs": slots})
@@ -55,7 +55,7 @@ class Tenant:
         room = {"cpu": "64", "memory": "64Gi", "pods": str(slots)}
         node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": {"tenant": self.namespace}}}
         made = await self.api.create({**node, "status": {"allocatable": room, "capacity": room}})
-        # The server taints what is new as not ready.
+        # The API server gives new Nodes the not-ready taint.
         return await self.api.update({**made, "spec": {}})
 
     async def create(self, kind: str, name: str) -> JSON:
@@ -68,9 +68,9 @@ class Tenant:
 
     @asynccontextmanager
     async def loaded(self, rates: Mapping[str, float], backlog: float = inf) -> AsyncIterator[None]:
-        """Let so many items of each kind arrive a second; each is deleted RUN_SECONDS after its assignment.
+        """Create items of each kind at `rates` per second, and delete each RUN_SECONDS after its assignment.
 
-        None arrives while `backlog` items of its kind are unassigned, so that a slow machine is not swamped.
+        Creation pauses while `backlog` items of the kind are unassigned, so that a slow machine is not swamped.
         """
         over = asyncio.Event()
         handlers = [self.begin(self._arrive(kind, rate, backlog, over)) for kind, rate in rates.items()]
@@ -87,7 +87,7 @@ class Tenant:
         return time.monotonic()
 
     async def caught_up(self) -> None:
-        """Wait until the witness has seen every item as it is now."""
+        """Wait until the observer has seen the current version of every item."""
         for kind in self._versions:
             items = (await self.api.send("GET", path_of(kind, self.namespace)))["items"]
             newest = max((int(each["metadata"]["resourceVersion"]) for each in items), default=0)
@@ -96,19 +96,19 @@ class Tenant:
                     await asyncio.sleep(0.02)
 
     def begin(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Run something until `stop`; if it raises, the test fails at once."""
+        """Run a background task until `stop`. If it raises, the test fails at once."""
         task = self._group.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
 
     def stop(self) -> None:
-        """Cancel what was begun."""
+        """Cancel the background tasks."""
         for task in self._tasks:
             task.cancel()
 
     async def witness(self, cluster: Cluster, kind: str, since: int) -> None:
-        """Judge every change of a kind after a version, until cancelled."""
+        """Check every change of a kind after version `since`, until cancelled."""
         self._versions[kind] = since
         async with aclosing(changes(cluster, kind, since)) as events:
             async for event in events:
@@ -126,7 +126,7 @@ class Tenant:
 
     async def _arrive(self, kind: str, rate: float, backlog: float, over: asyncio.Event) -> None:
         async def create() -> None:
-            # An API server that is away, for one: the next item comes anyway.
+            # The API server may be down. The next item is created anyway.
             with suppress(KubeError):
                 await self.create(kind, f"load-{next(self._numbers)}")
 
@@ -140,7 +140,7 @@ class Tenant:
                 await asyncio.sleep(due - time.monotonic())
 
     async def _finish(self, ref: ObjectRef) -> None:
-        # An item that is not deleted keeps its room for ever, and after a few outages none would be left.
+        # Retry, because an undeleted item keeps its slot forever, and a few outages would use up all slots.
         while True:
             await asyncio.sleep(RUN_SECONDS)
             with suppress(KubeError):
@@ -151,7 +151,7 @@ class Tenant:
 
 @asynccontextmanager
 async def tenant_on(cluster: Cluster, slots: Mapping[str, Sequence[int]]) -> AsyncIterator[Tenant]:
-    """Make one, and remove its objects afterwards. `slots`: for each kind of item, the size of each candidate."""
+    """Create a Tenant, and delete its objects afterwards. `slots`: the size of each candidate, by item kind."""
     async with admin(cluster) as api, asyncio.TaskGroup() as group:
         tenant = Tenant(api, await api.new_namespace(), group)
         try:

@@ -1,7 +1,7 @@
-"""What the proxy can do to a watch: withhold, repeat and reorder its events and bookmarks, as lagging caches may.
+"""Watch faults for the proxy: they delay, repeat and reorder events and bookmarks, as lagging caches may.
 
-No fault drops an event and goes on, or changes the order of one object's events without repeating the later ones:
-Kubernetes promises both, and no client could notice.
+No fault drops an event and continues, or reorders one object's events without repeating the later ones. Kubernetes
+guarantees that neither happens, and no client could detect it.
 """
 
 import asyncio
@@ -34,13 +34,12 @@ def watching(distortion: Distortion) -> Fault:
 
 
 class Withheld:
-    """A distortion that passes nothing on until it is released, and then everything."""
+    """A distortion that holds back all events until it is released."""
 
     def __init__(self) -> None:
         self._released = asyncio.Event()
 
     async def __call__(self, bursts: Bursts) -> Bursts:
-        """See Distortion."""
         async for events in bursts:
             await self._released.wait()
             yield events
@@ -51,9 +50,9 @@ class Withheld:
 
 
 class Lagging:
-    """A distortion that does each of FAULTS to a `share` of the bursts, and withholds the server's own bookmarks.
+    """A distortion that applies each of FAULTS to a `share` of the bursts, and drops the server's own bookmarks.
 
-    Each watch lags by itself, which reorders the kinds against each other. `done` counts what was done.
+    Each watch lags independently, which reorders events across kinds. `done` counts the faults applied.
     """
 
     FAULTS: Final = ("reordered", "repeated", "old bookmark", "withheld")
@@ -64,7 +63,6 @@ class Lagging:
         self._random = Random(seed)
 
     async def __call__(self, bursts: Bursts) -> Bursts:
-        """See Distortion."""
         sent: deque[dict[str, Any]] = deque(maxlen=20)
         async for burst in bursts:
             events = [event for event in burst if event["type"] != "BOOKMARK"]

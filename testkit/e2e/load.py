@@ -1,4 +1,4 @@
-"""A cluster with room for everything, and callers that plan and bind its Runs one after another until refused."""
+"""A cluster file with capacity for every Run, and callers that plan and bind Runs until a call fails."""
 
 import asyncio
 import json
@@ -21,7 +21,7 @@ _AS_OF: Final = "2026-01-01T00:00:00Z"
 
 
 def write_cluster(path: Path, *, run_count: int = RUNS, pod_count: int = PODS, runs_a_pod: int = RUNS) -> None:
-    """Write Runs and Pods: unless told otherwise more than a test can place, and any of which could take them all."""
+    """Write a file of Runs and Pods. By default there are more Runs than a test can place, and any Pod fits all."""
     pods = [
         {
             "apiVersion": "v1",
@@ -58,7 +58,7 @@ def write_cluster(path: Path, *, run_count: int = RUNS, pod_count: int = PODS, r
 
 @dataclass
 class Load:
-    """What became of the calls: `bound` Runs, and how the last call of each caller ended."""
+    """Generates the load, and counts the Runs bound and the error that stopped each caller."""
 
     channel: grpc.aio.Channel
     bound: int = 0
@@ -68,7 +68,7 @@ class Load:
     binds_refused: Counter[str] = field(default_factory=Counter)
 
     async def run(self) -> None:
-        """Let all callers go on until each is refused."""
+        """Run all callers until each gets an error."""
         numbers = iter(range(RUNS))
         await asyncio.gather(*(self._caller(PlacementServiceStub(self.channel), numbers) for _ in range(CALLERS)))
 
@@ -93,7 +93,7 @@ class Load:
 
 
 def _why(error: grpc.aio.AioRpcError) -> str:
-    """Name what the caller was told: the server's own reason, `not sent`, or else what looks like a call cut off."""
+    """Classify an error: the server's ErrorInfo reason, `not sent`, or else the code and details of a broken call."""
     for key, value in error.trailing_metadata() or ():
         if key == "grpc-status-details-bin":
             for packed in status_pb2.Status.FromString(value).details:

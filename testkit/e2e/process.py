@@ -1,6 +1,6 @@
-"""berth-server as a process: started with flags, watched by its log lines, ended by signals.
+"""Runs berth-server as a process: starts it with flags, waits for its log lines, and stops it with signals.
 
-Every wait has a deadline and none is a sleep.
+Every wait has a deadline, and none uses sleep.
 """
 
 import json
@@ -21,21 +21,20 @@ ROOT = Path(__file__).parents[2]
 QUICKSTART = ROOT / "examples" / "quickstart.yaml"
 ANY_PORT = "127.0.0.1:0"
 DEADLINE = 60
-"""Seconds, as all of these. Wide: it is reached only by what hangs."""
+"""In seconds, like all deadlines here. It is generous, so that only a hang reaches it."""
 
 
 def environment() -> dict[str, str]:
-    """Return ours without what would set the server up."""
+    """Return this process's environment without the BERTH_ variables, which would configure the server."""
     return {name: value for name, value in os.environ.items() if not name.startswith("BERTH_")}
 
 
 def resident_bytes(pid: int) -> int:
-    """Return the resident memory of a process."""
     return int(Path(f"/proc/{pid}/statm").read_text(encoding="ascii").split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
 
 class Process:
-    """A server that was started, or another `verb`. `stdin` is a pipe that is open until the end."""
+    """A running `berth-server VERB` process. Its stdin is a pipe that stays open until `close`."""
 
     def __init__(self, *flags: str, wrapper: Sequence[str] = (), verb: str = "serve") -> None:
         self._stderr = tempfile.TemporaryFile("w+")  # noqa: SIM115 -- closed by close
@@ -68,7 +67,7 @@ class Process:
         return line
 
     def until(self, message: str, deadline: float = DEADLINE) -> dict[str, Any]:
-        """Return the log line with that message, as soon as it is there."""
+        """Wait for the JSON log line with this message, and return it."""
         while (line := self.line(deadline)) is not None:
             if line.startswith("{") and (said := json.loads(line))["msg"] == message:
                 return dict(said)
@@ -80,22 +79,21 @@ class Process:
         return self.listen[0]
 
     def signal(self, number: signal.Signals) -> None:
-        """Send a signal."""
         self.popen.send_signal(number)
 
     def exit_code(self) -> int:
-        """Wait until it has ended, and return how."""
+        """Wait until the process exits, and return its exit code."""
         while self.line() is not None:
             pass
         return self.popen.wait(DEADLINE)
 
     def stderr(self) -> str:
-        """Return what it wrote there up to now."""
+        """Return everything written to stderr so far."""
         self._stderr.seek(0)
         return self._stderr.read()
 
     def close(self) -> None:
-        """End it by force, if it has not ended."""
+        """Kill the process if it is still running, and close its pipes."""
         self.popen.kill()
         self.popen.wait(DEADLINE)
         self._reader.join(DEADLINE)
@@ -108,9 +106,9 @@ class Process:
 
 @contextmanager
 def process(*flags: str, wrapper: Sequence[str] = (), verb: str = "serve") -> Iterator[Process]:
-    """Start berth-server with flags; whatever happens, it is gone afterwards.
+    """Start berth-server with flags, and always kill it afterwards.
 
-    `wrapper`: a command that runs the command after it.
+    `wrapper` is a command prefix that runs the server.
     """
     started = Process(*flags, wrapper=wrapper, verb=verb)
     try:
@@ -128,6 +126,6 @@ def serving(*flags: str, cluster: Path = QUICKSTART) -> Iterator[tuple[Process, 
 
 @contextmanager
 def short_directory() -> Iterator[Path]:
-    """Make a folder for sockets: their paths must be shorter than pytest's folders may be."""
+    """Create a directory for Unix sockets. pytest's temporary paths can exceed the length limit of a socket path."""
     with tempfile.TemporaryDirectory(prefix="berth-") as name:
         yield Path(name)

@@ -15,7 +15,6 @@ class Usage:
 
 
 def usage_of(pid: int) -> Usage:
-    """Return the usage of a process."""
     (kib,) = re.findall(r"VmHWM:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())
     user, system = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
     return Usage(int(kib) / 1024, (int(user) + int(system)) / os.sysconf("SC_CLK_TCK"))

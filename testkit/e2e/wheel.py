@@ -1,4 +1,4 @@
-"""A new user's first minutes: the built wheel, pip, an empty environment. `make test-wheel`; needs a package index."""
+"""Tests a pip install of the built wheel in an empty environment: `make test-wheel`. Needs a package index."""
 
 import subprocess
 import sys

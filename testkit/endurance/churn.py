@@ -1,4 +1,4 @@
-"""What happens in a busy cluster, tick by tick. No name is used twice, so whatever is kept by name would pile up."""
+"""Simulates a busy cluster, tick by tick. No name is reused, so any state that is kept by name would pile up."""
 
 from collections import Counter, defaultdict
 from itertools import count
@@ -19,9 +19,9 @@ RUNS_A_TICK: Final = 28
 """On average: 10,080 an hour."""
 PODS_A_TICK: Final = 3
 EARLY_PODS_A_TICK: Final = 24
-"""Of another scheduler, in the first hour. They fill the cache of 8,192 label sets, which would take eight hours."""
+"""Pods of another scheduler, in the first hour. They fill the cache of 8,192 label sets, which otherwise takes 8 h."""
 CANDIDATES: Final = 10
-"""Of each kind. One is replaced every minute."""
+"""The number of candidates of each kind. One is replaced every minute."""
 _MINUTE: Final = 60 // TICK_SECONDS
 
 
@@ -36,38 +36,35 @@ class EmbeddedWrites:
         return await self._store.create(thing)
 
     async def set_status(self, thing: Json, status: Json) -> None:
-        """Merge into its status, whatever its version."""
+        """Patch the object's status at its current version."""
         version = int(self._store.get(_ref(thing))["metadata"]["resourceVersion"])
         await self._store.patch_status(_ref(thing), status, version=version)
 
     async def delete(self, thing: Json) -> None:
-        """Delete it at once."""
         await self._store.delete(_ref(thing))
 
 
 class ApiWrites:
-    """The same to an API server."""
+    """Like EmbeddedWrites, for a real API server."""
 
     def __init__(self, api: Api) -> None:
         self._api = api
 
     async def create(self, thing: Json) -> Json:
-        """See EmbeddedWrites."""
         return await self._api.send("POST", _path(thing).rpartition("/")[0], thing)
 
     async def set_status(self, thing: Json, status: Json) -> None:
-        """See EmbeddedWrites."""
         await self._api.send("PATCH", f"{_path(thing)}/status", {"status": status}, content_type=MERGE_PATCH)
 
     async def delete(self, thing: Json) -> None:
-        """See EmbeddedWrites. No controller runs that would remove a finalizer."""
+        """Remove the object's finalizers, since no controller would, and delete it."""
         if thing["metadata"].get("finalizers"):
             await self._api.send("PATCH", _path(thing), {"metadata": {"finalizers": None}}, content_type=MERGE_PATCH)
         await self._api.send("DELETE", _path(thing), {"gracePeriodSeconds": 0})
 
 
 class Churn:
-    """`created`: objects by kind. `versions`: of the newest one of each kind. `lost`: a Run that fits nowhere."""
+    """`created`: counts by kind. `versions`: the newest created version by kind. `lost`: a Run that fits nowhere."""
 
     def __init__(self, writes: EmbeddedWrites | ApiWrites, seed: int) -> None:
         self.created: Counter[str] = Counter()
@@ -80,7 +77,7 @@ class Churn:
         self._ending: defaultdict[int, list[Json]] = defaultdict(list)
 
     async def tick(self, stamp: str) -> None:
-        """End what is due, create what arrives, and give heartbeats with that stamp."""
+        """Delete expired objects, create new ones, and send heartbeats with the timestamp `stamp`."""
         await in_parallel(map(self._end, self._ending.pop(self._tick, ())), 8)
         for minutes in range(1, CANDIDATES) if self._tick == 0 else ():
             await self._add_candidates(minutes)
@@ -89,7 +86,7 @@ class Churn:
             await self._add_odd_ones()
         beating = [each for things in self._ending.values() for each in things if _is_runtime_pod(each)]
         await in_parallel((self._writes.set_status(each, alive(stamp)) for each in beating), 8)
-        # In bursts, so that the candidates are full now and then, and some items are deleted while they wait.
+        # Runs arrive in bursts, so candidates are sometimes full and some items are deleted while pending.
         items = [self._run() for _ in range(self._random.randint(0, 2 * RUNS_A_TICK))]
         items += [self._pod() for _ in range(PODS_A_TICK)]
         if self._tick < 58 * _MINUTE:
@@ -113,7 +110,7 @@ class Churn:
         await self._add(self._runtime_pod("py"), minutes * _MINUTE)
 
     async def _add_odd_ones(self) -> None:
-        """A gang in a pool of its own, a Run without a pool, and one that is cancelled."""
+        """Add a gang in its own pool, a Run without a pool, and a cancelled Run."""
         gang, self.lost = next(self._names), next(self._names)
         members = [member_run(next(self._names), gang, runtime=gang) for _ in range(3)]
         others = [run(self.lost, runtime=self.lost), run(next(self._names), cancelRequested=True)]

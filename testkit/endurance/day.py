@@ -1,6 +1,6 @@
-"""A whole server on a virtual clock, under churn, and what its process holds as the hours pass. Linux only.
+"""Runs a whole server under churn on a virtual clock, and samples its resource use over the hours. Linux only.
 
-The clock moves on as soon as the server has dealt with a tick, so a day takes as long as its work does.
+The clock advances as soon as the server has processed a tick, so a day takes only as long as its work.
 """
 
 import asyncio
@@ -39,7 +39,7 @@ NAMESPACE: Final = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name"
 
 
 class Sample(NamedTuple):
-    """What the process holds. `blocks`: Python's live allocations, which show a leak long before `mib` does."""
+    """The process's resource use. `blocks` counts Python's live allocations, which show a leak long before `mib`."""
 
     mib: float
     blocks: int
@@ -49,7 +49,7 @@ class Sample(NamedTuple):
 
 
 def grown(samples: Sequence[Sample]) -> list[str]:
-    """Return the names of what ever exceeds the first sample by more than it varies."""
+    """Return the fields in which any sample exceeds the first by more than the normal variation."""
     first = samples[0]
     # Descriptors vary with the idle connections to the API server, of which a burst of binds opens up to 64.
     most = Sample(first.mib * 1.05, round(first.blocks * 1.05), first.tasks + 5, first.descriptors + 64, first.series)
@@ -57,7 +57,7 @@ def grown(samples: Sequence[Sample]) -> list[str]:
 
 
 class _Log:
-    """Keeps the bugs alone: a log in memory would be the leak."""
+    """Keeps only errors, because a full log in memory would itself be a leak."""
 
     def __init__(self) -> None:
         self.bugs: list[object] = []
@@ -73,7 +73,7 @@ class _Log:
 
 
 class Day:
-    """Moves the clock, the churn and a caller."""
+    """Drives the clock, the churn and a client."""
 
     def __init__(self, parts: Parts, clock: FakeClock, churn: Churn, target: str, metrics_port: int) -> None:
         self.parts = parts
@@ -89,7 +89,7 @@ class Day:
         return int(self.parts.registry.get_sample_value("kruntimes_scheduler_sync_total", labels) or 0)
 
     async def minute(self) -> None:
-        """Let a minute pass, at the end of which a caller connects, asks, and leaves."""
+        """Simulate a minute. At its end a client connects, calls Explain and Plan, and disconnects."""
         for _ in range(60 // TICK_SECONDS):
             self.clock.advance(TICK_SECONDS)
             await self.churn.tick(format_time(instant(self.clock.wall())))
@@ -125,7 +125,7 @@ class Day:
 
 @asynccontextmanager
 async def day_on(cluster: Cluster | Path, seed: int) -> AsyncIterator[Day]:
-    """Serve on an API server, or on an embedded store whose file is written to that folder."""
+    """Serve a real cluster or, given a folder, an embedded store whose file is written there."""
     if isinstance(cluster, Path):
         (cluster / "cluster.json").write_text(json.dumps(NAMESPACE))
         settings = Settings(cluster=str(cluster / "cluster.json"), as_of="now")

@@ -1,4 +1,4 @@
-"""An API server in memory, for controllers of groups: it judges like the real one and remembers who wrote what."""
+"""An in-memory API server for group controllers. It validates like the real one and records every write."""
 
 import copy
 from collections.abc import Iterable
@@ -11,7 +11,7 @@ _Key = tuple[str, str, str]
 
 
 class FakeApiServer:
-    """Implements Client by `review`, with the verdicts of an API server (rule set `server`) and all gates open.
+    """Implements Client with `review`, using the rule set `server` with all feature gates enabled.
 
     `writes` lists what was stored, in order, as in "create PodGroup training-workers". A write whose line contains
     `broken` fails with 500 and stores nothing.
@@ -40,7 +40,7 @@ class FakeApiServer:
         return from_json(kind, copy.deepcopy(self._stored[key]))
 
     def create(self, obj: ObjT) -> ObjT:
-        """Judge and store; uid, version and creation time are filled in."""
+        """Validate and store the object, filling in its UID, version and creation time."""
         key = _key(obj)
         self._write("create", key)
         stored = self._judged("create", obj, self._stored.get(key))
@@ -53,14 +53,14 @@ class FakeApiServer:
         return self._store(key, obj, stored)
 
     def replace(self, obj: ObjT) -> ObjT:
-        """Judge against what is stored, and store."""
+        """Validate the object as an update, and store it."""
         key = _key(obj)
         self._write("replace", key)
         self._version += 1
         return self._store(key, obj, self._judged("update", obj, self._stored.get(key)))
 
     def delete(self, kind: type[AnyObject], namespace: str, name: str) -> None:
-        """Take it away at once, as if its finalizers had done their work."""
+        """Delete the object at once, as if its finalizers had finished."""
         del self._stored[kind.__name__, namespace or "default", name]
 
     def _write(self, verb: str, key: _Key) -> None:

@@ -1,4 +1,4 @@
-"""Two clocks that a test moves by hand, together or apart, and the calls that come when their time has."""
+"""A monotonic clock and a wall clock that a test advances by hand, together or separately, and their timers."""
 
 import asyncio
 import heapq
@@ -11,11 +11,11 @@ from typing import Final
 from berth_server.objects.clock import SECOND
 
 _TURNS: Final = 16
-"""Turns of the loop in which what was woken comes to rest: more than any chain of awaits is long."""
+"""Event loop iterations after which woken tasks are idle again: more than the longest chain of awaits."""
 
 
 async def rest() -> None:
-    """Let every task run until it waits for something else than a turn of the loop."""
+    """Run the event loop until every task is blocked."""
     for _ in range(_TURNS):
         await asyncio.sleep(0)
 
@@ -32,12 +32,11 @@ class _Call:
         self.call: Callable[[], object] | None = call
 
     def cancel(self) -> None:
-        """See Timer."""
         self.call = None
 
 
 class FakeClock:
-    """Stands still until it is moved. What falls due on the way happens at its own moment, in the order of time."""
+    """Advances only when the test moves it. Timers fire in time order."""
 
     def __init__(self, *, monotonic: float = 1000.0, wall: int = 1_767_225_600 * SECOND) -> None:
         self._monotonic = monotonic
@@ -46,28 +45,25 @@ class FakeClock:
         self._order = count()
 
     def monotonic(self) -> float:
-        """See Clock."""
         return self._monotonic
 
     def wall(self) -> int:
-        """See Clock."""
         return self._wall
 
     def call_at(self, when: float, call: Callable[[], object]) -> _Call:
-        """See Clock."""
         timer = _Call(call)
         if when < math.inf:
             heapq.heappush(self._calls, (when, next(self._order), timer))
         return timer
 
     def advance(self, seconds: float) -> None:
-        """Move both clocks on at once: whoever waits is woken at the end, and sees that it overslept."""
+        """Advance both clocks in one jump. Timers that fall due fire at the end, so they are late."""
         self._move_to(self._monotonic + seconds)
         while (call := self._due()) is not None:
             call()
 
     async def sleep(self, seconds: float) -> None:
-        """Wait until the clock was moved that far; in place of asyncio.sleep."""
+        """Like asyncio.sleep, on this clock."""
         waiter = asyncio.get_running_loop().create_future()
         timer = self.call_at(self._monotonic + seconds, partial(_wake, waiter))
         try:
@@ -76,7 +72,7 @@ class FakeClock:
             timer.cancel()
 
     async def run_for(self, seconds: float) -> None:
-        """Move both clocks on, stopping at each moment at which somebody is to be woken, until they rest again."""
+        """Advance both clocks, stopping at each timer to fire it and let the woken tasks run."""
         end = self._monotonic + seconds
         await rest()
         while self._calls and self._calls[0][0] <= end:

@@ -1,7 +1,7 @@
-"""A store whose writes a test lets through by hand: held, landed, answered, refused, or lost and landing late.
+"""A store whose writes a test controls: it can hold, apply, answer, refuse or lose each one, or apply it late.
 
-What happens to a write is split in two, because a network splits it: it *lands* (the API has it), and its *answer*
-comes back. Between the two the watch may show it, and either may fail to happen.
+As on a network, a write has two steps: it *lands* (the API applies it), and its *answer* reaches the caller. The watch
+may show the write between the two, and either step may never happen.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ from berth_server.objects.resources import Resource
 
 @dataclass(eq=False)
 class HeldWrite:
-    """One status patch, or a binding to `target`, on its way. `landed`: what the API said to it, None until then."""
+    """A status patch, or a binding to `target`, in flight. `landed` is the API's result, or None until it lands."""
 
     ref: ObjectRef
     status: Mapping[str, Any]
@@ -29,11 +29,11 @@ class HeldWrite:
 
 
 class GatedStore:
-    """Implements `api.ports.Store` over an API, with the failures that the test puts there.
+    """Implements `api.ports.Store` over an embedded store, with injected failures.
 
-    `failures` are raised by the next writes, which do not land, `read_failures` by the next reads.
-    `assigned` counts the assignments that landed by (UID of the item, attempt), `written` all writes that landed. While
-    `held` is true a write waits in `writes` for the test.
+    The next writes raise `failures` and do not land; the next reads raise `read_failures`. `assigned` counts the
+    assignments that landed by (item UID, attempt), and `written` all writes that landed. While `held` is true, each
+    write waits in `writes` for the test.
     """
 
     def __init__(self, api: EmbeddedStore, *, held: bool = False) -> None:
@@ -50,25 +50,21 @@ class GatedStore:
     # --- placement.ports.Store ---------------------------------------------------------------------------------
 
     def list(self, kind: str) -> AsyncIterator[Listing]:
-        """See Store."""
         return self.api.list(kind)
 
     def watch(self, kind: str, since: int) -> AsyncIterator[WatchEvent]:
-        """See Store."""
         return self.api.watch(kind, since)
 
     def age(self, kind: str) -> float:
-        """See Store; as old as the test says."""
+        """Return `seconds_old`, which the test sets."""
         return self.seconds_old
 
     async def read(self, ref: ObjectRef) -> Resource:
-        """See Store."""
         if self.read_failures:
             raise self.read_failures.pop(0)
         return await self.api.read(ref)
 
     async def patch_status(self, ref: ObjectRef, status: Mapping[str, Any], *, version: int) -> Resource:
-        """See Store."""
         if self.failures:
             raise self.failures.pop(0)
         if not self.held:
@@ -78,11 +74,9 @@ class GatedStore:
         return await write.answer
 
     async def minor(self) -> int:
-        """See Store."""
         return await self.api.minor()
 
     async def bind(self, ref: ObjectRef, target: str, *, version: int) -> None:
-        """See Store."""
         if self.failures:
             raise self.failures.pop(0)
         if not self.held:
@@ -95,7 +89,7 @@ class GatedStore:
     # --- what the test decides ---------------------------------------------------------------------------------
 
     async def land(self, write: HeldWrite) -> None:
-        """Let a write reach the API; nobody is told yet."""
+        """Apply a write without answering the caller."""
         try:
             write.landed = await (
                 self._bind(write.ref, write.target, write.version)
@@ -108,7 +102,7 @@ class GatedStore:
             self.late.remove(write)
 
     async def answer(self, write: HeldWrite) -> None:
-        """Let the answer come back, and the write land before if it has not."""
+        """Answer the caller, applying the write first if it has not landed."""
         if write.landed is None:
             await self.land(write)
         self.writes.remove(write)
@@ -118,13 +112,13 @@ class GatedStore:
             write.answer.set_result(write.landed)
 
     def refuse(self, write: HeldWrite, error: Exception) -> None:
-        """Answer a write that did not land."""
+        """Fail a write that has not landed."""
         assert write.landed is None
         self.writes.remove(write)
         write.answer.set_exception(error)
 
     def lose(self, write: HeldWrite) -> None:
-        """Let the caller run out of time. A write that had not landed may do so later, from `late`."""
+        """Time out the caller. A write that has not landed moves to `late`, and may still land."""
         self.writes.remove(write)
         if write.landed is None:
             self.late.append(write)

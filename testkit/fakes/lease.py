@@ -1,4 +1,4 @@
-"""A Lease in memory: it judges versions as the API server does, and answers late, never, or not at all."""
+"""An in-memory Lease. It checks versions as the API server does, and its requests can be slow, time out or fail."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -12,9 +12,9 @@ Sleep = Callable[[float], Awaitable[None]]
 
 
 class FakeLease:
-    """What is stored. Each replica has its own way to it: see `way`.
+    """The stored Lease. Each replica gets its own connection from `way`.
 
-    `refuses`: what each write comes to; None: it is judged. `writes`: how many there were.
+    If `refuses` is set, every write raises it. `writes` counts all attempted writes.
     """
 
     def __init__(self) -> None:
@@ -24,7 +24,7 @@ class FakeLease:
         self._version = 0
 
     def put(self, record: LeaseRecord, version: str) -> LeaseRecord:
-        """Store it if that is the version."""
+        """Store the record if `version` is the current one."""
         self.writes += 1
         if self.refuses is not None:
             raise self.refuses
@@ -37,14 +37,14 @@ class FakeLease:
         return self.record
 
     def way(self, sleep: Sleep) -> "LeaseWay":
-        """Return a way to it, on which time is spent by `sleep`."""
+        """Return a connection to the Lease that uses `sleep` for its delays."""
         return LeaseWay(self, sleep)
 
 
 class LeaseWay:
-    """Implements elector.Lease. `there` and `back`: seconds that a request and its answer take; `refusing`: it fails.
+    """Implements elector.Lease. `there` and `back` are the request and response latencies, in seconds.
 
-    A request lands even if nobody waits for its answer any more.
+    While `refusing`, every request fails. A request is applied even if the caller has stopped waiting.
     """
 
     def __init__(self, lease: FakeLease, sleep: Sleep) -> None:
@@ -56,11 +56,9 @@ class LeaseWay:
         self.refusing = False
 
     async def read(self, seconds: float) -> LeaseRecord | None:
-        """See Lease."""
         return await self._carry(lambda: self._lease.record, seconds)
 
     async def write(self, record: LeaseRecord, version: str, seconds: float) -> LeaseRecord:
-        """See Lease."""
         written = await self._carry(lambda: self._lease.put(record, version), seconds)
         assert written is not None
         return written

@@ -1,4 +1,4 @@
-"""Logs that keep what they are told."""
+"""A log that records its lines in memory."""
 
 from typing import Any
 
@@ -10,7 +10,6 @@ class NullLog:
         self.lines: list[tuple[str, dict[str, Any]]] = []
 
     def warning(self, event: str, **values: Any) -> None:
-        """See Log."""
         self.lines.append((event, values))
 
     info = error = exception = warning

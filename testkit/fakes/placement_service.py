@@ -1,4 +1,4 @@
-"""A placement service that answers what it was told to, and remembers what it was asked."""
+"""A fake placement service that returns canned results and records its requests."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Sequence
@@ -26,7 +26,7 @@ def make_snapshot(**changes: Any) -> results.SnapshotInfo:
 
 
 def make_diagnosis(feasible: int = 1) -> results.Diagnosis:
-    """Build the verdict on three candidates."""
+    """Build the diagnosis of three candidates."""
     reasons = [
         results.ReasonCount("RuntimePodAvailability", "InsufficientCapacity", 3 - feasible, "gpu: 1 short", make_pod(2))
     ]
@@ -67,7 +67,7 @@ def make_reservation(**changes: Any) -> results.ReservationInfo:
 
 
 def make_group_plan() -> group_results.PlanGroupResult:
-    """Build a tree of one leaf, of which one member goes and another does not."""
+    """Build the plan of a tree with one leaf, in which one member fits and the other does not."""
     name, fits = group_results.GroupName, group_results.GroupOutcome.FITS
     leaf = group_results.GroupResult(
         name("PodGroup", "default", "g", "uid-g"),
@@ -114,7 +114,7 @@ def make_pending() -> results.PendingItem:
 class FakeService:
     """Implements ports.Service and ports.Inspection.
 
-    `asked` holds the questions in order; `failure` is raised instead of an answer; while `gate` is not set, calls wait.
+    `asked` records the requests in order. Calls raise `failure` if it is set, and block until `gate` is set, if any.
     """
 
     asked: list[Any] = field(default_factory=list)
@@ -127,43 +127,41 @@ class FakeService:
     result: results.PlanOutcome = field(default_factory=lambda: results.Fits(make_pod(1)))
 
     async def filter(self, question: requests.FilterRequest) -> results.FilterResult:
-        """Answer one feasible and one rejected candidate."""
+        """Return one feasible and one rejected candidate."""
         await self._meet(question)
         full = results.Rejection("RuntimePodAvailability", "InsufficientCapacity", "gpu: needs 2, free 1")
         rows = [results.FilterRow(make_pod(1)), results.FilterRow(make_pod(2), [full])]
         return results.FilterResult(make_snapshot(), POOL, make_diagnosis(), rows, "more")
 
     async def score(self, question: requests.ScoreRequest) -> results.ScoreResult:
-        """Answer a scored candidate and a rejected one."""
+        """Return one scored and one rejected candidate."""
         await self._meet(question)
         full = results.Rejection("RuntimePodAvailability", "InsufficientCapacity", "gpu: needs 2, free 1")
         rows = [make_scored(1), results.ScoredCandidate(make_pod(2), rejection=full)]
         return results.ScoreResult(make_snapshot(), POOL, make_diagnosis(), make_pod(1), rows, ["nobody"])
 
     async def plan(self, question: requests.PlanRequest) -> results.PlanResult:
-        """Answer `result`."""
+        """Return a plan with the outcome `result`."""
         await self._meet(question)
         return results.PlanResult(make_snapshot(), POOL, make_diagnosis(), self.result, [make_scored(1)])
 
     async def plan_batch(
         self, batch: Sequence[requests.PlanRequest | results.Failure], *, independent: bool = False
     ) -> Sequence[results.PlanResult | results.Failure]:
-        """Answer `result` to each; a Failure stays."""
+        """Plan each request, and pass each Failure through."""
         self.independent = independent
         return [each if isinstance(each, results.Failure) else await self.plan(each) for each in batch]
 
     async def plan_group(self, question: requests.PlanGroupRequest) -> group_results.PlanGroupResult:
-        """Answer that it fits."""
         await self._meet(question)
         return make_group_plan()
 
     async def reserve_group(self, question: requests.ReserveGroupRequest) -> group_results.ReserveGroupResult:
-        """Answer that it is held."""
         await self._meet(question)
         return group_results.ReserveGroupResult(make_group_plan(), 1, [make_reservation()])
 
     async def bind_group(self, question: requests.BindGroupRequest) -> group_results.BindGroupResult:
-        """Answer that its one member is bound."""
+        """Report that the group's one member is bound."""
         await self._meet(question)
         bound = results.BindResult(results.BindOutcome.BOUND, make_reservation().candidate, 7)
         return group_results.BindGroupResult(
@@ -171,49 +169,45 @@ class FakeService:
         )
 
     async def release_group(self, question: requests.ReleaseGroupRequest) -> int:
-        """Answer that one was held."""
+        """Report that one reservation was released."""
         await self._meet(question)
         return 1
 
     async def reserve(self, question: requests.ReserveRequest) -> results.ReserveResult:
-        """Answer a held reservation."""
+        """Return a held reservation."""
         await self._meet(question)
         return results.ReserveResult(make_snapshot(), make_reservation())
 
     async def release(self, question: requests.ReleaseRequest) -> bool:
-        """Answer that there was something to release."""
+        """Report that the reservation was released."""
         await self._meet(question)
         return True
 
     async def bind(self, question: requests.BindRequest) -> results.BindResult:
-        """Answer bound."""
         await self._meet(question)
         return results.BindResult(results.BindOutcome.BOUND, make_pod(1), 43)
 
     def reservation(self, reservation_id: str) -> results.ReservationInfo | None:
-        """Return what is under `reservations`."""
         return self.reservations.get(reservation_id)
 
     async def pop(self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS) -> Sequence[results.PoppedItem]:
-        """Hand out what there is."""
         await self._meet((max_items, wait, lease))
         return self.popped
 
     async def queue_stats(self) -> results.QueueStats:
-        """Tell of one active key, and how often it was asked."""
+        """Report one active key, with the number of calls to this method as `popped`."""
         await self._meet("stats")
         return results.QueueStats({"active": 1}, popped=self.asked.count("stats"), done=0)
 
     async def done(self, attempt_id: str) -> None:
-        """Take the end of an attempt."""
         await self._meet(attempt_id)
 
     def abandon(self, attempt_ids: Sequence[str]) -> None:
-        """Take the end of leases."""
+        """Record the abandoned attempts."""
         self.asked.append(("abandoned", *attempt_ids))
 
     async def explain(self, question: explanation.ExplainRequest) -> explanation.ExplainResult:
-        """Answer a Run that no candidate takes, with one rejected candidate and one that would do."""
+        """Explain a pending Run, with one rejected and one scored candidate."""
         await self._meet(question)
         full = results.Rejection("RuntimePodAvailability", "InsufficientCapacity", "gpu: needs 2, free 1")
         rows = [
@@ -233,7 +227,7 @@ class FakeService:
         )
 
     async def simulate(self, question: simulation.SimulateRequest) -> simulation.SimulateResult:
-        """Answer that two copies of the first step fit."""
+        """Report that two copies of the first step fit."""
         await self._meet(question)
         result = simulation.StepResult(
             question.steps[0],
@@ -257,7 +251,7 @@ class FakeService:
         page_size: int,
         page_token: str,
     ) -> results.Page[results.ItemSummary]:
-        """Answer one assigned Run."""
+        """Return one assigned Run."""
         await self._meet((kind, namespace, tuple(phases), tuple(names), page_size, page_token))
         run = results.ItemSummary(
             kind="Run",
@@ -285,7 +279,6 @@ class FakeService:
         page_size: int,
         page_token: str,
     ) -> results.Page[group_results.GroupSummary]:
-        """Answer that there is none."""
         await self._meet((namespace, tuple(names), page_size, page_token))
         return results.Page([])
 
@@ -300,7 +293,7 @@ class FakeService:
         page_size: int,
         page_token: str,
     ) -> results.Page[results.CandidateSummary]:
-        """Answer one available and one stale Runtime Pod."""
+        """Return one available and one stale Runtime Pod."""
         await self._meet((kind, namespace, pool, tuple(names), page_size, page_token))
         amounts = {"runs": (2, 1), "gpu": (2**63, 2**63)}
         ready = results.CandidateSummary(make_pod(1), POOL, "", amounts, "node-1", overcommitted=False)
@@ -310,19 +303,19 @@ class FakeService:
     async def list_reservations(
         self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
     ) -> results.Page[results.ReservationInfo]:
-        """Answer one held reservation."""
+        """Return one held reservation."""
         await self._meet((namespace, page_size, page_token))
         return results.Page([make_reservation()], "more")
 
     async def list_pending(
         self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
     ) -> results.Page[results.PendingItem]:
-        """Answer one Run that waits for its backoff."""
+        """Return one Run in backoff."""
         await self._meet((namespace, page_size, page_token))
         return results.Page([make_pending()], "more")
 
     async def server_info(self) -> results.ServerInfo:
-        """Answer a synced leader."""
+        """Report a synced leader."""
         await self._meet(None)
         plugin = results.PluginInfo("LeastLoaded", 1, {"unbound": "ignore"})
         return results.ServerInfo(
@@ -338,12 +331,10 @@ class FakeService:
         )
 
     async def decisions(self, question: DecisionsRequest) -> DecisionsResult:
-        """Answer that there are none."""
         await self._meet(question)
         return DecisionsResult((), "berth-0-0")
 
     async def dump(self, *, redact: bool) -> AsyncGenerator[str, None]:
-        """Answer an empty document."""
         await self._meet(("dump", redact))
 
         async def chunks() -> AsyncGenerator[str, None]:

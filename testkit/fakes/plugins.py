@@ -1,4 +1,4 @@
-"""Plugins that do as they are told, for tests of those who run them."""
+"""Plugins with scripted results, for testing the code that runs plugins."""
 
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -16,7 +16,7 @@ from berth_server.state.view import Rows, View
 
 @dataclass
 class FakeFilter:
-    """Rejects the candidates named in `codes`; `says` False: has nothing to say. Notes the rows that it is asked."""
+    """Rejects the candidates named in `codes`, or is skipped if `says` is false. `asked` records the rows filtered."""
 
     NAME: str = "Gate"
     codes: Mapping[str, int] = field(default_factory=dict)
@@ -29,27 +29,22 @@ class FakeFilter:
     HINTS: ClassVar[QueueingHints] = {"Closed": frozenset(), "Broken": frozenset()}
 
     def prepare(self, item: Item, view: View) -> object | None:
-        """See Plugin."""
         self._fail_in("prepare")
         return self if self.says else None
 
     def class_key(self, item: Item) -> Hashable:
-        """See Plugin."""
         return None
 
     def filter(self, prepared: object, view: View, rows: Rows | slice) -> Codes:
-        """See Filter."""
         self._fail_in("filter")
         names = np.array(view.columns.names)[rows].tolist()
         self.asked.append(names)
         return np.array([self.codes.get(name, 0) for name in names], np.uint8)
 
     def detail(self, prepared: object, view: View, row: int, code: int) -> str:
-        """See Filter."""
         return f"{self.NAME} {view.columns.names[row]} {code}"
 
     def nearest(self, prepared: object, view: View, rows: Rows, code: int) -> Nearest | None:
-        """See Filter."""
         return Nearest(int(rows[-1]), f"{self.NAME} {code}")
 
     def _fail_in(self, step: str) -> None:
@@ -59,7 +54,7 @@ class FakeFilter:
 
 @dataclass
 class FakeScore:
-    """Gives every candidate the score that `scores` names, 0 to others; `normalized` takes the place of the result."""
+    """Scores candidates from `scores`, with 0 as the default. `normalized`, if set, overrides the normalized scores."""
 
     NAME: str = "Taste"
     scores: Mapping[str, int] = field(default_factory=dict)
@@ -70,26 +65,21 @@ class FakeScore:
     DEFAULT_WEIGHT: ClassVar[int] = 1
 
     def prepare(self, item: Item, view: View) -> object | None:
-        """See Plugin."""
         self._fail_in("prepare")
         return self if self.says else None
 
     def class_key(self, item: Item) -> Hashable:
-        """See Plugin."""
         return None
 
     def score(self, prepared: object, view: View, rows: Rows) -> Any:
-        """See Score."""
         self._fail_in("score")
         return np.array([self.scores.get(view.columns.names[row], 0) for row in rows.tolist()], np.int64)
 
     def normalize(self, keys: Any) -> Any:
-        """See Score."""
         self._fail_in("normalize")
         return keys if self.normalized is None else self.normalized(len(keys))
 
     def raw(self, prepared: object, view: View, row: int) -> int:
-        """See Score."""
         self._fail_in("raw")
         return self.scores.get(view.columns.names[row], 0)
 
@@ -99,7 +89,7 @@ class FakeScore:
 
 
 class _Factory:
-    """Stands for a plugin's class in a registry, and gives the one instance that a test holds."""
+    """Stands in for a plugin class in a registry, and always returns the test's instance."""
 
     def __init__(self, plugin: Any) -> None:
         self.NAME, self.ARGUMENTS = plugin.NAME, plugin.ARGUMENTS
@@ -110,6 +100,6 @@ class _Factory:
 
 
 def profile_of(*plugins: Any, weights: Mapping[str, int] | None = None) -> Profile:
-    """Build a profile of these very plugins."""
+    """Build a profile from these plugin instances."""
     choices = [PluginConfig(name, weight=weight) for name, weight in (weights or {}).items()]
     return build("test", choices, [_Factory(plugin) for plugin in plugins])

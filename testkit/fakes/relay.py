@@ -1,4 +1,4 @@
-"""Servers that pass on what a real one said: one recorded error, or every answer as a newer version might give it."""
+"""gRPC servers that replay a recorded error, or relay a real server's responses as a newer version might send them."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
@@ -9,14 +9,14 @@ import grpc.aio
 from google.protobuf import descriptor_pool, message_factory
 
 Answer = Callable[[str, bytes, Any], Awaitable[None]]
-"""Takes the path of a method, its request, and the context to write to."""
+"""A handler that takes the method path, the serialized request and the call context."""
 FUTURE_VALUE: Final = 99
 _FUTURE_FIELD: Final = b"\xba\x3e\x03new"
 """Field 999, a string."""
 
 
 def refusing(error: grpc.aio.AioRpcError) -> AbstractAsyncContextManager[str]:
-    """Serve that error for every call; give the address."""
+    """Fail every call with this error. The context manager yields the server's address."""
 
     async def answer(path: str, request: bytes, context: Any) -> None:
         await context.abort(error.code(), error.details(), tuple(error.trailing_metadata()))

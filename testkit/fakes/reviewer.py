@@ -1,4 +1,4 @@
-"""Somebody who knows users and rights, and can be away."""
+"""A fake token and access reviewer that can simulate an outage."""
 
 from dataclasses import dataclass, field
 
@@ -11,9 +11,9 @@ from berth_server.observability.logging import Log
 
 @dataclass
 class FakeReviewer:
-    """Implements auth.access.Reviewer. `users` by token, `rights` of everybody; `away`: it can't be asked.
+    """Implements auth.access.Reviewer. `users` is keyed by token, and `rights` holds (user name, right) pairs.
 
-    `asked`: every token and right, in order.
+    While `away`, every review fails. `asked` records each token and right reviewed, in order.
     """
 
     users: dict[str, User] = field(default_factory=dict)
@@ -22,12 +22,11 @@ class FakeReviewer:
     asked: list[str | Right] = field(default_factory=list)
 
     async def authenticate(self, token: str) -> User | None:
-        """See Reviewer."""
         self._meet(token)
         return self.users.get(token)
 
     async def allows(self, user: User, right: Right) -> bool:
-        """See Reviewer. A right in the whole cluster is one in each namespace."""
+        """A cluster-wide right also applies in every namespace."""
         self._meet(right)
         return bool({(user.name, right), (user.name, right.within(""))} & self.rights)
 

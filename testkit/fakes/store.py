@@ -1,4 +1,4 @@
-"""A store that tells nothing: for tests that hand listings and events to the ingest themselves."""
+"""An empty store, for tests that pass listings and events to the ingest themselves."""
 
 from collections.abc import AsyncIterator, Mapping
 from typing import Any
@@ -11,31 +11,24 @@ class DeafStore:
     """Empty, silent and read-only."""
 
     async def list(self, kind: str) -> AsyncIterator[Listing]:
-        """See Store."""
         yield Listing(kind, 0, ())
 
     async def watch(self, kind: str, since: int) -> AsyncIterator[WatchEvent]:
-        """See Store."""
         events: tuple[WatchEvent, ...] = ()
         for event in events:
             yield event
 
     def age(self, kind: str) -> float:
-        """See Store."""
         return 0.0
 
     async def read(self, ref: ObjectRef) -> Resource:
-        """See Store."""
         raise NotFoundError(f"{ref} is not there")
 
     async def patch_status(self, ref: ObjectRef, status: Mapping[str, Any], *, version: int) -> Resource:
-        """See Store."""
         raise AssertionError(f"nobody writes {ref} in this test")
 
     async def minor(self) -> int:
-        """See Store."""
         return 38
 
     async def bind(self, ref: ObjectRef, target: str, *, version: int) -> None:
-        """See Store."""
         raise AssertionError(f"nobody binds {ref} to {target} in this test")

@@ -24,14 +24,14 @@ ACTOR, WORKER = "Actor.toys.dev", "Worker.toys.dev"
 
 
 class Actor(Resource, frozen=True, rename="camel"):
-    """`status.worker` names the Worker that it is on."""
+    """`status.worker` names its assigned Worker."""
 
     kind: ClassVar[str] = ACTOR
     status: dict[str, Any] = msgspec.field(default_factory=dict)
 
 
 class Worker(Resource, frozen=True, rename="camel"):
-    """`spec.seats`: how many Actors it takes."""
+    """`spec.seats` is the number of Actors that fit on it."""
 
     kind: ClassVar[str] = WORKER
     spec: dict[str, int] = msgspec.field(default_factory=dict)
@@ -55,7 +55,6 @@ class ToyKind:
     PLUGINS: ClassVar[Sequence[Factory]] = (Seats,)
 
     def translate(self, resource: Resource, *, monotonic: float, before: Item | None) -> Seen:
-        """See Kind."""
         meta = resource.metadata
         pool = PoolKey(ACTOR, meta.namespace, "")
         if isinstance(resource, Worker):
@@ -78,30 +77,24 @@ class ToyKind:
         )
 
     def is_assigned(self, resource: Resource, candidate: Candidate) -> bool:
-        """See Kind."""
         return isinstance(resource, Actor) and resource.status.get("workerUID") == candidate.uid
 
     def ineligibility(self, item: Item, *, wall: int, monotonic: float) -> Settled | None:
-        """See Kind."""
         return self.settled(item)
 
     def settled(self, item: Item) -> Settled | None:
-        """See Kind."""
         return AlreadyAssigned(CandidateRef(item.assigned_name, item.assigned_uid)) if item.assigned else None
 
     def delayed(self, item: Item, *, wall: int, monotonic: float) -> None:
         """See Kind."""
 
     def is_queued(self, item: Item) -> bool:
-        """See Kind."""
         return not item.assigned
 
     def is_ours(self, item: Item) -> bool:
-        """See Kind."""
         return True
 
     def is_gated(self, item: Item) -> bool:
-        """See Kind."""
         return False
 
     def concerns(self, item: Item) -> object:
@@ -113,76 +106,59 @@ class ToyKind:
     unevaluable = fault
 
     def nominated(self, item: Item) -> str:
-        """See Kind."""
         return ""
 
     def is_independent(self, item: Item) -> bool:
-        """See Kind."""
         return True
 
     def shares(self, item: Item) -> Sequence[Share]:
-        """See Kind."""
         return ()
 
     def caveats(self, item: Item, view: View) -> Sequence[str]:
-        """See Kind."""
         return ()
 
     blockers = caveats
 
     def uncompiled(self, item: Item) -> int:
-        """See Kind."""
         return 0
 
     def is_unclaimed(self, item: Item) -> bool:
-        """See Kind."""
         return False
 
     def assignment(self, candidate: Candidate) -> StatusPatch:
-        """See Kind."""
         return StatusPatch({"worker": candidate.name, "workerUID": candidate.uid})
 
     def waiting(self, message: str) -> StatusPatch:
-        """See Kind."""
         return StatusPatch({"why": message})
 
     def end(self, reason: str, message: str) -> StatusPatch:
-        """See Kind."""
         return StatusPatch({"why": f"{reason}: {message}"})
 
     def unassigned(self, reason: str, message: str) -> None:
         """See Kind."""
 
     def invalidate(self, sent: int) -> StatusPatch:
-        """See Kind."""
         return StatusPatch({"why": f"unknown at {sent}"})
 
     def describe_member(self, pool: PoolKey) -> str:
-        """See Kind."""
         return "a Worker"
 
     def describe_pool(self, pool: PoolKey, name: str) -> str:
-        """See Kind."""
         return f"Worker {name}"
 
     def format_quantity(self, resource: str, units: int) -> str:
-        """See Kind."""
         return str(units)
 
     def pool_metadata(self, pool: PoolKey) -> Mapping[str, str]:
-        """See Kind."""
         return {"namespace": pool.namespace}
 
     def replica(
         self, candidate: Candidate, name: str, related: Mapping[RelatedKey, Related]
     ) -> tuple[Candidate, list[Related]]:
-        """See Kind."""
         return replace(candidate, name=name), []
 
     def cordoned(self, candidate: Candidate) -> Candidate:
-        """See Kind."""
         return replace(candidate, capacity={})
 
     def units(self, resource: str, quantity: str) -> int | None:
-        """See Kind."""
         return whole_units(quantity)

@@ -1,4 +1,4 @@
-"""The one plugin of the toy kind: a Worker has seats, and the one with most free seats comes first."""
+"""The toy kind's only plugin: it rejects full Workers and prefers the one with the most free seats."""
 
 from collections.abc import Hashable, Mapping, Sequence
 from typing import ClassVar
@@ -26,35 +26,27 @@ class Seats:
     DEFAULT_WEIGHT: ClassVar[int] = 1
 
     def prepare(self, item: Item, view: View) -> object:
-        """See Plugin."""
         return self
 
     def class_key(self, item: Item) -> Hashable:
-        """See Plugin."""
         return None
 
     def filter(self, prepared: object, view: View, rows: Rows | slice) -> Codes:
-        """See Filter."""
         return (_free(view)[rows] < 1).astype(np.uint8)
 
     def detail(self, prepared: object, view: View, row: int, code: int) -> str:
-        """See Filter."""
         return "every seat is taken"
 
     def nearest(self, prepared: object, view: View, rows: Rows, code: int) -> Nearest | None:
-        """See Filter."""
         return None
 
     def score(self, prepared: object, view: View, rows: Rows) -> Int64s:
-        """See Score."""
         return _free(view)[rows]
 
     def normalize(self, keys: Int64s) -> Int64s:
-        """See Score."""
         return np.minimum(keys, 100)
 
     def raw(self, prepared: object, view: View, row: int) -> int:
-        """See Score."""
         return int(_free(view)[row])
 
 

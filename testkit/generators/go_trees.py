@@ -1,8 +1,8 @@
-"""Random trees of items as JSON, for Kubernetes' own builder and for ours: within what both judge alike.
+"""Generates random item trees as JSON, to compare Kubernetes' Workload builder with ours.
 
-Left out is where they differ on purpose: limits, claims of composites, and what is neither basic nor gang, single nor
-all. A tree is either *explicit* (defaults choose a policy and a mode, allow lists may forbid) or *open* (defaults may
-be absent, everything is allowed, nobody says `all`).
+It avoids intentional differences: limits, claims of composites, and policies or modes other than basic, gang, single
+and all. A tree is either *explicit* (defaults set a policy and a mode, and allow lists may forbid some) or *open*
+(defaults may be absent, everything is allowed, and no item uses mode `all`).
 """
 
 import copy
@@ -37,8 +37,6 @@ MAX_LEVEL = 3
 
 
 class Trees:
-    """A source of trees."""
-
     def __init__(self, seed: int) -> None:
         self._random = Random(seed)
         self._explicit = True
@@ -47,7 +45,7 @@ class Trees:
         self._names = 0
 
     def tree(self) -> JSON:
-        """One tree, half the time as an update of another."""
+        """Return a random tree. Half of the trees are updates, with the previous tree in `old`."""
         self._explicit, self._names = self._chance(0.5), 0
         self._class = self._random.choice([None, None, "high"])
         self._mixes = self._chance(0.4)
@@ -79,7 +77,7 @@ class Trees:
         }
 
     def _former(self, item: JSON) -> JSON:
-        """The item before an update: other blocks here and there, another order, seldom another name."""
+        """Return the item before an update: some blocks differ, children are shuffled, and rarely the name differs."""
         former = copy.deepcopy(item)
         composite = "composite" in former
         blocks, others = former["composite" if composite else "leaf"], self._blocks(composite=composite)
@@ -149,7 +147,7 @@ class Trees:
 
 
 def item_of(given: JSON) -> WorkloadItem:
-    """The item that the JSON says."""
+    """Convert the JSON to a WorkloadItem."""
     blocks = given.get("leaf", given.get("composite"))
     policy = PodGroupSchedulingPolicy if "leaf" in given else CompositePodGroupSchedulingPolicy
     said = WorkloadInput(
@@ -169,7 +167,7 @@ def item_of(given: JSON) -> WorkloadItem:
 
 
 def options_of(tree: JSON) -> BuildOptions:
-    """The options that the JSON says; nothing is frozen, as in Kubernetes' builder."""
+    """Convert the JSON to BuildOptions. No field is frozen, as in Kubernetes' builder."""
     return BuildOptions(
         name="training",
         namespace="ml",
@@ -201,7 +199,7 @@ def _read_claims(blocks: Any) -> tuple[PodGroupResourceClaim, ...] | None:
 
 
 def main() -> None:
-    """Print trees, one a line: how many, and from which seed."""
+    """Print one tree per line. The arguments are the count and the seed."""
     count, seed = (int(text) for text in [*sys.argv[1:3], "120", "1"][:2])
     trees = Trees(seed)
     for _ in range(count):

@@ -1,6 +1,6 @@
 """Writes docs/reference/workload-rule-sets.md: where Kubernetes releases and rule sets give different answers.
 
-Run `python -m testkit.generators.rule_sets` after a change of the rules, and read what the difference is.
+Run `python -m testkit.generators.rule_sets` after changing the rules, and review the diff.
 """
 
 import json
@@ -87,7 +87,7 @@ MORE = (
 
 
 def differences(switch: str) -> Iterator[tuple[CorpusCase, Answer, Answer]]:
-    """The requests that one switch alone answers differently from a server of the older release."""
+    """Yield the requests whose result on the older release changes when only this rule is enabled."""
     one: Rules = replace(SERVER, **{switch: True})
     for case in (*MORE, *_once(cases(OLDER.name))):
         server, documented = replay(case, SERVER), replay(case, one)
@@ -96,7 +96,7 @@ def differences(switch: str) -> Iterator[tuple[CorpusCase, Answer, Answer]]:
 
 
 def moved() -> Iterator[tuple[CorpusCase, CorpusCase]]:
-    """The requests of both corpora that the servers of two releases answered differently, by their verdicts."""
+    """Yield the requests in both corpora for which the two releases recorded different results."""
     older = {case.data["id"]: case for case in _once(cases(OLDER.name))}
     for case in _once(cases(NEWEST.name)):
         before = older.get(case.data["id"])
@@ -105,7 +105,7 @@ def moved() -> Iterator[tuple[CorpusCase, CorpusCase]]:
 
 
 def on_newest(case: CorpusCase) -> CorpusCase:
-    """The same request to the newest release; an update is of what the older one stored."""
+    """Return the same request for the newest release. An update applies to the object that the older one stored."""
     data = {**case.data, "old_kubernetes": case.kubernetes}
     if "gates" in data:
         data = {**data, "gates": sorted(set(data["gates"]) - NEWEST.graduated)}
@@ -117,7 +117,6 @@ def _once(found: Iterable[CorpusCase]) -> Iterator[CorpusCase]:
 
 
 def generate() -> str:
-    """The whole file."""
     lines = [
         "# Rule sets of `berth.workload`",
         "",

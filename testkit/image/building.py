@@ -16,7 +16,7 @@ PACKAGES: Final = "python3,python3-venv,ca-certificates"
 PROGRAMS: Final = ("buildah", "podman", "runc", "mmdebstrap")
 BASE: Final = "localhost/berth-base:test"
 IMAGE: Final = "localhost/berth-server:test"
-# What a machine trusts beyond the usual, and where its packages come from, if it says so: for the build alone.
+# The host's CA certificates and pip configuration, if present. They are mounted only for the build.
 _HOST_FILES: Final = ("/etc/ssl/certs", "/etc/pip.conf")
 _RESTRICTED: Final = (
     *("--runtime", "runc", "run", "--rm", "--network", "host", "--read-only", "--user", "65532:65532"),
@@ -26,7 +26,7 @@ _RESTRICTED: Final = (
 
 
 def missing() -> str:
-    """Say what keeps an image from being built here; empty: nothing."""
+    """Return why no image can be built here, or an empty string if one can."""
     if os.geteuid():
         return "no image can be built here: that needs root"
     absent = [name for name in PROGRAMS if shutil.which(name) is None]
@@ -35,10 +35,8 @@ def missing() -> str:
 
 @dataclass(frozen=True, slots=True)
 class Image:
-    """The image that was built."""
-
     def command(self, *arguments: str, entrypoint: str = "", mounts: tuple[str, ...] = ()) -> list[str]:
-        """Return how to run something in it: read-only, as a user, with no capability."""
+        """Return the podman command that runs the image read-only, as non-root and without capabilities."""
         command = ["podman", *_RESTRICTED]
         for mount in mounts:
             command += ["--volume", mount]
@@ -47,16 +45,15 @@ class Image:
         return [*command, IMAGE, *arguments]
 
     def run(self, *arguments: str, entrypoint: str = "") -> str:
-        """Run something to its end, and return what it said."""
+        """Run the image to completion, and return its stdout."""
         return _run(self.command(*arguments, entrypoint=entrypoint))
 
     def size(self) -> int:
-        """Return by how many bytes it is larger than its base."""
+        """Return how many bytes the image adds to its base."""
         whole, base = (int(_inspected(name)["Size"]) for name in (IMAGE, BASE))
         return whole - base
 
     def labels(self) -> dict[str, str]:
-        """Return its labels."""
         found: dict[str, str] = _inspected(IMAGE)["Labels"]
         return found
 

@@ -1,6 +1,6 @@
 """Reads the API server's audit log: what each Pod of Berth requested, when, and with which result.
 
-It is the witness that does not depend on Berth's own logs or metrics.
+This evidence does not depend on Berth's own logs or metrics.
 """
 
 import json
@@ -16,7 +16,7 @@ _WRITTEN: Final = frozenset({HTTPStatus.OK, HTTPStatus.CREATED})
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """A request about a resource. `pod`: whose token it had. `right`: (group, resource, verb). `at`: Unix time."""
+    """A resource request. `pod`: the Pod whose token it used. `right`: (group, resource, verb). `at`: Unix time."""
 
     user: str
     pod: str
@@ -28,7 +28,7 @@ class Request:
 
     @property
     def refused(self) -> bool:
-        """Whether it lacked credentials or a right."""
+        """Whether it failed authentication or authorization."""
         return self.code in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}
 
     @property
@@ -52,7 +52,7 @@ class Handover:
 
 
 class AuditLog:
-    """The log of a running API server, which leaves out the administrator."""
+    """The audit log of a running API server. It omits the administrator's requests."""
 
     def __init__(self, path: Path) -> None:
         self._path = path

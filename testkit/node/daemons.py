@@ -56,7 +56,7 @@ def running_node() -> Iterator[Cluster]:
         start(str(binaries.scheduler), *alone)
         addresses = (f"--node-ip={BRIDGE.ip}", f"--cluster-dns={BRIDGE.ip}")
         kubelet = start(program("kubelet"), kubeconfig, f"--config={_CONFIG / 'kubelet.yaml'}", *addresses)
-        # The size of the conntrack table is the host's. Masquerading makes Services work without br_netfilter.
+        # Leave the host's conntrack table size alone. Masquerading makes Services work without br_netfilter.
         start(program("kube-proxy"), kubeconfig, "--conntrack-max-per-core=0", "--masquerade-all", "--oom-score-adj=0")
         names = ("--no-resolv", "--no-hosts", "--local=/cluster.local/", f"--hostsdir={_HOSTS.parent}")
         start("dnsmasq", "--no-daemon", "--conf-file=/dev/null", *names)

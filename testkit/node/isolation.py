@@ -26,7 +26,7 @@ _UNSHARE: Final = (
 # A cgroup namespace is rooted where its first process is, so that process joins the cgroups first.
 _JOIN: Final = 'until [ "$1" = -- ]; do echo $$ > "$1/cgroup.procs"; shift; done; exec unshare --cgroup "$@"'
 _CPU_WEIGHT: Final = {"cpu.shares": "2048", "cpu.weight": "200"}
-"""For cgroup v1 and v2: twice the default, with which the whole node would weigh no more than one thread beside it."""
+"""Twice the default, for cgroup v1 and v2. By default the whole node would get the CPU share of one host thread."""
 _EXIT_SECONDS: Final = 60.0
 
 

@@ -25,7 +25,7 @@ from testkit.node.isolation import cgroup_parents, run_isolated
 
 VERSION: Final[str] = yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]
 REPOSITORY: Final = "docker.io/library/berth-server"
-"""What the kubelet makes of the chart's default, so that the chart installs with no values."""
+"""The kubelet expands the chart's default image to this name, so the chart installs with no values."""
 _PROGRAMS: Final = (*building.PROGRAMS, "containerd", "dnsmasq", "ip", "iptables", "unshare", "/usr/lib/cni/bridge")
 
 

@@ -24,12 +24,12 @@ RUNTIME_PODS: Final = (
     *(("batch", f"py-{number}", 50) for number in range(4)),
     *(("load", f"py-{number}", 10_000) for number in range(2)),
 )
-"""Namespace, name, and room for Runs. `batch` holds exactly 200."""
+"""Namespace, name, and capacity for Runs. `batch` holds exactly 200."""
 
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """The witnesses of the release, which need not be installed yet."""
+    """The clients and observers for the release, which need not be installed yet."""
 
     cluster: Cluster
     api: Api
@@ -97,7 +97,7 @@ class Release:
 
 
 def is_ready(pod: JSON) -> bool:
-    """Whether the kubelet runs its containers, they pass their probes, and it is not being deleted."""
+    """Whether the Pod is Ready and is not being deleted."""
     conditions = {each["type"]: each["status"] for each in pod["status"].get("conditions", ())}
     return conditions.get("Ready") == "True" and "deletionTimestamp" not in pod["metadata"]
 

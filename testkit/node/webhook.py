@@ -1,4 +1,4 @@
-"""An admission webhook that makes a bind end with an unknown outcome, and the write that settles it with a conflict.
+"""An admission webhook that gives a bind an unknown outcome, and then makes the invalidating write conflict.
 
 Berth reads a single Run or Pod only after a conflict, so this shows that its role needs the verb `get`.
 """

@@ -1,4 +1,4 @@
-"""Twenty-four hours of churn in less than one, and their report: `make soak-day`."""
+"""Simulates 24 hours of churn in under an hour, and prints a report: `make soak-day`."""
 
 import secrets
 import sys

@@ -1,6 +1,6 @@
-"""Inputs that nobody would send on purpose, to every RPC and to both ports of a server: messages, payloads, bytes.
+"""Fuzzes every RPC and both ports of a server with malformed messages, payloads and raw bytes.
 
-Run as a program it sends so many, and tells what came back. `python -m testkit.soaks.fuzz INPUTS [SEED]`.
+`python -m testkit.soaks.fuzz INPUTS [SEED]` sends that many inputs and reports the status codes.
 """
 
 import asyncio
@@ -67,7 +67,7 @@ VALUES: Final[tuple[Any, ...]] = (
     {"": None},
     {"x": {"x": []}},
 )
-"""Of every type of JSON: what may stand where something else is meant."""
+"""Values of every JSON type, to substitute for valid fields."""
 _POD: Final = {
     "metadata": {"name": "x", "labels": {"app": "x"}},
     "spec": {
@@ -127,7 +127,7 @@ BAD: Final = frozenset({"INTERNAL", "UNKNOWN", "DATA_LOSS"})
 
 
 def methods() -> dict[str, Any]:
-    """Return the request of every method of berth.v1, by its path."""
+    """Return the request class of each berth.v1 method that is not client-streaming, by method path."""
     found = {}
     for each in pkgutil.iter_modules(berth.v1.__path__):
         if each.name.endswith("_pb2"):
@@ -139,13 +139,13 @@ def methods() -> dict[str, Any]:
 
 
 class Fuzzer:
-    """Makes inputs. The same seed makes the same ones."""
+    """Generates inputs, deterministically from a seed."""
 
     def __init__(self, seed: int) -> None:
         self.random = Random(seed)
 
     def payload(self, make: Any) -> bytes:
-        """Return the bytes of a message, as they are or with some of them changed."""
+        """Return a serialized random message, sometimes with corrupted bytes, or only random bytes."""
         chance = self.random.random()
         if chance < 0.1:
             return self.random.randbytes(self.random.choice((0, 1, 7, 100, 5000)))
@@ -166,7 +166,7 @@ class Fuzzer:
         return into
 
     def manifest(self) -> dict[str, Any]:
-        """Return a manifest, with some of its parts in the place of others, or wrong."""
+        """Return a manifest with up to three parts replaced by arbitrary values."""
         whole: dict[str, Any] = copy.deepcopy(self.random.choice(MANIFESTS))
         for _ in range(self.random.randint(0, 3)):
             self._change(whole)
@@ -184,7 +184,7 @@ class Fuzzer:
         return copy.deepcopy(self.random.choice((*VALUES, self.random.choice(TEXTS))))
 
     def _fill(self, into: Any, each: Any, depth: int) -> None:
-        with suppress(ValueError, TypeError):  # a value that is beyond the type of the field
+        with suppress(ValueError, TypeError):  # the value is out of range for the field's type
             if each.message_type is not None:
                 if each.message_type.GetOptions().map_entry or depth > 6:
                     return
@@ -210,7 +210,7 @@ class Fuzzer:
                 return self.random.choice(NUMBERS)
 
     def noise(self) -> bytes:
-        """Return what is no call: bytes, or frames of HTTP/2 that mean nothing."""
+        """Return input that is not a gRPC call: random bytes or random HTTP/2 frames."""
         if self.random.random() < 0.3:
             return self.random.randbytes(self.random.choice((1, 24, 1000)))
         frames = (
@@ -225,7 +225,7 @@ class Fuzzer:
 
 @dataclass
 class Result:
-    """How often each code came back, what was bad, and the memory of the server in bytes: after a while, and then."""
+    """Status code counts, the bad responses, and the server's memory in bytes after a third and after all inputs."""
 
     codes: Counter[str] = field(default_factory=Counter)
     bad: list[str] = field(default_factory=list)
@@ -235,7 +235,7 @@ class Result:
 
 @contextmanager
 def with_two_ports() -> Iterator[Process]:
-    """Serve the quickstart cluster, and health on a port of its own; `listen` has both."""
+    """Serve the quickstart cluster with a separate health port. `listen` has both addresses."""
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         health = f"127.0.0.1:{probe.getsockname()[1]}"
@@ -245,7 +245,7 @@ def with_two_ports() -> Iterator[Process]:
 
 
 async def fuzz(server: Process, inputs: int, seed: int) -> Result:
-    """Send so many inputs, one in ten as noise to one of both ports, and look whether the server is as before."""
+    """Send `inputs` inputs, one in ten as noise to either port. Then check that the server is still healthy."""
     fuzzer, result, requests = Fuzzer(seed), Result(), list(methods().items())
     ports = [int(each.rpartition(":")[2]) for each in server.listen]
     room = asyncio.Semaphore(AT_ONCE)
@@ -259,7 +259,7 @@ async def fuzz(server: Process, inputs: int, seed: int) -> Result:
                     return
                 path, make = fuzzer.random.choice(requests)
                 payload = fuzzer.payload(make)
-                # Where health alone is served there is not much that a call could break.
+                # The health port serves little that could break, so it gets one input in a hundred.
                 channel = channels[number % 100 == 0]
                 code = await _call(channel, path, payload)
                 result.codes[code] += 1
@@ -288,7 +288,7 @@ async def _channels(targets: list[str], options: Any) -> AsyncIterator[list[grpc
 
 async def _call(channel: grpc.aio.Channel, path: str, payload: bytes) -> str:
     try:
-        call: Any = channel.unary_stream(path)  # the same on the wire, and it reads streams to their end
+        call: Any = channel.unary_stream(path)  # identical on the wire to a unary call, and also drains streams
         async for _ in call(payload, timeout=DEADLINE):
             pass
     except grpc.aio.AioRpcError as error:
@@ -307,7 +307,7 @@ async def _make_noise(port: int, noise: bytes) -> None:
 
 
 def main() -> None:
-    """Send as many as the command line says."""
+    """Run the fuzzer with the count and seed from the command line."""
     inputs = int(sys.argv[1])
     seed = int(sys.argv[2]) if len(sys.argv) > 2 else secrets.randbelow(2**32)
     print(f"seed {seed}")

@@ -1,4 +1,4 @@
-"""Many rounds of each way in which a leader fails, in a random order, and their report: `make soak-leader`."""
+"""Runs many rounds of each leader fault in random order, and prints a report: `make soak-leader`."""
 
 import asyncio
 import secrets
@@ -19,11 +19,11 @@ from testkit.cluster.binaries import MISSING, Binaries, find
 from testkit.cluster.rounds import FAULTS, RATES, Scene, scene_on
 
 WAYS: Final = {way: list(variants) for way, variants in groupby(FAULTS, key=lambda name: name.partition("-")[0])}
-"""The variants of each way to fail, such as a clock that is ahead or behind. They take turns."""
+"""The variants of each fault, such as a clock that is ahead or behind. Rounds alternate between them."""
 
 
 async def soak(binaries: Binaries, folder: Path, faults: list[str], load: float, seed: int) -> bool:
-    """Play the faults and print the report, also after a violation; return whether work always went on in time."""
+    """Run the faults and print the report, even after a violation. Return whether every recovery was in time."""
     async with scene_on(binaries, folder, load=load, seed=seed) as scene:
         scene.random.shuffle(faults)
         began, handlers = time.monotonic(), load * sum(RATES.values())
@@ -40,7 +40,7 @@ async def soak(binaries: Binaries, folder: Path, faults: list[str], load: float,
 
 
 def report(scene: Scene, seconds: float) -> str:
-    """Write what happened, as a table."""
+    """Return the outcomes as a Markdown table."""
     found = defaultdict(list)
     for outcome in scene.outcomes:
         found[outcome.fault].append(outcome)
