@@ -1,5 +1,5 @@
-"""Measurements of what users wait for, as cases with limits. They are not tests: no test asserts a time.
+"""Benchmarks of user-visible performance, with limits. They are separate from the tests, which never assert timings.
 
-Machines drift by a factor of two within an hour, so a limit is a ratio to something measured in the same run: another
-case, or the yardstick (a fixed piece of Python and numpy work).
+A machine's speed can drift by a factor of two within an hour. A limit on speed is therefore a ratio to something
+measured in the same run: another case, or the yardstick (a fixed Python and numpy workload).
 """

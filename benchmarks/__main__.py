@@ -1,4 +1,4 @@
-"""Runs every case and prints the table; exits with 1 when a limit is broken. `--only WORD` runs some of them."""
+"""Runs the benchmarks and prints a table. Exits with 1 if a limit is violated. `--only SUITE` selects suites."""
 
 import argparse
 import sys
@@ -58,7 +58,7 @@ SUITES: dict[str, Callable[[], Iterable[Figure]]] = {
 
 
 def main() -> int:
-    """Measure, print, judge."""
+    """Run the selected suites, print their figures, and check the limits."""
     parser = argparse.ArgumentParser(prog="make bench")
     parser.add_argument("--only", choices=sorted(SUITES), action="append", help="run this suite alone; repeatable")
     chosen = parser.parse_args().only or list(SUITES)

@@ -1,4 +1,4 @@
-"""The least that any scheduler has to do: watch for new Runs and patch each one. It decides nothing.
+"""A minimal scheduler that watches for new Runs and patches each one, without making any decision.
 
 `python -m benchmarks.bare_scheduler KUBECONFIG NAMESPACE` is the baseline of `benchmarks.latency`.
 """

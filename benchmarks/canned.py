@@ -1,7 +1,7 @@
-"""A program that stands for an API server with 10,000 Runtime Pods, each with a heartbeat every 5 s, and nothing else.
+"""A fake API server that serves only 10,000 Runtime Pods, each with a heartbeat every 5 s.
 
-`python -m benchmarks.canned CERTIFICATE KEY` serves HTTPS on a free port of loopback, which it prints. Every event is
-sent by itself, as an API server does.
+`python -m benchmarks.canned CERTIFICATE KEY` serves HTTPS on a free loopback port and prints the port. Like a real API
+server, it writes each event separately.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ _STAMP, _VERSION = "STAMP", "VERSION"
 
 
 class Canned:
-    """The Pods as pieces of JSON, between which the stamp and the version of an event go."""
+    """Pre-encoded Pods, split where each event inserts its resource version and timestamp."""
 
     def __init__(self) -> None:
         self._pieces = [
@@ -42,7 +42,7 @@ class Canned:
         return b'{"metadata":' + metadata + b',"items":[' + items + b"]}"
 
     def events(self) -> Iterator[bytes]:
-        """Yield heartbeats, of one Pod after another."""
+        """Yield heartbeat events forever, cycling through the Pods."""
         while True:
             for number in range(PODS):
                 self._version += 1

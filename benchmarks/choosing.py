@@ -1,4 +1,4 @@
-"""The ways to choose that are measured for every kind: with nothing kept, with a class that was seen, and for good."""
+"""The decisions that are measured for every kind: with a cold cache, with a cached class, and with a reservation."""
 
 from collections.abc import Callable, Iterator, Mapping
 
@@ -9,7 +9,7 @@ from berth_server.state.cluster import ClusterState
 
 
 def cold(engine: Engine, state: ClusterState, asked: Item) -> Callable[[], int]:
-    """Choose with no class kept from before."""
+    """Return a function that makes a decision with an empty class cache."""
 
     def work() -> int:
         engine.classes = ClassCache()
@@ -21,7 +21,7 @@ def cold(engine: Engine, state: ClusterState, asked: Item) -> Callable[[], int]:
 def seen(
     engine: Engine, state: ClusterState, asked: Item, names: Iterator[str], uses: Iterator[Mapping[str, int]]
 ) -> Callable[[], int]:
-    """Choose, while the use of one row changes before each choice."""
+    """Return a function that changes the usage of one candidate and then makes a decision."""
     pool = state.pools[asked.pool]
 
     def work() -> int:
@@ -32,7 +32,7 @@ def seen(
 
 
 def reserved(engine: Engine, state: ClusterState, asked: Item, takers: Iterator[Item]) -> Callable[[], int]:
-    """Choose, take the room, and give the room of an earlier one back: the ledger's part included."""
+    """Return a function that makes a decision, releases an earlier reservation and reserves, to include the ledger."""
 
     def work() -> int:
         view = state.view(asked)

@@ -1,7 +1,7 @@
-"""The driver from end to end on a real API server, against a bare loop of the same status writes on that server.
+"""End-to-end driver throughput on a real API server, compared with a bare loop of the same status writes.
 
-As the tests place 2,000 Runs: under heartbeats, with a witness that follows all of it. API server, etcd and Berth share
-this machine's cores, so whatever Berth spends is taken from the writes. The machine drifts: the median round counts.
+As in the tests, 2,000 Runs are placed while heartbeats are sent and an observer watches. The API server, etcd and Berth
+share the cores, so Berth's CPU use slows the writes. Machine speed drifts, so the median round is reported.
 """
 
 from collections.abc import Iterator
@@ -38,7 +38,7 @@ async def _figures(apiserver: Cluster) -> list[Figure]:
 
 
 async def _measure(apiserver: Cluster) -> list[tuple[float, float]]:
-    """Return the rates of the bare loop (before and after, together) and of Berth, of each round."""
+    """Return two rates for each round: the bare loop's (averaged over runs before and after) and Berth's."""
     rounds = []
     async with admin(apiserver) as api, observing(apiserver):
         for _ in range(ROUNDS):

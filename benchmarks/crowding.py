@@ -1,7 +1,7 @@
-"""Many callers who ask without a pause, beside the driver: what it keeps of its rate, and how long its loop is held up.
+"""The driver's throughput and the event loop's lag while many clients call Score continuously.
 
-On a real API server, whose answers leave the loop idle time that callers would take. The callers are a process of their
-own; the driver and the gRPC server share one event loop, as in `berth-server serve`.
+It uses a real API server, whose latency leaves idle time on the loop for the clients to use. The clients run in a
+separate process. The driver and the gRPC server share one event loop, as in `berth-server serve`.
 """
 
 import asyncio
@@ -36,7 +36,7 @@ CALLERS: Final = 32
 ROUNDS: Final = 3
 TICK: Final = 0.001
 Round = tuple[float, float, float, float, float]
-"""The driver's rate and the loop's lag in seconds, alone and beside the callers; and the callers' rate."""
+"""The driver's rate and loop lag in seconds without clients, the same with clients, and the clients' call rate."""
 
 
 def crowding() -> Iterator[Figure]:
@@ -67,7 +67,7 @@ async def _measure(apiserver: Cluster) -> list[Round]:
 
 
 async def _placements(apiserver: Cluster, api: Api, *, callers: int) -> tuple[float, float, float]:
-    """Return placements a second, by how much 99 of 100 wake-ups of the loop are late at most, and answers a second."""
+    """Return placements per second, the p99 of event loop lag, and Score responses per second."""
     namespaces = [await api.new_namespace() for _ in range(TENANTS)]
     async with beating(api, await create_pods(api, namespaces)):
         await create_runs(api, namespaces, RUNS)
@@ -115,7 +115,7 @@ async def _watch(late: list[float]) -> None:
 
 @asynccontextmanager
 async def _crowd(target: str, namespace: str, callers: int) -> AsyncIterator[None]:
-    """Let callers in another process ask until this is left; they are there when it is entered."""
+    """Run the clients in another process while the context is open. Enter it once their first call has succeeded."""
     if not callers:
         yield
         return
@@ -131,8 +131,8 @@ async def _crowd(target: str, namespace: str, callers: int) -> AsyncIterator[Non
 
 
 async def _ask(target: str, namespace: str, callers: int) -> None:
-    """Ask from `callers` tasks without a pause; whoever is told to be patient is, for a moment."""
-    # A Run that nobody has submitted: no driver takes it away.
+    """Call Score continuously from `callers` tasks. A task pauses briefly after an error."""
+    # This Run does not exist in the cluster, so the driver cannot place it.
     manifest = json_format.ParseDict(run_manifest(namespace, "asked"), struct_pb2.Struct())
     request = pb.ScoreRequest(item=resources.Item(manifest=manifest))
     async with grpc.aio.insecure_channel(target) as channel:

@@ -1,4 +1,4 @@
-"""Decisions in process: what one choice costs without gRPC and without Kubernetes."""
+"""The cost of one in-process decision, without gRPC or Kubernetes."""
 
 from collections.abc import Callable, Iterator
 from itertools import cycle

@@ -1,4 +1,4 @@
-"""The driver in process on the embedded store: placements a second from popped to bound, watch echo included."""
+"""In-process driver throughput on the embedded store, from Pop until the watch confirms the bind."""
 
 import asyncio
 import time
@@ -31,7 +31,7 @@ NOW = datetime(2026, 1, 1, tzinfo=UTC)
 
 
 class Silent:
-    """A log that nobody reads."""
+    """A logger that discards everything."""
 
     def warning(self, event: str, **values: object) -> None:
         """See Log."""
@@ -53,7 +53,7 @@ def inspector_of(service: PlacementService) -> Inspector:
 
 
 def service_of(store: EmbeddedStore, kinds: Kinds = KINDS, *, standing: bool = True) -> PlacementService:
-    """Return placement over `store`, as the server wires it; `standing`: heartbeats do not expire."""
+    """Build a service on `store`, wired as in the server. With `standing`, heartbeats do not expire."""
     engines = engines_of(Config(), kinds)
     return PlacementService(
         Dependencies(
@@ -72,7 +72,7 @@ def service_of(store: EmbeddedStore, kinds: Kinds = KINDS, *, standing: bool = T
 
 
 async def _bare_writes() -> float:
-    """The same status writes with nobody deciding and nobody watching."""
+    """Return the rate of the same status writes without decisions or watches."""
     store = EmbeddedStore(SCHEME, history=4 * RUNS)
     store.load(runs(RUNS))
     pages = [page async for page in store.list("Run")]
@@ -100,7 +100,7 @@ async def _placements() -> float:
     while taken < RUNS:
         taken += await driver.step(wait=1.0)
     await driver.settle()
-    while len(service.reservations):  # noqa: ASYNC110 -- measures until the last echo, nothing to wait on
+    while len(service.reservations):  # noqa: ASYNC110 -- polls until the watch confirms the last bind
         await asyncio.sleep(0)
     took = time.perf_counter() - start
     await service.stop()

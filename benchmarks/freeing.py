@@ -1,4 +1,4 @@
-"""One slot is freed while many wait for it: what it costs until it is taken again and the queue is quiet."""
+"""The cost of freeing one slot that many Runs wait for, until it is reassigned and the queue is idle."""
 
 import asyncio
 import gc
@@ -29,7 +29,7 @@ def freeing() -> Iterator[Figure]:
 
 
 async def _measure(waiting: int) -> float:
-    """Return the CPU seconds of one slot, the best of several rounds."""
+    """Return the CPU seconds per freed slot, in the best of several rounds."""
     store = EmbeddedStore(SCHEME, history=4 * (waiting + 2 * PODS * SLOTS + ROUNDS * FREED))
     store.load([*pods(PODS, SLOTS), *runs(PODS * SLOTS + ROUNDS * FREED + waiting)])
     service = service_of(store)
@@ -57,16 +57,16 @@ async def _measure(waiting: int) -> float:
 
 
 async def _free(item: Item, service: PlacementService, store: EmbeddedStore) -> None:
-    """End a Run that is assigned."""
+    """Mark an assigned Run as Succeeded."""
     ref = ObjectRef("Run", item.namespace, item.name, item.uid)
     await store.patch_status(ref, {"phase": "Succeeded"}, version=service.state.items[item.uid].version)
-    while service.state.items[item.uid].holds_capacity:  # noqa: ASYNC110 -- until its echo
+    while service.state.items[item.uid].holds_capacity:  # noqa: ASYNC110 -- polls for the watch event
         await asyncio.sleep(0)
 
 
 async def _quiet(service: PlacementService, driver: Driver) -> None:
-    """Drive until nothing is left to try, and every assignment was seen."""
+    """Run the driver until the queue is idle and the watch has confirmed every bind."""
     while await driver.step(wait=0) or service.queue.ready(service.clock.monotonic()):
         await driver.settle()
-    while len(service.reservations):  # noqa: ASYNC110 -- until the last echo, nothing to wait on
+    while len(service.reservations):  # noqa: ASYNC110 -- polls until the watch confirms the last bind
         await asyncio.sleep(0)

@@ -1,7 +1,7 @@
-"""Gangs on a real API server 1.38: Berth and kube-scheduler, each against a bare loop of the same writes.
+"""Gang throughput of Berth and kube-scheduler on a real 1.38 API server, relative to a bare loop of the same writes.
 
-Berth is timed from the start of its driver, so its decisions count. kube-scheduler is timed from its first bind, and
-samples Nodes and domains as it does by default; the time before that bind is a figure of its own.
+Berth is timed from the start of its driver, which includes its decisions. kube-scheduler is timed from its first bind,
+with its default sampling of Nodes and domains. The time to that first bind is reported separately.
 """
 
 import sys
@@ -33,7 +33,7 @@ ROOM: Final = {"cpu": "32", "memory": "128Gi", "pods": "110"}
 
 @dataclass(frozen=True, slots=True)
 class _Case:
-    """Gangs of one size that add up to PODS. `key`: of their topology constraint, if any."""
+    """Equal-sized gangs with PODS members in total. `key` is their topology key, if any."""
 
     name: str
     size: int
@@ -93,7 +93,7 @@ async def _berth(cluster: Cluster, api: Api, case: _Case) -> float:
 
 
 async def _kube_scheduler(cluster: Cluster, api: Api, case: _Case, binary: Path, folder: Path) -> tuple[float, float]:
-    """Return its rate, and the seconds from its start to its first bind."""
+    """Return kube-scheduler's bind rate, and the seconds from its start to its first bind."""
     namespace = await _create(api, case, "default-scheduler")
     _, gates = workload_flags(release=RELEASE)
     with scheduling(binary, cluster, folder, flags=(gates,), percentageOfNodesToScore=0):

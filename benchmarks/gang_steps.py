@@ -1,6 +1,6 @@
-"""The longest step of the event loop while the driver places one large tree of groups, from its key to its last bind.
+"""The longest event loop step while the driver places one large tree of groups, from Pop to the last bind.
 
-The cluster changes between any two steps, so every check of the decision is made. Steps are in CPU time.
+The cluster changes between all steps, which forces every revalidation of the decision. Steps are measured in CPU time.
 """
 
 import asyncio
@@ -58,7 +58,7 @@ async def _measure(things: list[Json]) -> float:
         service = service_of(store, KINDS)
         await service.start()
         state = service.state
-        # Laying out a pool is a cost of the start, whoever asks first.
+        # Build the pool's columns now. That is a startup cost, paid by whichever request comes first.
         service.reader.new_cycle(next(iter(state.items.values()))).choose()
     collecting = asyncio.create_task(Collector(time.monotonic, Silent()).run())
     _, longest = await timed(_place(service))

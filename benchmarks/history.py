@@ -1,4 +1,4 @@
-"""What the history of decisions costs a placement, and what a dump of a large cluster costs the event loop."""
+"""The cost of the decision history per placement, and the event loop cost of dumping a large cluster."""
 
 import asyncio
 import time
@@ -19,7 +19,7 @@ from berth_server.placement.service import PlacementService
 from berth_server.state import journal
 
 PLACED = journal.CAPACITY // 3 + 1
-"""Enough to fill the undo log: each is reserved, seen assigned, and handed over."""
+"""Enough Runs to fill the undo log. Each adds three entries: reservation, observed assignment and handover."""
 ROUNDS = 20_000
 
 

@@ -1,7 +1,7 @@
-"""One Run at a time on an idle cluster: from the call that creates it until a watch shows its assignment.
+"""Latency of single Runs on an idle cluster, from the create call until a watch shows the assignment.
 
-Berth and a bare watch-and-patch loop take turns on one real API server, each as a process of its own. The machine
-drifts, so what Berth adds is the median over rounds of the difference within a round.
+Berth and a bare watch-and-patch loop run as separate processes and alternate on one real API server. Machine speed
+drifts, so Berth's overhead is the median of the per-round differences.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ ROUNDS: Final = 5
 WARM_UP, SAMPLES = 10, 60
 PODS: Final = 4
 IDLE_SECONDS: Final = 0.1
-"""Between two Runs: long enough for the Event of the first to be written."""
+"""The pause between Runs, long enough for the previous Run's Event to be written."""
 Scheduler = Callable[[str], AbstractContextManager[object]]
 """Assigns the Runs of a namespace while the context is open."""
 

@@ -1,4 +1,4 @@
-"""The linter on as many manifests as a large repository has: through the whole command, without its start."""
+"""Linter throughput on the manifests of a large repository. It covers reading and linting, but not startup."""
 
 import json
 import tempfile
@@ -32,7 +32,7 @@ spec:
 
 
 def linting() -> Iterator[Figure]:
-    """Yield objects a second: one YAML file, one JSON file, one file each, and groups with classes of their own."""
+    """Yield objects per second for one YAML file, one JSON file, a file per object, and a PriorityClass per group."""
     with tempfile.TemporaryDirectory() as folder:
         place = Path(folder)
         (place / "all.yaml").write_text("---\n".join(YAML.format(number) for number in range(COUNT)))

@@ -1,4 +1,4 @@
-"""Lists of 100,000 Runs and of as many waiting keys: how long the rest of the loop waits for a step of one."""
+"""The longest time for which listing 100,000 Runs, or as many queue keys, blocks the event loop."""
 
 import asyncio
 import gc
@@ -45,7 +45,7 @@ async def _measure() -> list[Figure]:
 
 
 async def _longest_step(call: Awaitable[object]) -> float:
-    """Return the longest time between two turns of another task while `call` is on its way, in seconds."""
+    """Return the longest event loop step while `call` runs, in seconds."""
     longest, last = 0.0, time.perf_counter()
     task = asyncio.ensure_future(call)
     while not task.done():

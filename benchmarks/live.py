@@ -1,4 +1,4 @@
-"""What the cases on a real API server share: the server, and Berth as a process that follows it."""
+"""Shared setup for the benchmarks on a real API server: the server, and a Berth process connected to it."""
 
 import sys
 import tempfile
@@ -16,7 +16,7 @@ from testkit.e2e.process import ANY_PORT, process
 
 
 def on_api_server(measure: Callable[[Cluster], Coroutine[Any, Any, list[Figure]]]) -> list[Figure]:
-    """Measure on a new API server. Without its binaries, say so and return no figures."""
+    """Run `measure` on a new API server. If its binaries are missing, print a message and return no figures."""
     binaries = find()
     if binaries is None:
         print(MISSING, file=sys.stderr)

@@ -1,4 +1,4 @@
-"""How a figure is taken: warm, repeated, the best of several rounds; work in this thread on its own CPU clock."""
+"""Timing helpers. Rates are the best of several rounds after a warm-up, measured in this thread's CPU time."""
 
 import asyncio
 import time
@@ -14,7 +14,7 @@ ROUND_SECONDS = 0.3
 
 @dataclass(frozen=True, slots=True)
 class Figure:
-    """One measured value. `text` is how people read it."""
+    """One measured value. `text` is the value formatted for display."""
 
     name: str
     value: float
@@ -22,7 +22,7 @@ class Figure:
 
 
 def rate(work: Callable[[], object], *, rounds: int = ROUNDS, seconds: float = ROUND_SECONDS) -> float:
-    """Return how often a CPU second of this thread `work` is done, in the best of several rounds."""
+    """Return calls of `work` per CPU second of this thread, in the best of several rounds."""
     work()
     best = 0.0
     for _ in range(rounds):
@@ -35,7 +35,7 @@ def rate(work: Callable[[], object], *, rounds: int = ROUNDS, seconds: float = R
 
 
 def yardstick() -> float:
-    """Return how often a second a fixed piece of Python and numpy work is done: what this machine gives just now."""
+    """Return the rate of a fixed Python and numpy workload, as a measure of the machine's current speed."""
     column = np.arange(15_000, dtype=np.int64).reshape(3, 5_000)
 
     def work() -> int:
@@ -46,7 +46,7 @@ def yardstick() -> float:
 
 
 async def timed(work: Any) -> tuple[float, float]:
-    """Return the CPU seconds of this thread that `work` takes, and of its longest turn of the event loop."""
+    """Return the total CPU seconds of this thread while `work` runs, and those of the longest event loop step."""
     task = asyncio.ensure_future(work)
     began = now = time.thread_time()
     longest = 0.0

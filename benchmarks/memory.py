@@ -1,7 +1,7 @@
-"""What the state of a large cluster costs in memory, and how long it takes to read it for the first time and again.
+"""The memory use of a large cluster's state, and the time for the initial list and for a relist.
 
-Measured in a process of its own: the ingest follows a store that gives pages as an API server does, as bytes that an
-informer decodes.
+It runs in a separate process. The ingest reads from a store that returns pages as raw bytes, like an API server, so the
+informer's decoding is included.
 """
 
 import asyncio
@@ -62,7 +62,7 @@ def _figures(world: str, what: str) -> Iterator[Figure]:
 
 @dataclass(frozen=True, slots=True)
 class _World:
-    """What a store holds, by kind, and the kind that is listed again."""
+    """The objects in a store, by kind. `again` is the kind to relist."""
 
     kinds: Kinds
     scheme: Scheme
@@ -71,7 +71,7 @@ class _World:
 
 
 class _Paged(EmbeddedStore):
-    """Gives lists from files of one page a line, and no events."""
+    """A store that serves lists from files with one page per line, and sends no watch events."""
 
     def __init__(self, scheme: Scheme, pages: Mapping[str, IO[bytes]]) -> None:
         super().__init__(scheme)
@@ -109,7 +109,7 @@ async def _read(world: _World, pages: Mapping[str, IO[bytes]]) -> dict[str, floa
 
 
 async def _collections(ingest: Ingest, kind: str) -> dict[str, float]:
-    """Return the CPU seconds of the longest collection while a kind is replaced at full speed, and of a whole one."""
+    """Return the CPU seconds of the longest GC pause while all objects of a kind are replaced, and of a full GC."""
     view = ingest.views[kind]
     ingest.replace(Listing(kind, view.version, ()))
     collector, edges = Collector(time.monotonic, structlog.get_logger()), list[float]()
@@ -117,7 +117,7 @@ async def _collections(ingest: Ingest, kind: str) -> dict[str, float]:
     listing, due = asyncio.create_task(ingest.relist(kind)), 0.0
     while not listing.done():
         await asyncio.sleep(0)
-        # By CPU time, so that a busy machine does not make the periods shorter.
+        # Use CPU time, so that a busy machine does not reduce the work between collections.
         if time.thread_time() >= due:
             collector.collect()
             due = time.thread_time() + PERIOD_SECONDS
@@ -129,7 +129,7 @@ async def _collections(ingest: Ingest, kind: str) -> dict[str, float]:
 
 
 def _mixed_runs() -> Iterator[Json]:
-    """Runs as they are in a busy cluster: half of them placed."""
+    """Yield the Runs of a busy cluster: half of them are running."""
     for number, run in enumerate(runs(RUNS)):
         if number % 2:
             on = number % RUNTIME_PODS
@@ -138,7 +138,7 @@ def _mixed_runs() -> Iterator[Json]:
 
 
 def _written(kind: str, things: Iterable[Json]) -> IO[bytes]:
-    """Write lists as an API server answers them, one page a line, to a file that goes with its last user."""
+    """Write list responses, one page per line, to a temporary file that is deleted when it is closed."""
     file = tempfile.TemporaryFile()  # noqa: SIM115 -- it outlives this function
     left = iter(things)
     page = [*islice(left, PAGE)]
@@ -158,7 +158,7 @@ def _world(name: str) -> _World:
 
 
 def _most_resident() -> int:
-    """Return the peak of this process in KiB. getrusage has that of the process that started it, if it was larger."""
+    """Return this process's peak RSS in KiB. Prefer /proc, since getrusage reports the parent's peak if larger."""
     status = Path("/proc/self/status")
     if status.exists():
         return int(re.findall(r"VmHWM:\s+(\d+) kB", status.read_text())[0])

@@ -47,12 +47,12 @@ def _figure(name: str, work: Callable[[], object]) -> Figure:
 
 
 def pod_item(name: str, **spec: Any) -> Item:
-    """Return a Pod as the state has it; see `node_worlds.pod`."""
+    """Return a Pod as an Item. See `node_worlds.pod` for the arguments."""
     return _seen_as(Item, "Pod", pod(name, **spec))
 
 
 def node_state() -> ClusterState:
-    """Return the Nodes with their Pods."""
+    """Return a state with the Nodes and their running Pods."""
     state = ClusterState()
     for number in range(SIZE):
         state.put_candidate(_seen_as(Candidate, "Node", node(number)), monotonic=0.0, wall=0)

@@ -1,4 +1,4 @@
-"""A large cluster of Nodes and Pods for measuring, as an API server sends them: also with what Berth skips."""
+"""Nodes and Pods for large benchmark clusters, as an API server sends them, including fields that Berth ignores."""
 
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
@@ -13,13 +13,13 @@ KINDS: Final = Kinds([PodKind(Ownership(frozenset({"berth"})))])
 SCHEME: Final = Scheme(KINDS.followed, KINDS.decoder)
 HOST, ZONE = "kubernetes.io/hostname", "topology.kubernetes.io/zone"
 IMAGES: Final = 50
-"""Of each Node: so many does a kubelet report."""
+"""Images per Node: the kubelet's default limit for the Node status."""
 MIB: Final = 2**20
 _APPS: Final = 1_500
 
 
 def node(number: int, *, version: int = 1, stamp: str = STAMP, images: int = IMAGES) -> Json:
-    """Return a Node of 64 cores in one of ten zones; one of twenty has a taint. `stamp`: of its last heartbeat."""
+    """Return a 64-core Node in one of ten zones. One in twenty is tainted. `stamp` is its last heartbeat time."""
     name = f"node-{number:05}"
     listed = [
         {
@@ -49,7 +49,7 @@ def node(number: int, *, version: int = 1, stamp: str = STAMP, images: int = IMA
 
 
 def pod(name: str, *, app: int = 0, on: str = "", cpu: str = "500m", version: int = 1, **spec: Any) -> Json:
-    """Return a Pod of a Deployment; `app` numbers that. Running `on` a Node, or waiting for one."""
+    """Return a Pod of Deployment number `app`: Running on the Node `on`, or else Pending."""
     requests = {"cpu": cpu, "memory": "1Gi"}
     container = {
         "name": "main",
@@ -92,7 +92,7 @@ def nodes(count: int) -> Iterator[Json]:
 
 
 def pods(count: int, nodes: int) -> Iterator[Json]:
-    """Yield Pods that run, spread over so many Nodes; one of ten keeps away from its like, one of ten spreads."""
+    """Yield running Pods on `nodes` Nodes. One in ten has anti-affinity, and one in ten a spread constraint."""
     for number in range(count):
         app = number % _APPS
         yield pod(

@@ -1,7 +1,7 @@
 """Berth and kube-scheduler on one real API server: 2,000 Pods on 1,000 Nodes, each against a bare loop of bindings.
 
-API server, etcd and the scheduler share this machine's cores, so whatever a scheduler spends is taken from the writes.
-The machine drifts: each round has a bare loop before and after it, and the median round counts.
+API server, etcd and the scheduler share this machine's cores, so a scheduler's CPU use slows the writes.
+Machine speed drifts, so a bare loop runs before and after each round, and the median round is reported.
 """
 
 import sys
@@ -28,12 +28,12 @@ ROUNDS: Final = 3
 SLICE: Final = PODS // 4
 BERTH: Final = "berth"
 NOBODY: Final = "nobody"
-"""A scheduler that is not there: nobody has anything to say about such Pods."""
+"""The name of a scheduler that does not exist, so that all schedulers ignore these Pods."""
 CONFIG: Final = Config(pods=PodsConfig("schedule", (BERTH,)))
 Scheduler = Callable[[Api, str], Awaitable[float]]
-"""Creates the Pods in a namespace, places them, and returns how many a second."""
+"""Creates the Pods in a namespace, places them, and returns Pods per second."""
 Round = tuple[float, float]
-"""Pods a second of the bare loop, before and after together, and of the scheduler."""
+"""Pods per second of the bare loop (averaged over runs before and after) and of the scheduler."""
 
 
 def pod_driving() -> Iterator[Figure]:

@@ -1,7 +1,7 @@
-"""`berth-server drive` over the stream against the driver inside the server: 2,000 Runs on a real API server.
+"""Compares `berth-server drive` over the stream with the in-process driver, for 2,000 Runs on a real API server.
 
-API server, etcd, Berth and the remote driver share this machine's cores, so whatever the stream costs is taken from the
-writes. The machine drifts: the two take turns, and the median round counts.
+The API server, etcd, Berth and the remote driver share the cores, so the stream's CPU use slows the writes. Machine
+speed drifts, so the two drivers alternate and the median round is reported.
 """
 
 import asyncio
@@ -40,7 +40,7 @@ async def _measure(cluster: Cluster) -> list[Figure]:
 
 
 async def _rate(cluster: Cluster, driver: Callable[[Cluster], AbstractContextManager[object]]) -> float:
-    """Return assignments a second, from the first that a witness sees to the last."""
+    """Return assignments per second, timed from the first observed assignment to the last."""
     async with admin(cluster) as api:
         namespaces = [await api.new_namespace() for _ in range(TENANTS)]
         await create_runs(api, namespaces, RUNS)

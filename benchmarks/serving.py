@@ -1,6 +1,6 @@
-"""Calls over gRPC against a real server process on loopback: what a caller waits for.
+"""Latency and throughput of gRPC calls to a real server process on loopback.
 
-Client and server share the machine's cores, so the rate of many callers is what both cost together.
+Client and server share the machine's cores, so the throughput with many callers reflects the CPU use of both.
 """
 
 import asyncio
@@ -62,7 +62,7 @@ async def _measure() -> list[Figure]:
 
 @contextlib.asynccontextmanager
 async def server(cluster: Path) -> AsyncIterator[str]:
-    """Serve a cluster from a file, with nobody driving, and yield its address."""
+    """Serve a cluster from a file, with the driver off, and yield its address."""
     command = [sys.executable, "-m", "berth_server", "serve", "--cluster", str(cluster), "--driver", "off"]
     command += ["--listen", "127.0.0.1:0", "--metrics-listen", "off", "--log-format", "json"]
     process = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE)
@@ -70,7 +70,7 @@ async def server(cluster: Path) -> AsyncIterator[str]:
     line = (await process.stdout.readline()).decode()
     found = re.search(r"127\.0\.0\.1:[0-9]+", line)
     assert found, f"the server did not start: {line}"
-    # Each write is a line in the log: a pipe that nobody empties would hold the server up.
+    # The server logs every write, and would block on a full pipe.
     emptying = asyncio.create_task(_empty(process.stdout))
     try:
         yield found.group()
@@ -86,7 +86,7 @@ async def _empty(stream: asyncio.StreamReader) -> None:
 
 
 def run(number: int) -> resources.Item:
-    """Name a Run of the cluster."""
+    """Return a reference to a Run of the cluster."""
     key = resources.ObjectKey(namespace="bench", name=f"run-{number:06d}", uid=f"run-{number}")
     return resources.Item(run=key)
 
@@ -108,7 +108,7 @@ def _plan(stub: PlacementServiceStub, *, dry_run: bool) -> Call:
 
 
 async def _latency(call: Call, calls: int = 500) -> float:
-    """Return the median seconds of one call after another."""
+    """Return the median latency of sequential calls, in seconds."""
     took = []
     for _ in range(calls):
         start = time.perf_counter()
@@ -118,7 +118,7 @@ async def _latency(call: Call, calls: int = 500) -> float:
 
 
 async def _rate(name: str, call: Call, calls: int = 10**9) -> Figure:
-    """Return calls a second of many callers, each with one call at a time."""
+    """Return the total calls per second of many callers, each with one call in flight."""
     done, start = 0, time.perf_counter()
 
     async def caller() -> None:

@@ -1,4 +1,4 @@
-"""Simulate on 5,000 Nodes with 100,000 Pods: what it costs, and how long it holds the loop at once. In CPU time."""
+"""The CPU time of Simulate on 5,000 Nodes with 100,000 Pods, and its longest event loop step."""
 
 import asyncio
 import gc
@@ -21,7 +21,7 @@ def simulating() -> Iterator[Figure]:
 
 async def _measure() -> list[Figure]:
     harness = await stage(*nodes(NODES), *pods(PODS, NODES))
-    harness.clock.monotonic = time.thread_time  # type: ignore[method-assign]  # steps end by this clock
+    harness.clock.monotonic = time.thread_time  # type: ignore[method-assign]  # this clock limits each step
     await simulate(harness, pod("warm-up"))
     gc.collect()
     gc.freeze()

@@ -1,7 +1,7 @@
 """Memory and CPU of one replica on clusters of several sizes: prints the table of docs/reference/sizing.md.
 
 `berth-server` runs as a process against a real API server. Every figure is memory or CPU time of that process, so none
-depends much on what else the machine does. Sizes may be given as arguments.
+depends much on other load on the machine. Sizes may be given as arguments.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ _HEAD: Final = """\
 
 
 def _objects(size: int) -> Iterator[tuple[str, Json]]:
-    """Yield a cluster in which `size` Runs and as many Pods are running, by their keys in etcd."""
+    """Yield the etcd key and the object for everything in a cluster with `size` running Runs and as many Pods."""
     runtime_pods, nodes = size // RUNS_PER_RUNTIME_POD, size // PODS_PER_NODE
 
     def running_runs() -> Iterator[Json]:

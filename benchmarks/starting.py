@@ -1,6 +1,6 @@
-"""The start of the command: CPU time of whole processes, beside what the libraries that it needs cost alone.
+"""CLI startup cost: the CPU time of whole processes, compared with only importing the required libraries.
 
-The byte code of everything is compiled once before, as pip does it.
+A warm-up run compiles all bytecode first, as pip does on installation.
 """
 
 import asyncio
@@ -19,7 +19,7 @@ from berth.embedded import serving
 ROUNDS: Final = 5
 QUICKSTART: Final = Path(__file__).parents[1] / "examples" / "quickstart.yaml"
 BARE: Final = "import click, grpc.aio, berth.v1.placement_service_pb2_grpc"
-"""What any command line over gRPC imports."""
+"""The imports that any gRPC command line client needs."""
 COMMAND: Final = "from berth.cli import main; main()"
 
 
@@ -39,7 +39,7 @@ async def _measure(environment: dict[str, str]) -> list[Figure]:
 
 
 def starting() -> Iterator[Figure]:
-    """Yield starts a CPU second, and the milliseconds of one."""
+    """Yield starts per CPU second, displayed as milliseconds per start."""
     with tempfile.TemporaryDirectory() as folder:
         kept = {name: value for name, value in os.environ.items() if not name.startswith(("BERTH_", "PYTHON"))}
         yield from asyncio.run(_measure({**kept, "PYTHONPYCACHEPREFIX": folder, "HOME": folder}))

@@ -1,7 +1,7 @@
 """Plans on one stream of QueueService.Drive, against a real server process on loopback.
 
-Twice: with messages that are ready before the clock starts, which is what the server can do, and through the SDK with
-many callers, which is what a program gets that shares the machine's cores with the server.
+One case sends prebuilt messages, to measure the server's capacity. The other uses the SDK with many callers, to
+measure what a program gets when it shares the machine's cores with the server.
 """
 
 import asyncio
@@ -51,7 +51,7 @@ async def _measure() -> list[Figure]:
 
 
 async def _messages(channel: grpc.aio.Channel, numbers: Iterator[int]) -> float:
-    """Return plans a second, each with its reservation, from the first message sent until the last answer read."""
+    """Return reserving plans per second, timed from the first request to the last response."""
     requests = [_request([next(numbers) for _ in range(BATCH)]) for _ in range(MESSAGES)]
     call: Any = QueueServiceStub(channel).Drive()
 
@@ -77,7 +77,7 @@ def _request(numbers: Sequence[int]) -> queue_pb.DriveRequest:
 
 
 async def _callers(client: berth.StreamClient, numbers: Iterator[int]) -> float:
-    """Return plans a second of many callers, each with one call at a time."""
+    """Return the total plans per second of many callers, each with one call in flight."""
     items = [run(next(numbers)) for _ in range(SDK_PLANS)]
     left = iter(items)
 

@@ -1,7 +1,7 @@
-"""What 1,000 gangs that wait for room cost while 10,000 Pods start and end beside them, a hundred a second.
+"""The CPU cost of 1,000 unschedulable gangs while 10,000 other Pods start and end, at 100 per second.
 
-Every Pod that ends frees room, which may help any of the gangs; none fits. The whole service runs on a virtual clock,
-and the figure is its CPU time with the gangs less that without them, per second of that clock.
+Each Pod that ends frees capacity that could help any gang, but no gang ever fits. The service runs on a virtual clock.
+The figure is the extra CPU time that the gangs cause, per virtual second.
 """
 
 import gc
@@ -32,7 +32,7 @@ def waiting_gangs() -> Iterator[Figure]:
 
 
 async def _measure(gangs: list[Json]) -> float:
-    """Return CPU seconds per virtual second, from the moment that every gang was tried and every member told."""
+    """Return CPU seconds per virtual second, starting after every gang was tried and its members' status written."""
     nodes = (node_json(f"n{at}", cpu="2", labels={RACK: f"rack-{at % RACKS}"}) for at in range(NODES))
     with reading_much():
         harness = await stage(*nodes, *map(_running, range(NODES)), *gangs)

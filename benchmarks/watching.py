@@ -1,7 +1,7 @@
-"""What heartbeats cost: a watch stream of Runtime Pods, and of Nodes, as an API server sends it.
+"""The CPU cost of heartbeats in watch streams of Runtime Pods and of Nodes.
 
-Once from its bytes to the state, made beforehand: splitting, decoding and taking the events, and the timers they move.
-And once whole, over HTTPS and at the pace of the heartbeats, from a server that is another process.
+Two cases feed prebuilt bytes to the state, which covers splitting, decoding, applying events and updating timers. The
+third runs end to end over HTTPS, at the real heartbeat rate, from a server in another process.
 """
 
 import asyncio
@@ -35,9 +35,9 @@ ROUNDS: Final = 3
 SETTLE_SECONDS: Final = 18.0
 MEASURED_SECONDS: Final = 10.0
 CHUNK_BYTES: Final = 65_536
-"""What one read of the socket gives at most, about."""
+"""The approximate maximum size of one socket read."""
 Beating = Callable[[datetime, int], Iterator[Json]]
-"""Objects with a stamp, the first of them of that version."""
+"""Yields objects with the given heartbeat time, and resource versions that start at the given number."""
 
 
 def watching() -> Iterator[Figure]:
@@ -53,7 +53,7 @@ def watching() -> Iterator[Figure]:
 
 
 async def _followed() -> float:
-    """Return the CPU seconds a second of a Berth that follows the canned API server, nothing else to do."""
+    """Return the share of a core that an otherwise idle Berth uses to watch the canned API server."""
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         leaf = trustme.CA().issue_cert("127.0.0.1")
@@ -72,7 +72,7 @@ async def _followed() -> float:
         finally:
             server.kill()
             await server.wait()
-    # What the server could not send in time was not followed either.
+    # If the server fell behind, extrapolate to the full event rate.
     return cpu / events * PODS / PERIOD_SECONDS if events < took * PODS / PERIOD_SECONDS else cpu / took
 
 
@@ -92,12 +92,12 @@ def _kubeconfig(folder: Path, port: int) -> Path:
 
 
 def _best(service: PlacementService, decoder: Decoder, kind: str, count: int, beating: Beating) -> float:
-    """Return how many heartbeats a CPU second are taken, in the best of several rounds."""
+    """Return the heartbeats processed per CPU second, in the best of several rounds."""
     start = datetime.now(UTC).replace(microsecond=0)
     _feed(service, decoder, kind, _stream("ADDED", beating(start, 1)))
     best = 0.0
     for turn in range(1, ROUNDS + 1):
-        # Each round's stamps are new; a few seconds ahead of this clock is as good as fresh.
+        # Each round needs new timestamps. One that is a few seconds in the future still counts as fresh.
         stamp = start + timedelta(seconds=turn * PERIOD_SECONDS)
         data = _stream("MODIFIED", beating(stamp, 1 + turn * count))
         began = time.thread_time()
@@ -130,7 +130,7 @@ def _stream(event: str, objects: Iterator[Json]) -> list[bytes]:
 
 
 def as_served(pod: Json, stamp: str, version: str) -> Json:
-    """Return a Pod with what an API server adds to it and Berth skips: about 4 KiB."""
+    """Return a Pod of about 4 KiB, with the fields that a real one has and Berth ignores."""
     metadata = {**pod["metadata"], "resourceVersion": version, "managedFields": MANAGED_FIELDS}
     container = {
         "name": "runtimed",

@@ -1,4 +1,4 @@
-"""Clusters of a given size for measuring: as state in memory, and as manifests for a server."""
+"""Benchmark clusters of a given size, as in-memory state and as manifests for a server."""
 
 import json
 import random
@@ -26,7 +26,7 @@ MANAGED_FIELDS: Final = [
     {"manager": manager, "operation": "Update", "apiVersion": "v1", "fieldsType": "FieldsV1", "fieldsV1": _FIELDS}
     for manager in ("kubelet", "runtimed")
 ]
-"""What an API server adds to every object, and nobody here reads."""
+"""The managedFields that an API server adds to every object. Berth ignores them."""
 
 
 def item(
@@ -64,7 +64,7 @@ def item(
 
 
 def state_of(candidates: int, *, odd: bool = False, seed: int = 1) -> ClusterState:
-    """Return a pool of that size in random use. `undecodable_keys`: capacities without a common denominator."""
+    """Return a state with one pool of randomly loaded candidates. With `odd`, capacities have no common denominator."""
     rng = random.Random(seed)
     state = ClusterState(standing_at=0)
     for number in range(candidates):

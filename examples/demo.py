@@ -2,8 +2,8 @@
 
     python examples/demo.py [--golden check|update]
 
-What is printed above the line is the golden text; below it, one Score call without generated code: the messages are
-built from what the server tells by gRPC reflection. Exits 1 on any difference, after a diff.
+It prints the golden text, a separator, and one Score call that uses gRPC reflection instead of generated code.
+If the outcome differs from the golden file, it prints a diff and exits with 1.
 """
 
 import argparse
@@ -41,12 +41,12 @@ BUSY = ("pending_active", "pending_in_flight", "pending_backoff")
 
 
 class DemoError(Exception):
-    """The demo does not do what it should."""
+    """The demo failed."""
 
 
 @asynccontextmanager
 async def server(cluster: Path) -> AsyncIterator[str]:
-    """Run berth-server on a free port and yield its address. Raises DemoError if it does not start or end well."""
+    """Run berth-server on a free port and yield its address. Raises DemoError if startup or shutdown fails."""
     command = [sys.executable, "-m", "berth_server", "serve", "--cluster", str(cluster)]
     flags = ["--listen", "127.0.0.1:0", "--metrics-listen", "off", "--log-format", "json"]
     process = await asyncio.create_subprocess_exec(*command, *flags, stdout=subprocess.PIPE)
@@ -54,7 +54,7 @@ async def server(cluster: Path) -> AsyncIterator[str]:
     try:
         yield await asyncio.wait_for(_address(process.stdout), START_SECONDS)
         process.send_signal(signal.SIGTERM)
-        # Read on, or a full pipe would keep it from ending.
+        # Keep reading: a full pipe would block the server's shutdown.
         await asyncio.wait_for(process.communicate(), STOP_SECONDS)
         if process.returncode != 0:
             raise DemoError(f"the server ended with exit code {process.returncode}")
@@ -75,7 +75,7 @@ async def _address(lines: asyncio.StreamReader) -> str:
 
 
 async def until_quiet(client: Client) -> None:
-    """Wait until nothing is left that Berth could do by itself."""
+    """Wait until there are no reservations, and no item is ready to try, in flight or in backoff."""
     async with asyncio.timeout(QUIET_SECONDS):
         while True:
             counts = (await client.server_info()).counts
@@ -86,7 +86,7 @@ async def until_quiet(client: Client) -> None:
 
 
 async def outcome(client: Client) -> str:
-    """Return the golden text: what is on each Pod, and why the rest is nowhere."""
+    """Return the golden text: the Runs on each Runtime Pod, why the others are not placed, and the same for Pods."""
     info = await client.server_info()
     runs = (await client.list_runs(page_size=1000)).runs
     pods = (await client.list_candidates(page_size=1000)).candidates
@@ -106,7 +106,7 @@ async def outcome(client: Client) -> str:
 
 
 async def nodes_and_pods(client: Client) -> list[str]:
-    """Return the same of Pods: what is on each Node, and why the rest is nowhere."""
+    """Return the lines that list the Pods on each Node, and why the other Pods are not placed."""
     pods = (await client.list_pods(page_size=1000)).pods
     nodes = (await client.list_candidates(kind="Pod", page_size=1000)).candidates
     there: dict[str, list[str]] = {node.candidate.name: [] for node in nodes}
@@ -122,7 +122,7 @@ async def nodes_and_pods(client: Client) -> list[str]:
 
 
 async def why_not(client: Client, key: ObjectKey) -> str:
-    """Return why a Pod is on no Node; for one that Berth does not place, where it would go."""
+    """Return why a Pod is not placed. If it fits but Berth does not place it, add the Node that it would get."""
     named = pod(key.name, namespace=key.namespace)
     answer = await client.plan(named, dry_run=True)
     if answer.WhichOneof("result") == "fits":
@@ -138,7 +138,7 @@ def _there(pod: CandidateSummary, runs: Sequence[RunSummary]) -> str:
 
 
 async def reason(client: Client, run: RunSummary) -> str:
-    """Return why a Run is on no Pod: what its status says, or for one that waits what a dry run says now."""
+    """Return why a Run is not placed: from a dry run if it is Pending, otherwise from its status."""
     if run.phase != "Pending":
         return f"{run.phase}: {run.message}"
     answer = await client.plan(f"{run.key.namespace}/{run.key.name}", dry_run=True)
@@ -161,7 +161,7 @@ def _row(name: str, width: int, text: str) -> Iterator[str]:
 
 
 def score_by_reflection(address: str, request: dict[str, Any]) -> str:
-    """Call Score as a program would that has no generated code, and return the answer as JSON."""
+    """Call Score through gRPC reflection, without generated code, and return the response as JSON."""
     with grpc.insecure_channel(address) as channel:
         pool = DescriptorPool(ProtoReflectionDescriptorDatabase(channel))
         method = pool.FindServiceByName("berth.v1.PlacementService").FindMethodByName("Score")
@@ -183,7 +183,7 @@ def differences(want: str, got: str) -> str:
 
 
 async def demo(*, update: bool) -> None:
-    """Run the demo. Raises DemoError for what is not as it should be."""
+    """Run the demo. Raises DemoError if the server fails or the outcome differs from the golden file."""
     async with server(CLUSTER) as address, Client(address) as client:
         await until_quiet(client)
         got = await outcome(client)
@@ -201,7 +201,7 @@ async def demo(*, update: bool) -> None:
 
 
 def main() -> None:
-    """See the module."""
+    """Parse the command line and run the demo."""
     parser = argparse.ArgumentParser(description="Serve the quickstart cluster and compare its outcome.")
     parser.add_argument("--golden", choices=("check", "update"), default="check")
     try:

@@ -23,14 +23,14 @@ Prepare = Callable[[Reservation], Awaitable[None]]
 
 
 async def warm_up(reservation: Reservation) -> None:
-    """Prepare the candidate, for example by loading a model. The reservation keeps the room meanwhile."""
+    """Prepare the candidate, for example by loading a model. The reservation holds the capacity meanwhile."""
     print(f"{reservation.item.name}: preparing {reservation.candidate.name}")
 
 
 async def place(client: berth.Client, key: ObjectKey, prepare: Prepare = warm_up) -> str:
     """Place one Run and describe the outcome. Raises BerthError, and whatever `prepare` raises."""
     for _ in range(TRIES - 1):
-        # The room was taken, the hold expired, or the Run or the candidate changed: ask again.
+        # Retry if the capacity was taken, the hold expired, or the Run or the candidate changed.
         with suppress(AbortedError, NotFoundError):
             return await _attempt(client, key, prepare)
     return await _attempt(client, key, prepare)
@@ -58,7 +58,7 @@ async def _attempt(client: berth.Client, key: ObjectKey, prepare: Prepare) -> st
 
 
 async def reconcile(client: berth.Client, namespace: str) -> None:
-    """Try every pending Run once. One that is refused does not stop the others."""
+    """Try every pending Run once. An error for one Run does not stop the others."""
     async for run in berth.listing.runs(client, namespace=namespace, phases=["Pending"]):
         try:
             print(f"{run.key.name}: {await place(client, run.key)}")

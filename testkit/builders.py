@@ -1,8 +1,8 @@
-"""Builders of what many tests start from: ready, fresh and unconstrained unless a test says otherwise.
+"""Builders of common test objects. By default they are ready, have fresh heartbeats and have no constraints.
 
-`run`, `pod`, `workspace` and `node` give Kubernetes JSON; `item` and `candidate` give the plain values that placement
-makes of it; `state_of` shows such values to a state. Identity follows one convention: the UID of anything is
-`namespace/name`, so a test that needs another one says so.
+`run`, `pod`, `workspace` and `node` return Kubernetes JSON. `item` and `candidate` return the internal values that
+Berth derives from it, and `state_of` puts those into a state. The UID of a namespaced object is `namespace/name` unless
+the test passes another.
 """
 
 import json
@@ -35,19 +35,19 @@ from berth_server.state.cluster import ClusterState
 Json = dict[str, Any]
 
 KINDS = Kinds([RunKind()])
-"""Everything that can be placed."""
+"""The default kinds for tests: Runs only."""
 SCHEME = Scheme(KINDS.followed, KINDS.decoder)
 RUN_POOL = PoolKey("Run", "ns", "py")
-"""Where `item` and `candidate` meet unless a test says otherwise."""
+"""The default pool of `item` and `candidate`."""
 
 NOW = 1_767_225_600 * SECOND
-"""Wall microseconds at which tests take place: 2026-01-01T00:00:00Z, where `FakeClock` starts."""
+"""The wall time of tests in microseconds: 2026-01-01T00:00:00Z, where `FakeClock` starts."""
 MONOTONIC = 1000.0
-"""The monotonic seconds that go with it."""
+"""The monotonic time at `NOW`, in seconds."""
 
 
 def ago(seconds: float) -> str:
-    """Write the instant that is some seconds before `NOW`."""
+    """Format the time `seconds` before `NOW`."""
     return format_time(instant(NOW) - timedelta(seconds=seconds))
 
 
@@ -74,7 +74,7 @@ def run(
     status: Json | None = None,
     **spec: Any,
 ) -> Json:
-    """Build a Run: Pending, or Running on the Pod `on`. `spec` as in `spec_json`, `status` adds to what follows."""
+    """Build a Run: Pending, or Running on the Pod `on`. `spec` goes to `spec_json`; `status` adds fields."""
     found: Json = {"phase": phase or ("Running" if on else "Pending")}
     if on is not None:
         found |= {"assignedPod": on["metadata"]["name"], "assignedPodUID": on["metadata"]["uid"]}
@@ -94,7 +94,7 @@ def run(
 def spec_json(
     runtime: str = "py", requests: Mapping[str, Any] | None = None, workspace: str | None = None, **more: Any
 ) -> Json:
-    """Build `spec` of a Run; `more` are further fields as they are."""
+    """Build the `spec` of a Run. The fields in `more` are added unchanged."""
     spec = {"runtime": runtime} | more
     if requests is not None:
         spec["resources"] = {"requests": dict(requests)}
@@ -118,7 +118,7 @@ def pod(
     terminating: bool = False,
     node: str = "",
 ) -> Json:
-    """Build a Runtime Pod, heard from a second ago; without `runtime` it is just a Pod."""
+    """Build a Runtime Pod with a heartbeat one second old. With `runtime=None` it is an ordinary Pod."""
     meta = metadata(
         name,
         namespace,
@@ -157,17 +157,17 @@ def node(name: str = "n1", *, version: int = 1, labels: Mapping[str, str] | None
 
 
 def decoded(thing: Json) -> Resource:
-    """Decode JSON as the edge does."""
+    """Decode JSON with the server's decoder."""
     return KINDS.decoder.decode(thing["kind"], json.dumps(thing).encode())
 
 
 def broken(thing: Json) -> Json:
-    """Return the same object, but so that it can't be decoded; who it is can be read all the same."""
+    """Return a copy that fails to decode, but whose name, namespace and UID are still readable."""
     return {**thing, "metadata": thing["metadata"] | {"creationTimestamp": 7}}
 
 
 def undecodable(thing: Json) -> Undecodable:
-    """Fail to decode JSON as the edge does."""
+    """Return the `Undecodable` that the server's decoder reports for invalid JSON."""
     try:
         found = decoded(thing)
     except DecodeError as error:
@@ -245,7 +245,7 @@ def item(
     message: str = "",
     **spec: Any,
 ) -> Item:
-    """Build an Item: Pending, or Running on the candidate named `on`, by its UID unless `on_uid` says otherwise."""
+    """Build an Item: Pending, or Running on the candidate named `on`, whose UID `on_uid` can override."""
     assigned_uid = (f"{namespace}/{on}" if on else "") if on_uid is None else on_uid
     parsed, phase = spec_of(**spec), phase or ("Running" if on or on_uid else "Pending")
     return Item(
@@ -285,7 +285,7 @@ def candidate(
     age: float | None = 1.0,
     capacity: Mapping[str, int] | None = None,
 ) -> Candidate:
-    """Build a candidate with `capacity` (runs: 2), whose stamp is `age` seconds old (None: it has none)."""
+    """Build a candidate with `capacity` (default runs: 2) and a heartbeat `age` seconds old, or none for None."""
     down = Availability.TERMINATING if terminating else Availability.AVAILABLE if ready else Availability.NOT_READY
     heard = (Availability.STALE_HEARTBEAT, Availability.SKEWED_CLOCK)
     return Candidate(
@@ -310,21 +310,21 @@ def seen_workspace(
     bound: str = "p1",
     bound_uid: str = "",
 ) -> Related:
-    """Build what the state keeps of a PersistentWorkspace."""
+    """Build the state's record of a PersistentWorkspace."""
     value = Workspace(name, runtime, phase, bound, bound_uid)
     near = PoolKey("Run", namespace, "")
     return Related(near, "PersistentWorkspace", namespace, name, f"{namespace}/{name}", 1, value)
 
 
 def state_of(*things: Item | Candidate | Related, live: bool = False) -> ClusterState:
-    """Build a state that has seen `things` in that order; its clock stands still at `NOW` unless it is `live`."""
+    """Build a state from `things`, in order. Its clock is stopped at `NOW` unless `live` is set."""
     state = ClusterState(None if live else NOW)
     see(state, *things)
     return state
 
 
 def see(state: ClusterState, *things: Item | Candidate | Related, monotonic: float = MONOTONIC) -> None:
-    """Show things to a state, the wall clock keeping step with the monotonic one."""
+    """Put `things` into a state at the given monotonic time and the matching wall time."""
     for thing in things:
         match thing:
             case Item():
@@ -342,11 +342,10 @@ DEFAULT_PROFILE = build("default", (), PLUGINS)
 
 
 def cycle_of(state: ClusterState, judged: Item, profile: Profile = DEFAULT_PROFILE) -> Cycle:
-    """Prepare a cycle of an item on a state as it is."""
     return Cycle(profile, judged, state.view(judged))
 
 
 def reasons_in(cycle: Cycle) -> dict[str, str]:
-    """Give the reason of every candidate, "" where the item fits."""
+    """Return the rejection reason of every candidate, or "" if it is feasible."""
     words = [""] + [reason for _, reason in cycle.profile.reasons]
     return {name: words[code] for name, code in zip(cycle.view.columns.names, cycle.filter().tolist(), strict=True)}

@@ -21,7 +21,7 @@ def folder_for(kind: str, source: bytes) -> Path:
 
 @contextmanager
 def locked(folder: Path) -> Iterator[None]:
-    """Hold the exclusive right to fill a folder. The kernel releases the lock if the process dies."""
+    """Lock a folder while filling it. The kernel releases the lock if the process dies."""
     folder.parent.mkdir(parents=True, exist_ok=True)
     with folder.with_suffix(".lock").open("w") as lock:
         try:

@@ -1,4 +1,4 @@
-"""Clients that a library would not be: they open connections and say nothing more, or send a message byte by byte."""
+"""Misbehaving HTTP/2 clients that leave connections idle or send a message byte by byte."""
 
 import asyncio
 import resource
@@ -18,12 +18,12 @@ def frame(kind: int, flags: int, stream: int, payload: bytes) -> bytes:
 
 
 def greeting() -> bytes:
-    """Return what every client begins with."""
+    """Return the client's connection preface, with its SETTINGS frame and acknowledgement."""
     return PREFACE + frame(_SETTINGS, 0, 0, b"") + frame(_SETTINGS, _ACK, 0, b"")
 
 
 def begun_call(path: str, announced: int, sent: bytes) -> bytes:
-    """Return a call whose message is announced with so many bytes, of which these are sent."""
+    """Return the start of a call whose message declares `announced` bytes but contains only `sent` so far."""
     fields = {":method": "POST", ":scheme": "http", ":path": path, ":authority": "berth"}
     fields |= {"content-type": "application/grpc", "te": "trailers"}  # codespell:ignore te
     headers = b"".join(_literal(name, value) for name, value in fields.items())
@@ -37,13 +37,13 @@ def continued_call(sent: bytes, *, last: bool) -> bytes:
 
 
 def _literal(name: str, value: str) -> bytes:
-    """A field of HPACK as it is, neither indexed nor compressed (RFC 7541, 6.2.2)."""
+    """Encode a literal HPACK field, neither indexed nor compressed (RFC 7541, 6.2.2)."""
     assert max(len(name), len(value)) < 127
     return b"\x00" + bytes([len(name)]) + name.encode() + bytes([len(value)]) + value.encode()
 
 
 async def connected(port: int, first: bytes) -> asyncio.StreamWriter:
-    """Open a connection, and send what comes first."""
+    """Open a connection and send `first`."""
     _, writer = await asyncio.open_connection("127.0.0.1", port)
     writer.write(first)
     await writer.drain()
@@ -52,7 +52,7 @@ async def connected(port: int, first: bytes) -> asyncio.StreamWriter:
 
 @contextmanager
 def many_files(wanted: int) -> Iterator[None]:
-    """Let this process open so many files."""
+    """Raise the soft limit on open files to `wanted`, or as far as the hard limit allows."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(wanted, hard)), hard))
     try:

@@ -1,4 +1,4 @@
-"""Builders of PodGroups and CompositePodGroups as JSON, and a service that follows them beside Runs and Pods."""
+"""Builders of PodGroups and CompositePodGroups as JSON, and a service that watches them with Runs and Pods."""
 
 from typing import Any
 
@@ -29,7 +29,7 @@ def pod_group(
     age: float = 60,
     **spec: Any,
 ) -> Json:
-    """Build a PodGroup: a gang of that minimum; None: a basic one."""
+    """Build a gang PodGroup, or a basic one if `minimum` is None."""
     policy = {"basic": {}} if minimum is None else {"gang": {"minCount": minimum}}
     return _group("PodGroup", name, namespace, uid, version, policy, parent, key, workload, age, spec)
 

@@ -1,7 +1,7 @@
-"""The whole placement service over an embedded API, step by step: no sleeps, no wall clock, nothing comes by itself.
+"""Runs the whole placement service on an embedded API, step by step, without sleeps or a wall clock.
 
-The test says when an event of the API reaches the view, when a write lands and is answered, and when time passes. So
-"the API has changed and the view has not" is a state that a test can stand still in.
+The test controls when an event reaches the view, when a write is applied and answered, and when time passes. It can
+therefore pause while the view is behind the API.
 """
 
 import asyncio
@@ -47,23 +47,23 @@ if TYPE_CHECKING:
 Json = dict[str, Any]
 Named = tuple[str, str]
 _MOST_STEPS: Final = 1000
-"""A queue that is not quiet after so many batches is one that spins."""
+"""A queue that is still busy after this many batches is assumed to loop forever."""
 PROFILE: Final = build("default", (), PLUGINS)
 
 
 def new_metrics(kinds: Kinds = KINDS, *profiles: Profile) -> Metrics:
-    """Return metrics at zero. Worlds by the thousand share one: making it costs more than a world."""
+    """Return new metrics. Tests that build thousands of harnesses share one, as it costs more than a harness."""
     resources = {name: followed.api.plural or name for name, followed in kinds.followed.items()}
     rejections = [pair for profile in (PROFILE, *profiles) for pair in profile.reasons]
     return Metrics(CollectorRegistry(), rejections=rejections, resources=resources)
 
 
 class Harness:
-    """One service, its API, and the hand on everything that moves between them.
+    """A service and its embedded API, with manual control of the events and writes between them.
 
-    `standing`: the clock that judges heartbeats stands still, so only holds, leases and backoffs run. `held`: writes
-    wait for the test. `seen`: kind -> (namespace, name) -> the object as the view was last told of it. `clock`
-    and `store`: for a cluster that outlives this service.
+    `standing` stops the heartbeat clock, so only holds, leases and backoffs expire. `held` blocks writes until the test
+    releases them. Pass `clock` and `store` for a cluster that outlives this service. `seen` maps kind -> (namespace,
+    name) -> the version of the object that was last delivered to the view.
     """
 
     def __init__(
@@ -114,7 +114,7 @@ class Harness:
         self._told: dict[str, int] = {}
 
     async def start(self) -> "Harness":
-        """Read the whole cluster, as the service does, but follow nothing."""
+        """List every kind, as the service does at startup, but start no watches."""
         for kind in self.kinds.followed:
             await self.relist(kind)
         self._time = asyncio.create_task(self.service.timers.keep(), name="time")
@@ -123,7 +123,7 @@ class Harness:
     # --- from the API to the view ------------------------------------------------------------------------------
 
     def waiting(self, kind: str) -> list[WatchEvent]:
-        """Return the events that the view has not been told."""
+        """Return the events that have not been delivered to the view."""
         history = self.api._history(kind)
         place, found = history.place_after(self._told[kind]), []
         while (change := history.at(place)) is not None:
@@ -132,7 +132,7 @@ class Harness:
         return found
 
     def pump(self, *kinds: str, count: int | None = None) -> int:
-        """Tell the view what has happened, oldest first, of these kinds (all), at most `count` events."""
+        """Deliver up to `count` pending events of `kinds` to the view, oldest first. The default is all of them."""
         events = sorted(
             (event for kind in kinds or self.kinds.followed for event in self.waiting(kind)), key=lambda e: e.version
         )
@@ -143,12 +143,12 @@ class Harness:
         return len(events[:count])
 
     def skip(self, kind: str) -> None:
-        """Lose the events of a kind that the view has not been told, as a watch that broke does."""
+        """Drop the pending events of a kind, as a broken watch does."""
         for event in self.waiting(kind):
             self._told[event.kind] = event.version
 
     async def relist(self, kind: str) -> None:
-        """Show the view all that there is of a kind."""
+        """Replace the view's objects of a kind with a new list."""
         listing = await listed(self.store, kind)
         self._told[kind] = listing.version
         self.seen[kind] = {(each.metadata.namespace, each.metadata.name): each for each in listing.resources}
@@ -162,22 +162,20 @@ class Harness:
         else:
             self.seen[event.kind][key] = event.resource
 
-    # --- what others do to the API -----------------------------------------------------------------------------
+    # --- writes by other clients -------------------------------------------------------------------------------
 
     def ref(self, kind: str, name: str, namespace: str = "ns") -> ObjectRef:
-        """Name an object."""
         return ObjectRef(kind, namespace, name)
 
     def put(self, thing: Json) -> None:
-        """Create an object whole, with its status and uid, as nobody but a test can."""
+        """Create an object with its status and UID, which a real API server would not allow."""
         self.api.load([thing])
 
     async def delete(self, kind: str, name: str, namespace: str = "ns") -> None:
-        """Delete an object."""
         await self.api.delete(self.ref(kind, name, namespace))
 
     async def set_status(self, kind: str, name: str, namespace: str = "ns", **status: Any) -> None:
-        """Write a status as another component does, whatever the version is."""
+        """Patch the status at the current resource version, as another component would."""
         raw = self.api.get(self.ref(kind, name, namespace))
         version = int(raw["metadata"]["resourceVersion"])
         await self.api.patch_status(self.ref(kind, name, namespace), status, version=version)
@@ -187,16 +185,15 @@ class Harness:
         await self.api.update(merge_patch(self.api.get(self.ref(kind, name, namespace)), change))
 
     async def label(self, kind: str, name: str, namespace: str = "ns", **labels: str) -> None:
-        """Set labels."""
         await self.change(kind, name, {"metadata": {"labels": labels}}, namespace)
 
     async def set_capacity(self, name: str, namespace: str = "ns", /, **capacity: object) -> None:
-        """Advertise another capacity on a Pod."""
+        """Set the capacity annotations of a Runtime Pod."""
         annotations = {f"kruntimes.io/capacity.{resource}": str(units) for resource, units in capacity.items()}
         await self.change("Pod", name, {"metadata": {"annotations": annotations}}, namespace)
 
     async def set_ready(self, name: str, ready: str = "True", namespace: str = "ns", stamp: str | None = None) -> None:
-        """Write the conditions of a Pod: ready or not, and its heartbeat."""
+        """Set a Pod's Ready condition and, if `stamp` is given, its heartbeat."""
         raw = self.api.get(self.ref("Pod", name, namespace))
         conditions = (raw.get("status") or {}).get("conditions") or []
         for condition in conditions:
@@ -209,17 +206,17 @@ class Harness:
     # --- time and tasks ----------------------------------------------------------------------------------------
 
     async def rest(self) -> None:
-        """Let every task run until it waits for something that the test decides."""
+        """Run all tasks until they are blocked on something that the test controls."""
         await rest()
 
     async def advance(self, seconds: float) -> None:
-        """Let time pass by the clock alone; whatever happens, the product does, as it waits for time itself."""
+        """Advance the clock, and assert that the service ran all due timers by itself."""
         await self.clock.run_for(seconds)
         late = [source for source in self.service.timers._sources if source.next_due() <= self.clock.monotonic()]
         assert not late, f"due, and not done: {late}"
 
     async def drive(self, *, steps: int = _MOST_STEPS) -> int:
-        """Drive, telling the view everything in between, until the queue is quiet; return how many keys were taken."""
+        """Run the driver and deliver all events until the queue is idle. Return the number of keys popped."""
         taken = 0
         for _ in range(steps):
             count = await self.driver.step(wait=0)
@@ -230,27 +227,27 @@ class Harness:
                 return taken
         raise AssertionError(f"the queue is not quiet after {steps} batches")
 
-    # --- what a test looks at ----------------------------------------------------------------------------------
+    # --- inspection --------------------------------------------------------------------------------------------
 
     def item(self, name: str, namespace: str = "ns") -> Item:
-        """Return a Run as the view has it."""
+        """Return a Run from the view."""
         return self.service.state.items[self.service.state.item_uids["Run", namespace, name]]
 
     def run(self, name: str, namespace: str = "ns") -> ExistingItem:
-        """Name a Run as the view has it, with its UID."""
+        """Return a reference to a Run, with its UID from the view."""
         return ExistingItem("Run", namespace, name, self.item(name, namespace).uid)
 
     def pod(self, name: str, namespace: str = "ns") -> CandidateRef:
-        """Name a Runtime Pod as the view has it, with its UID."""
+        """Return a reference to a Runtime Pod, with its UID from the view."""
         return CandidateRef(name, self.service.state.candidate_uids["Run", namespace, name])
 
     def status(self, name: str, namespace: str = "ns") -> Json:
-        """Return the status of a Run as the API has it."""
+        """Return a Run's status from the API."""
         status: Json | None = self.api.get(self.ref("Run", name, namespace)).get("status")
         return status or {}
 
     def placements(self) -> dict[str, str]:
-        """Return Run UID -> Pod UID of all that is assigned, as the API has it."""
+        """Return Run UID -> Pod UID for all active Runs in the API."""
         found = {}
         for stored in self.api._objects.get("Run", {}).values():
             status = json.loads(stored.json).get("status") or {}
@@ -267,7 +264,7 @@ class Harness:
         """Return the value of a series, 0 if there is none."""
         return self.metrics._registry.get_sample_value(name, labels) or 0.0
 
-    # --- questions ---------------------------------------------------------------------------------------------
+    # --- requests ----------------------------------------------------------------------------------------------
 
     async def plan(self, name: str, *, owner: str = OWNER, namespace: str = "ns", **more: Any) -> results.PlanOutcome:
         """Plan a Run and return the result."""
@@ -276,10 +273,9 @@ class Harness:
     async def reserve(
         self, name: str, pod: str = "p1", *, owner: str = OWNER, namespace: str = "ns", **more: Any
     ) -> results.ReservationInfo:
-        """Reserve room for a Run on a Pod."""
+        """Reserve capacity for a Run on a Runtime Pod."""
         question = ReserveRequest(self.run(name, namespace), self.pod(pod, namespace), owner, **more)
         return (await self.service.reserve(question)).reservation
 
     async def bind(self, reservation_id: str, *, owner: str = OWNER, **more: Any) -> results.BindResult:
-        """Bind a reservation."""
         return await self.service.bind(BindRequest(reservation_id, owner, **more))

@@ -1,4 +1,4 @@
-"""What must hold after every step, whatever happened: CAP, ONE, SAME, and that nothing is left over in the end."""
+"""Invariants: no overcommit (CAP), no double assignment (ONE), a consistent state (SAME), and no leaks (LEAK)."""
 
 from collections import Counter
 from collections.abc import Iterable
@@ -22,7 +22,7 @@ Amounts = dict[str, Counter[str]]
 
 
 class Bounds:
-    """How much of each Pod may be taken: what it ever had, or what was taken when the test began, if that was more."""
+    """The usage limit of each Pod: its highest capacity so far, or its usage at the start of the test if higher."""
 
     def __init__(self, harness: Harness) -> None:
         self._most: Amounts = {}
@@ -30,7 +30,7 @@ class Bounds:
         self.learn(harness)
 
     def check(self, harness: Harness) -> None:
-        """CAP: active in the API and reserved but not active there, together, never exceed what there was."""
+        """CAP: active Runs in the API plus reservations that are not yet active there never exceed the limit."""
         self.learn(harness)
         taken = _active(harness)
         placed = harness.placements()
@@ -45,7 +45,7 @@ class Bounds:
                 assert amount <= bound, f"CAP: {amount} {resource} of {candidate}, which has {bound}"
 
     def learn(self, harness: Harness) -> None:
-        """Note what the Pods have now: reservations that are made on it stay right when it shrinks."""
+        """Record the Pods' current capacity. A reservation stays valid if the capacity shrinks later."""
         for resource in _objects(harness, "Pod"):
             assert isinstance(resource, Pod)
             candidate = candidate_of(resource)
@@ -56,7 +56,7 @@ class Bounds:
 
 
 def check_one(harness: Harness) -> None:
-    """ONE: no item is assigned twice in one attempt, nor reserved twice, and each is counted once where it is."""
+    """ONE: no item is assigned twice in one attempt or reserved twice, and the state's holds match the reservations."""
     twice = {key: count for key, count in harness.store.assigned.items() if count > 1}
     assert not twice, f"ONE: assigned more than once: {twice}"
     service = harness.service
@@ -68,7 +68,7 @@ def check_one(harness: Harness) -> None:
 
 
 def check_judged(harness: Harness) -> None:
-    """What the filters took at this generation they still take: a bind rests on it without asking them again."""
+    """Check that reservations validated at this generation pass the filters, because Bind does not rerun them."""
     state, reader = harness.service.state, harness.service.reader
     for reservation in harness.reservations:
         if reservation.checked_generation == state.generation and reservation.state is State.HELD:
@@ -79,7 +79,7 @@ def check_judged(harness: Harness) -> None:
 
 
 def check_same(harness: Harness) -> None:
-    """SAME: the state that grew event by event equals one that is told everything at once, in another order."""
+    """SAME: the incrementally updated state equals one built from the same objects in reverse order."""
     everything = (
         kind.translate(resource, monotonic=harness.clock.monotonic(), before=None)
         for resources in reversed(harness.seen.values())
@@ -107,7 +107,7 @@ def _tell(state: ClusterState, seen: Seen, harness: Harness) -> None:
         case Item():
             state.put_item(seen)
         case Candidate():
-            # While the clock runs, a pulse depends on when its heartbeat was first seen, which no object says.
+            # With a running clock, a pulse depends on when the heartbeat was first seen, which no object records.
             pulse = harness.service.state.heartbeats._pulses.get(seen.uid) if harness.standing_at is None else None
             state.put_candidate(seen, monotonic=harness.clock.monotonic(), wall=harness.clock.wall(), pulse=pulse)
         case Related():
@@ -115,7 +115,7 @@ def _tell(state: ClusterState, seen: Seen, harness: Harness) -> None:
 
 
 def canonical(state: ClusterState) -> dict[str, Any]:
-    """Return all that a state says, free of how it came about."""
+    """Return the contents of a state in a form that does not depend on the order of events."""
     ledger = state.occupancy.ledger
     pools = {}
     for key, pool in state.pools.items():
@@ -142,7 +142,7 @@ def canonical(state: ClusterState) -> dict[str, Any]:
 
 
 def check_nothing_left(harness: Harness) -> None:
-    """Whatever was kept for items that are gone is gone, too."""
+    """LEAK: the service retains nothing after all items are gone."""
     service = harness.service
     left = {
         "reservations": list(service.reservations),
@@ -161,7 +161,7 @@ def check_nothing_left(harness: Harness) -> None:
 
 
 def misses(harness: Harness) -> list[str]:
-    """WAKE, when the queue is quiet: names of Runs that would fit now and that nobody is going to try."""
+    """WAKE: return the items that fit now but will not be retried. Call it when the queue is idle."""
     service = harness.service
     now = service.clock.monotonic()
     found = []
@@ -183,7 +183,7 @@ def _eligible(harness: Harness, item: Item) -> bool:
 
 
 def _active(harness: Harness) -> Amounts:
-    """What is active in the API, by the UID that it names."""
+    """Return the requests of the active Runs in the API, summed by assigned Pod UID."""
     taken: Amounts = {}
     for run in _objects(harness, "Run"):
         assert isinstance(run, Run)

@@ -1,4 +1,4 @@
-"""A listing whole, for tests that do not care in how many pages it comes."""
+"""Merges the pages of a list, for tests that do not care about pagination."""
 
 from berth_server.api.ports import Listing, Store
 

@@ -1,4 +1,4 @@
-"""Reads markdown as far as the tests of documents need it: links, headings, tables, fenced blocks."""
+"""A minimal Markdown parser for the documentation tests: links, headings, tables and fenced blocks."""
 
 import re
 from collections.abc import Iterator
@@ -39,7 +39,7 @@ def blocks(text: str, *languages: str) -> list[str]:
 
 
 def table(text: str, *head: str) -> list[list[str]]:
-    """Return the rows of the one table whose head starts with these cells; backquotes are taken off."""
+    """Return the rows of the one table whose header starts with these cells, without backquotes."""
     tables = [rows for rows in _tables(text) if rows[0][: len(head)] == list(head)]
     assert len(tables) == 1, f"{len(tables)} tables start with {head}"
     return tables[0][1:]

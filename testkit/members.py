@@ -1,4 +1,4 @@
-"""Members of groups and the places that they go to, for tests that hold for every kind of item."""
+"""Builders of group members and their candidates, for tests that run against every kind of item."""
 
 from dataclasses import dataclass
 from typing import Any, Protocol
@@ -10,7 +10,7 @@ from testkit.pods import node_json, node_of
 
 
 class Members(Protocol):
-    """One kind of item: places with room for so many, members that each take one, and where those are."""
+    """Builders for one kind. A place is a candidate with `room` slots, and each member uses one slot."""
 
     kind: str
 
@@ -19,15 +19,15 @@ class Members(Protocol):
         ...
 
     def member(self, name: str, group: str = "g", *, on: str = "", **more: Any) -> Json:
-        """Build a member that waits, or runs on a place."""
+        """Build a member that is pending, or running on the candidate `on`."""
         ...
 
     def node(self, place: str) -> str:
-        """Return the Node that a place is on, by name."""
+        """Return the name of a candidate's Node."""
         ...
 
     def placed(self, harness: Harness) -> dict[str, str]:
-        """Return member -> place, by name, of all that the API has assigned."""
+        """Return member name -> candidate name for all assignments in the API."""
         ...
 
 

@@ -1,4 +1,4 @@
-"""Tools that tests need and a machine may lack. In CI nothing is skipped: there a missing tool is a failure."""
+"""Finds the external tools that tests need. A missing tool skips the test, but fails it in CI."""
 
 import os
 import shutil
@@ -16,7 +16,7 @@ def skip(why: str) -> NoReturn:
 
 
 def find(name: str) -> str | None:
-    """Return the path of a program: the one that make installed, whichever Python runs this, else the PATH's."""
+    """Return the path of a program from the repository's .venv, even under another Python, or else from PATH."""
     own = Path(__file__).parents[1] / ".venv" / "bin" / name
     return str(own) if os.access(own, os.X_OK) else shutil.which(name)
 

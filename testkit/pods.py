@@ -1,4 +1,4 @@
-"""Builders of Pods and Nodes, and a service that places them: what `builders` and `harness` are for Runs."""
+"""Builders of Pods and Nodes, and a service that places them. `builders` and `harness` do the same for Runs."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
@@ -35,7 +35,7 @@ def pod_json(
     status: Json | None = None,
     **spec: Any,
 ) -> Json:
-    """Build a Pod of ours that asks for cpu: Pending, or Running on the Node `on`. `spec` and `status` add to that."""
+    """Build a Pod for Berth that requests CPU: Pending, or Running on the Node `on`. `spec` and `status` add fields."""
     meta = metadata(
         name,
         namespace,
@@ -65,14 +65,14 @@ def node_json(
     labels: Any = None,
     **spec: Any,
 ) -> Json:
-    """Build a Node with room, without taints."""
+    """Build a Node with allocatable resources and, by default, no taints."""
     meta = metadata(name, "", uid or f"node/{name}", version, labels={"kubernetes.io/hostname": name} | (labels or {}))
     room = {"cpu": cpu, "memory": "8Gi", "pods": pods}
     return {"apiVersion": "v1", "kind": "Node", "metadata": meta, "spec": spec, "status": {"allocatable": room}}
 
 
 def claim_json(name: str, volume: str = "", namespace: str = "ns") -> Json:
-    """Build a claim, bound if it names a volume."""
+    """Build a PersistentVolumeClaim, which is bound if `volume` is given."""
     meta = metadata(name, namespace, f"claim/{namespace}/{name}", 1)
     spec = {"volumeName": volume} if volume else {}
     return {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": meta, "spec": spec}
@@ -86,17 +86,16 @@ async def stage(*things: Json, claims: Ownership = SCHEDULING, held: bool = Fals
 
 
 def named(name: str, namespace: str = "ns") -> ExistingItem:
-    """Name a Pod."""
     return ExistingItem("Pod", namespace, name, f"{namespace}/{name}")
 
 
 def node_of(harness: Harness, name: str, namespace: str = "ns") -> str:
-    """Return the Node that the API has a Pod on; empty: none."""
+    """Return a Pod's `nodeName` from the API, or "" if it is not bound."""
     found: str = harness.api.get(harness.ref("Pod", name, namespace))["spec"].get("nodeName") or ""
     return found
 
 
 def condition_of(harness: Harness, name: str, namespace: str = "ns") -> Json:
-    """Return the condition PodScheduled as the API has it."""
+    """Return a Pod's PodScheduled condition from the API."""
     status = harness.api.get(harness.ref("Pod", name, namespace)).get("status") or {}
     return next((each for each in status.get("conditions") or () if each["type"] == "PodScheduled"), {})

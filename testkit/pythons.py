@@ -1,7 +1,7 @@
-"""Runs the fast tests on the other Pythons of this machine, from the oldest that is supported on.
+"""Runs the fast tests on every other supported Python version that is installed on this machine.
 
-Each gets a virtual environment of its own from the same lock. What is tested is for the tests to say, and what is
-installed for the machine: nothing is downloaded but packages, and where there is no other Python one line says so.
+Each version gets its own virtual environment from the same lock file. Only packages are downloaded, never an
+interpreter. If no other Python is installed, it prints one line and skips the tests, which is a failure in CI.
 """
 
 import argparse
@@ -20,7 +20,7 @@ Minor = tuple[int, int]
 
 
 def main() -> int:
-    """Test on each, or on the newest alone; return how many failed."""
+    """Run the tests on each version, or only on the newest. Return the number of versions that failed."""
     parser = argparse.ArgumentParser(prog="python -m testkit.pythons", description=__doc__)
     parser.add_argument("--newest", action="store_true", help="on the newest one alone")
     others = sorted(found().items())
@@ -30,12 +30,12 @@ def main() -> int:
         failed += not _tested(version, python)
     if not others:
         _say(f"skipped: no other Python from {_name(OLDEST)} on than {_name(_own())} is here")
-        failed += "CI" in os.environ  # where nothing may be skipped
+        failed += "CI" in os.environ  # CI must not skip tests
     return failed
 
 
 def found() -> dict[Minor, Path]:
-    """Return the Pythons of this machine by version, but for that which runs this."""
+    """Return the installed Pythons by version, except for the version that is running."""
     versions: dict[Minor, Path] = {}
     for python in _candidates():
         version = _version_of(python)
@@ -45,7 +45,7 @@ def found() -> dict[Minor, Path]:
 
 
 def _candidates() -> Iterator[Path]:
-    """Yield what may be one: on the path, and installed by pyenv, which puts nothing on it but what is switched on."""
+    """Yield possible interpreter paths from PATH and from pyenv, which puts only its active versions on PATH."""
     pyenv = Path(os.environ.get("PYENV_ROOT", Path.home() / ".pyenv"))
     folders = [Path(each) for each in os.environ.get("PATH", "").split(os.pathsep) if each]
     for folder in [*folders, *sorted(pyenv.glob("versions/*/bin"))]:
@@ -53,9 +53,9 @@ def _candidates() -> Iterator[Path]:
 
 
 def _version_of(python: Path) -> Minor | None:
-    """Return its version; None: there is none, or it does not run, as a shim of pyenv may not.
+    """Return an interpreter's version, or None if it is missing, a prerelease, or fails, as a pyenv shim can.
 
-    Whatever is on the path of who runs this may be run.
+    This executes the file: programs on the user's PATH are trusted.
     """
     if not os.access(python, os.X_OK):
         return None

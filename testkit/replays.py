@@ -16,7 +16,7 @@ async def dump_of(harness: Harness, folder: Path, *, redact: bool = True) -> Pat
 
 
 async def check_replay(harness: Harness, folder: Path, *, redact: bool = True) -> Counter[str]:
-    """Assert that no decision of the ring replays differently; count the comparisons."""
+    """Assert that no recorded decision replays differently. Return the count of each comparison result."""
     rows = await embedded.replay(str(await dump_of(harness, folder, redact=redact)))
     assert len(rows) == len(harness.service.decisions)
     assert [row for row in rows if row["comparison"] == "different"] == []

@@ -1,4 +1,4 @@
-"""Simulate on a harness, through the SDK's builders and the server's codec, and what it must leave unchanged."""
+"""Calls Simulate on a harness through the SDK's builders and the server's codec, and helps to detect side effects."""
 
 from collections.abc import Sequence
 from copy import copy

@@ -1,6 +1,6 @@
-"""The corpora of API server verdicts, one a release: how a case is read, and how it is asked of `review`.
+"""Reads the recorded API server verdicts of each Kubernetes release, and replays them against `review`.
 
-`tests/cluster/test_workload_corpus.py` asks an API server the same.
+`tests/cluster/test_workload_corpus.py` sends the same cases to a real API server.
 """
 
 import copy
@@ -26,9 +26,9 @@ _Loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 @dataclass(frozen=True)
 class CorpusCase:
-    """One request and the answer of one release's server to it, in one version of the API.
+    """One request in one API version, and the response of one release's API server.
 
-    `file`: where it is written, without the suffix.
+    `file` is the name of the case's file, without the suffix.
     """
 
     version: str
@@ -43,12 +43,12 @@ class CorpusCase:
 
     @property
     def old_kubernetes(self) -> str:
-        """The release whose server stored the object that it starts from."""
+        """The release of the API server that stored the old object."""
         return str(self.data.get("old_kubernetes", self.kubernetes))
 
     @property
     def old_version(self) -> str:
-        """The version in which that server was sent it: the same, if it knows the kind in it."""
+        """The API version of the old object: `version`, unless the old release does not serve the kind in it."""
         known = RELEASES[self.old_kubernetes].versions.get(self.data["object"]["kind"], (self.version,))
         return self.version if self.version in known else known[0]
 
@@ -60,7 +60,7 @@ class CorpusCase:
 
     @property
     def want_stored(self) -> dict[str, Any]:
-        """Values of the stored object by path. The version of the answer is the server's choice, not ours."""
+        """The expected stored values by path. With `read_version`, omit apiVersion, which the server chooses."""
         stored = dict(self.data.get("stored") or {})
         if "read_version" in self.data:
             stored.pop("apiVersion", None)
@@ -68,7 +68,7 @@ class CorpusCase:
 
 
 def cases(kubernetes: str = "") -> tuple[CorpusCase, ...]:
-    """Every case that is about groups, of one release or of all; Jobs are not reviewed."""
+    """Return the cases of one release or of all, except for Jobs, which `review` does not handle."""
     return tuple(
         case for case in all_cases() if case.data["object"]["kind"] != "Job" and kubernetes in ("", case.kubernetes)
     )
@@ -76,7 +76,7 @@ def cases(kubernetes: str = "") -> tuple[CorpusCase, ...]:
 
 @cache
 def all_cases() -> tuple[CorpusCase, ...]:
-    """Every case in every version that has the same answer."""
+    """Return every case, once for each API version that gives the same response."""
     return tuple(
         CorpusCase(version, data, release, file.stem)
         for release, folder in FOLDERS.items()
@@ -87,7 +87,7 @@ def all_cases() -> tuple[CorpusCase, ...]:
 
 
 def replay(case: CorpusCase, rules: str | Rules) -> Answer:
-    """Ask `review` what the server was asked: the stored object first, then the request."""
+    """Replay a case against `review`: create the old object, if there is one, and then send the request."""
     data = case.data
     known: dict[str, Any] = {name: data[name] for name in ("gates", "field_validation") if name in data}
     known["kubernetes"] = case.kubernetes
@@ -118,7 +118,7 @@ def look_up(body: Any, path: str) -> Any:
 
 
 def _stored(case: CorpusCase, known: dict[str, Any]) -> dict[str, Any]:
-    """The stored object: `old` as the server keeps it, under the gates of that time."""
+    """Return `old` as the server stored it, with the feature gates that were set at that time."""
     data = case.data
     at_that_time = data.get("old_gates", data.get("gates"))
     answer = review(
@@ -139,7 +139,7 @@ def _stored(case: CorpusCase, known: dict[str, Any]) -> dict[str, Any]:
 
 
 def _namesake(data: dict[str, Any]) -> dict[str, Any] | None:
-    """The object that has the name already, if the case set one up."""
+    """Return the setup object that has the same kind and name as the request's object, if any."""
     same = (
         item
         for item in data.get("setup", ())

@@ -1,5 +1,5 @@
-"""A controller of jobs that are scheduled as groups: how to use `berth.workload.builder` from end to end.
+"""An example job controller that schedules Pods in groups. It shows `berth.workload.builder` from end to end.
 
-It is an example to read and to copy from, not a product: it polls instead of watching, creates Pods and never deletes
-any, and writes no status. What it does with Workloads and groups is complete.
+Read it and copy from it, but do not deploy it: it polls instead of watching, never deletes Pods, and writes no status.
+Its handling of Workloads and groups is complete.
 """

@@ -21,7 +21,7 @@ CLASSES = "/apis/scheduling.k8s.io/v1/priorityclasses"
 
 
 def main(argv: Sequence[str] | None = None) -> None:
-    """Do what a command line says, by default this process's."""
+    """Run the command in `argv`, which defaults to the arguments of this process."""
     parser = argparse.ArgumentParser(prog="python -m examples.job_controller", description=__doc__)
     parser.add_argument("--server", required=True, help="URL of the API server; `kubectl proxy` serves one on loopback")
     parser.add_argument("--token-file", type=Path, help="a file with a bearer token")
@@ -50,7 +50,7 @@ def main(argv: Sequence[str] | None = None) -> None:
 
 
 def one_pass(client: HttpClient, namespace: str) -> None:
-    """Reconcile every job of a namespace. What goes wrong with one is logged, and the next pass tries it again."""
+    """Reconcile every job in a namespace. If a job fails, log the error; the next pass retries it."""
     controller = Controller(client, _classes(client))
     for body in client.request("GET", JOBS.format(namespace))["items"]:
         name = read_part(ObjectMeta, body["metadata"], unknown="keep").name

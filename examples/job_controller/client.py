@@ -1,6 +1,6 @@
-"""What the controller needs of an API server: four verbs over typed objects. A client of your own fits in here.
+"""The controller's interface to the API server: four verbs on typed objects. You can plug in your own client.
 
-The tests implement it in memory; `http_client` over HTTP.
+The tests implement it in memory, and `http_client` implements it over HTTP.
 """
 
 from typing import Any, NamedTuple, Protocol, TypeAlias, TypeVar
@@ -13,7 +13,7 @@ ObjT = TypeVar("ObjT", bound=AnyObject)
 
 
 class ApiError(Exception):
-    """The API server refused. `code` is the HTTP status."""
+    """The API server rejected a request. `code` is the HTTP status."""
 
     def __init__(self, code: int, message: str) -> None:
         self.code = code
@@ -25,46 +25,46 @@ class NotFound(ApiError):  # noqa: N818 - the name of the answer
 
 
 class Conflict(ApiError):  # noqa: N818 - the name of the answer
-    """The name is taken, or the object changed since it was read. Look again later."""
+    """The name is taken, or the object changed since it was read. Retry later."""
 
 
 def error_of(code: int, message: str) -> ApiError:
-    """The error of an HTTP status."""
+    """Return the exception for an HTTP status."""
     return {404: NotFound, 409: Conflict}.get(code, ApiError)(code, message)
 
 
 class Client(Protocol):
-    """Objects of one cluster. Every call answers with the object as stored."""
+    """Reads and writes the objects of one cluster. Every call returns objects as the API server stored them."""
 
     def list(self, kind: type[ObjT], namespace: str) -> list[ObjT]:
-        """All objects of a kind in a namespace."""
+        """List all objects of a kind in a namespace."""
 
     def get(self, kind: type[ObjT], namespace: str, name: str) -> ObjT:
-        """One object.
+        """Get one object.
 
         Raises:
-            NotFound: there is none.
+            NotFound: the object does not exist.
         """
 
     def create(self, obj: ObjT) -> ObjT:
-        """Store a new object, in the namespace of its metadata.
+        """Create an object in the namespace that its metadata names.
 
         Raises:
             Conflict: the name is taken.
-            ApiError: it is refused.
+            ApiError: the API server rejected the object.
         """
 
     def replace(self, obj: ObjT) -> ObjT:
-        """Store a changed object, made from the stored one, so with its resourceVersion.
+        """Update an object. Derive `obj` from the stored object, so that it has the stored resourceVersion.
 
         Raises:
-            Conflict: it changed since it was read.
-            ApiError: it is refused.
+            Conflict: the object changed since it was read.
+            ApiError: the API server rejected the update.
         """
 
 
 class Resource(NamedTuple):
-    """Where a kind is served, and under which version it is written."""
+    """The REST path of a kind, and the API version in which it is written."""
 
     prefix: str
     plural: str
@@ -80,14 +80,14 @@ RESOURCES: dict[type[Any], Resource] = {
 
 
 def to_json(obj: AnyObject) -> dict[str, Any]:
-    """The object as the API server takes it."""
+    """Encode an object as a request body."""
     if isinstance(obj, Pod):
         return {"apiVersion": "v1", "kind": "Pod", **write_part(obj)}
     return write(obj, RESOURCES[type(obj)].version)
 
 
 def from_json(kind: type[ObjT], body: dict[str, Any]) -> ObjT:
-    """The object as the API server gave it; items of a list have no kind of their own."""
+    """Decode an object from a response. `kind` is needed because the items of a list have no `kind` field."""
     bare = {name: value for name, value in body.items() if name not in ("apiVersion", "kind")}
     version = RESOURCES[kind].prefix.removeprefix("/apis/")
     named = {"apiVersion": version, "kind": kind.__name__, **bare}

@@ -1,9 +1,9 @@
-"""One pass over one job: find or make its Workload, then its groups, then its Pods.
+"""Reconciles one job: finds or creates its Workload, then its groups, then its Pods.
 
-The order matters. Groups refer to the Workload and Pods to their group; the API looks nothing up, so a Pod that came
-first would wait, and a failure in between leaves a set that the next pass completes. Groups are made only for a job
-that never started, because a running Pod cannot join one. Every error ends the pass, and the next one starts from
-what is stored.
+The order matters. Groups refer to the Workload and Pods to their group. The API server does not check these references,
+so a Pod created before its group would wait. Groups are created only for a job that has never started, because a
+running Pod cannot join one. Any error ends the pass; the next pass reads the stored objects and creates those that are
+missing.
 """
 
 import logging
@@ -42,28 +42,28 @@ from examples.job_controller.scheduling import builder_of
 
 LOG = logging.getLogger(__name__)
 
-# Names of PodGroups by the name of the part whose Pods belong there. A part without one is scheduled Pod by Pod.
+# Maps the name of a part to the name of its PodGroup. The Pods of a part without an entry are scheduled one by one.
 Links = Mapping[str, str]
 
 
 class NotReadyError(Exception):
-    """What the job depends on is not as it must be. Try again later; nothing was created that has to go."""
+    """An object or annotation that the job needs is missing or does not match. Retry later; no cleanup is needed."""
 
 
 class Controller:
-    """Makes the objects of jobs. It keeps nothing between passes."""
+    """Creates and updates the objects of jobs. It keeps no state between passes."""
 
     def __init__(self, client: Client, classes: PriorityClasses | None = None) -> None:
         self._client = client
         self._classes = classes
 
     def reconcile(self, job: Job) -> None:
-        """Bring the objects of one job to where its spec wants them.
+        """Create or update the objects of one job to match its spec.
 
         Raises:
             NotReadyError: try again later.
-            ApiError: the API server refused something; try again later.
-            BuilderError: the job cannot be compiled; an admission webhook should have refused it.
+            ApiError: the API server rejected a request; try again later.
+            BuilderError: the job cannot be compiled; an admission webhook should have rejected it.
         """
         pods = owned(self._client.list(Pod, job.metadata.namespace), job)
         new = is_new(job, pods)
@@ -85,7 +85,7 @@ class Controller:
         for place in walk_templates(workload):
             above = groups.get(place.parent) if place.parent is not None else None
             if place.parent is not None and above is None:
-                continue  # its parent was never made
+                continue  # its parent was never created
             group = self._group(job, workload, place, above.metadata.name if above else _parent_of(job), new=new)
             if group is not None:
                 groups[place.template.name] = group
@@ -96,7 +96,7 @@ class Controller:
         return {name: group.metadata.name for name, group in pod_groups.items()}
 
     def _workload(self, job: Job, compiled: Workload, *, new: bool) -> Workload | None:
-        """The job's Workload, found or made; None if the job does without."""
+        """Find or create the job's Workload. Return None if there is none and the job has started."""
         found = self._find(Workload, job, compiled.metadata.name)
         if found is None and new:
             LOG.info("creating Workload %s/%s", compiled.metadata.namespace, compiled.metadata.name)
@@ -110,9 +110,9 @@ class Controller:
     def _group(
         self, job: Job, workload: Workload, place: TemplatePlace, parent: str | None, *, new: bool, linked: bool = True
     ) -> Group | None:
-        """The group of a template, found or made; None if there is none and the job has started.
+        """Find or create the group of a template. Return None if there is none and the job has started.
 
-        The job controls it. A Workload of the job's own owns it too (`linked`), so that it goes when that goes.
+        The job is its controller. With `linked`, the Workload is an owner too, for garbage collection.
         """
         template = place.template.name
         name = generate_pod_group_name(workload.metadata.name, template, job.metadata.uid)
@@ -131,7 +131,7 @@ class Controller:
         return self._client.create(replace(group, metadata=replace(group.metadata, owner_references=owners)))
 
     def _delegated_group(self, job: Job, *, new: bool) -> Links:
-        """The one PodGroup of a Workload that somebody else made; its count is that Workload's."""
+        """Find or create the job's PodGroup from a Workload that a parent or user created, and copy its minCount."""
         said = job.metadata.annotations
         for name in DELEGATION_ANNOTATIONS:
             if not said.get(name):
@@ -155,9 +155,9 @@ class Controller:
             return None
 
     def _follow(self, job: Job, stored: ObjT, wanted: ObjT) -> None:
-        """Store what changed of an object that the job controls.
+        """Update an object if it differs from `wanted`, the job controls it, and it is not being deleted.
 
-        Made from the stored object, so it keeps what the API server filled in.
+        `wanted` is derived from the stored object, so it keeps the fields that the API server set.
         """
         if wanted != stored and controls(job, stored) and stored.metadata.deletion_timestamp is None:
             LOG.info("updating %s %s/%s", type(stored).__name__, stored.metadata.namespace, stored.metadata.name)
@@ -180,7 +180,7 @@ def _parent_of(job: Job) -> str | None:
 
 
 def _reference_to(workload: Workload) -> OwnerReference:
-    """An owner that is not the controller, and that can be deleted without waiting for the group."""
+    """Return an owner reference that is not the controller and does not block the deletion of the Workload."""
     return OwnerReference(
         api_version="scheduling.k8s.io/v1beta1",
         kind="Workload",

@@ -1,7 +1,7 @@
-"""What the controller manages for a job, and which objects are the job's own to change.
+"""Decides which objects the controller manages for a job, and which of them it may change.
 
-Objects are found by their deterministic names. One that is there and refers to something else is an error, never
-adopted; one that refers to the job, but that the job does not control, is used and not changed.
+Objects are found by their deterministic names. An existing object that refers to something else is an error, and is
+never adopted. An object that refers to the job but is not controlled by it is used without changes.
 """
 
 from collections.abc import Iterable, Sequence
@@ -13,18 +13,18 @@ from berth.workload.models import Pod
 from examples.job_controller.client import AnyObject
 from examples.job_controller.job import Job, Part
 
-# Who made the Workload itself, a parent or a user, says with these two: make the PodGroup of this template of it.
+# A parent controller or user that created the Workload sets these two to request a PodGroup from one of its templates.
 WORKLOAD_ANNOTATION = "scheduling.k8s.io/workload-name"
 TEMPLATE_ANNOTATION = "scheduling.k8s.io/group-template-name"
 DELEGATION_ANNOTATIONS = (WORKLOAD_ANNOTATION, TEMPLATE_ANNOTATION)
-# And with this one, if they like: put that group below this CompositePodGroup.
+# Optional: the CompositePodGroup that is to be the parent of that PodGroup.
 PARENT_ANNOTATION = "scheduling.k8s.io/parent-compositepodgroup"
 
 OwnedT = TypeVar("OwnedT", bound=AnyObject)
 
 
 class Management(Enum):
-    """What the controller makes for a job."""
+    """The scheduling objects that the controller creates for a job."""
 
     NOTHING = "nothing"
     WORKLOAD_AND_GROUPS = "workload and groups"
@@ -32,9 +32,9 @@ class Management(Enum):
 
 
 def management_of(job: Job) -> Management:
-    """One PodGroup where the annotations say so; all for a job of its own, or that has `scheduling`; else nothing.
+    """A delegated job gets one PodGroup; any other gets everything if it is top-level or sets `scheduling`.
 
-    Pods that are linked to a group already belong to whoever made that group.
+    A job gets nothing if it is delegated but has roles, or if a Pod template already names a group.
     """
     if any(part.template.spec.scheduling_group is not None for part in job.root.leaves()):
         return Management.NOTHING
@@ -50,9 +50,9 @@ def _says_something(part: Part) -> bool:
 
 
 def is_new(job: Job, pods: Sequence[Pod]) -> bool:
-    """Whether the job never started. Only then groups are made for it; later, what is there is used.
+    """Whether the job has never started. Groups are created only then; afterwards the existing ones are used.
 
-    Each sign has its gap: Pods may be collected, startTime goes on suspension, the counters stay.
+    No single signal is enough: Pods can be garbage collected and suspension clears startTime, but the counters stay.
     """
     status = job.status
     suspended = any(condition.type == "Suspended" for condition in status.conditions)
@@ -60,7 +60,7 @@ def is_new(job: Job, pods: Sequence[Pod]) -> bool:
 
 
 def controller_of(owners: Iterable[OwnerReference]) -> OwnerReference | None:
-    """The owner that is the controller, if there is one."""
+    """Return the controller owner reference, if there is one."""
     return next((owner for owner in owners if owner.controller), None)
 
 
@@ -70,6 +70,6 @@ def owned(objects: Iterable[OwnedT], job: Job) -> list[OwnedT]:
 
 
 def controls(job: Job, item: AnyObject) -> bool:
-    """Whether the job's UID is the controller owner of an object."""
+    """Whether the object's controller owner reference has the job's UID."""
     owner = controller_of(item.metadata.owner_references)
     return owner is not None and owner.uid == job.metadata.uid

@@ -1,6 +1,6 @@
-"""Groups from a Workload, in the order that works: parents before children, so that no child waits for its parent.
+"""Creates the groups of a Workload, parents before children, so that no child waits for its parent.
 
-`create_groups` is the whole of what a Workload without a controller needs, such as one that a user wrote by hand.
+A Workload without a controller, such as a hand-written one, needs only `create_groups`.
 """
 
 import logging
@@ -16,12 +16,12 @@ Group: TypeAlias = PodGroup | CompositePodGroup
 
 
 def kind_of(place: TemplatePlace) -> type[Group]:
-    """The kind of group that a template gives."""
+    """Return the kind of group that is created from a template."""
     return CompositePodGroup if isinstance(place.template, CompositePodGroupTemplate) else PodGroup
 
 
 def new_group(builder: Builder, place: TemplatePlace, name: str, parent: str | None) -> Group:
-    """The group of a template, ready to create."""
+    """Build the group of a template, without creating it."""
     if kind_of(place) is CompositePodGroup:
         return builder.new_composite_pod_group(name, place.template.name, parent=parent)
     return builder.new_pod_group(name, place.template.name, parent=parent)
@@ -30,15 +30,15 @@ def new_group(builder: Builder, place: TemplatePlace, name: str, parent: str | N
 def create_groups(client: Client, workload: Workload, prefix: str, options: BuildOptions | None = None) -> list[Group]:
     """Create the groups `<prefix>-<template>` of a stored Workload. Those that exist are left as they are.
 
-    So it can be called again after a failure. A template that changed since changes no group that exists; the next
-    prefix gets it.
+    It is safe to call again after a failure. A change to a template does not affect existing groups; it applies to
+    groups that are created later, such as those with a new prefix.
 
     Returns:
         All groups of the prefix as stored, parents first.
 
     Raises:
-        ValueError: a name is taken by a group that is not of this template.
-        ApiError: the API server refused a group; those before it are there.
+        ValueError: a name is taken by a group that refers to another template.
+        ApiError: the API server rejected a group; the groups before it exist.
     """
     builder = Builder.from_existing_workload(workload, options)
     groups: list[Group] = []

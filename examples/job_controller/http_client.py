@@ -1,4 +1,4 @@
-"""The client over HTTP, with nothing but the standard library: one connection a request, a bearer token, JSON."""
+"""An HTTP client that uses only the standard library: one connection per request, a bearer token and JSON."""
 
 import http.client
 import json
@@ -17,10 +17,10 @@ class HttpClient:
     """A Client of the API server at `url`.
 
     Attributes:
-        url: as in "https://127.0.0.1:6443".
+        url: for example "https://127.0.0.1:6443".
         token: a bearer token; empty for none.
-        ca_file: certificate of the server's authority; None for those of the system.
-        timeout: of a request, in seconds.
+        ca_file: the CA certificate that verifies the server; None uses the system's CAs.
+        timeout: the timeout of a request, in seconds.
     """
 
     url: str
@@ -49,8 +49,8 @@ class HttpClient:
         """Send one request and read its JSON.
 
         Raises:
-            ApiError: the server answered with an error, or with something that is no JSON object.
-            OSError: there was no answer.
+            ApiError: the server returned an error, or a body that is not a JSON object.
+            OSError: the server did not respond.
         """
         connection = self._connection()
         try:

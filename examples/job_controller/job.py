@@ -1,8 +1,8 @@
 """The controller's own API: a TrainingJob, with the building blocks of scheduling.k8s.io embedded in its spec.
 
-It has two forms. Without roles it is a Job: `spec.parallelism`, `spec.scheduling`, `spec.template`, one group of Pods.
-With `spec.roles`, each role is such a Job and `spec.scheduling` is about the whole, a group of groups. Both are read
-into one tree of parts. Fields that the controller does not know are kept where they are and never judged.
+Without roles it is like a Job: `spec.parallelism`, `spec.scheduling` and `spec.template` describe one group of Pods.
+With `spec.roles`, each role has these fields, and `spec.scheduling` applies to the group of all roles. Both forms are
+decoded into a tree of parts. Unknown fields are preserved and not validated.
 """
 
 from collections.abc import Iterator, Mapping
@@ -25,7 +25,7 @@ from examples.job_controller.naming import ROOT, template_name
 
 
 class Scheduling(Model, frozen=True):
-    """`scheduling` of what has Pods: the blocks of a PodGroup."""
+    """The `scheduling` field of a role, or of a job without roles: the building blocks of a PodGroup."""
 
     scheduling_policy: PodGroupSchedulingPolicy | None = None
     scheduling_constraints: SchedulingConstraints | None = None
@@ -34,7 +34,7 @@ class Scheduling(Model, frozen=True):
 
 
 class GroupScheduling(Model, frozen=True):
-    """`scheduling` of what has roles: the blocks of a CompositePodGroup."""
+    """The `scheduling` field of a job with roles: the building blocks of a CompositePodGroup."""
 
     scheduling_policy: CompositePodGroupSchedulingPolicy | None = None
     scheduling_constraints: SchedulingConstraints | None = None
@@ -53,7 +53,7 @@ class Role(Model, frozen=True):
 
 
 class RolesSpec(Model, frozen=True):
-    """The spec of a job with roles. All its groups and Pods have the one PriorityClass."""
+    """The spec of a job with roles. All its groups and Pods have the same PriorityClass."""
 
     scheduling: GroupScheduling | None = None
     roles: tuple[Role, ...] = ()
@@ -63,7 +63,7 @@ class RolesSpec(Model, frozen=True):
 
 
 class JobStatus(Model, frozen=True):
-    """What says whether a job ever started."""
+    """The status fields that show whether a job has ever started."""
 
     start_time: Time | None = None
     succeeded: Int32 = 0
@@ -80,15 +80,15 @@ _NO_TEMPLATE = Pod()
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Part:
-    """A node of a job: the whole, or a role.
+    """A node in a job's tree: the whole job, or one role.
 
     Attributes:
-        name: of the template that it becomes.
-        path: of the object that has its `scheduling`, as in "spec.roles[0]".
+        name: the name of its template in the Workload.
+        path: the field path of the object that contains its `scheduling`, such as "spec.roles[0]".
         scheduling: None if the user left it out.
-        parallelism: how many Pods; of a part with roles, how many roles.
-        template: of its Pods.
-        priority_class_name: of its group and its Pods.
+        parallelism: the number of Pods, or the number of roles if it has roles.
+        template: its Pod template.
+        priority_class_name: the PriorityClass of its group and its Pods.
         roles: empty for a part that has Pods.
     """
 

@@ -1,25 +1,25 @@
-"""Names of templates and Pods: the same each time, and never over the API's limits.
+"""Deterministic names for templates and Pods, within the API's length limits.
 
-Workloads and groups have the names that the library makes; the controller finds them by these.
+The library generates the names of Workloads and groups, and the controller looks them up by those names.
 """
 
 import hashlib
 
 from berth.workload.validation.formats import MAX_LABEL, MAX_LONG_NAME
 
-# The template of the whole, in a job with roles; no role may have this name.
+# The name of the root template of a job with roles. No role may have this name.
 ROOT = "root"
 
 _SUFFIX = "-pgt-0"
 
 
 def template_name(job: str) -> str:
-    """The template of a job without roles: a DNS label, so a longer name is cut, and dots become dashes."""
+    """Return the template name for a job without roles. It is a DNS label: truncated, with dashes for dots."""
     return _cut(job.replace(".", "-"), MAX_LABEL - len(_SUFFIX)) + _SUFFIX
 
 
 def pod_name(job: str, part: str, index: int) -> str:
-    """One Pod of a part."""
+    """Return the name of one Pod of a part."""
     return _with_hash(f"{job}-{part}", f"{job}/{part}") + f"-{index}"
 
 

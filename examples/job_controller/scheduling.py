@@ -1,4 +1,4 @@
-"""From a job to the builder's tree: which blocks stand where, what is the default, and who may choose what."""
+"""Converts a job to the builder's tree: the field path of each block, the defaults, and the options users may set."""
 
 from berth.workload import PriorityClasses, basic
 from berth.workload.builder import (
@@ -19,33 +19,33 @@ from examples.job_controller.job import AnyScheduling, GroupScheduling, Job, Par
 
 
 def builder_of(job: Job, classes: PriorityClasses | None = None) -> Builder:
-    """A fresh builder for the job as it is now. With the cluster's classes, preemption policies are right too."""
+    """Return a new builder for the job. Pass the cluster's PriorityClasses to get correct preemption policies."""
     options = BuildOptions(
         name=generate_workload_name(job.metadata.name, job.metadata.uid),
         namespace=job.metadata.namespace,
         owner=job.owner_reference,
         allowed_policies=frozenset(PolicyOption),
         allowed_disruption_modes=frozenset(ModeOption),
-        frozen=FROZEN | {Frozen.MIN_GROUP_COUNT},  # this controller does not let a CompositePodGroup follow
+        frozen=FROZEN | {Frozen.MIN_GROUP_COUNT},  # this controller never updates a CompositePodGroup
         priority_classes=classes,
     )
     return Builder(item_of(job.root), options)
 
 
 def item_of(part: Part) -> WorkloadItem:
-    """Basic by default; a gang without a count means all Pods, or all roles."""
+    """Convert a part. The default policy is basic; a gang without a minimum needs all its Pods or roles."""
     return WorkloadItem(
         name=part.name,
         path=f"{part.path}.scheduling",
         default_config=SchedulingConfig(policy=basic(), priority_class_name=part.priority_class_name),
         input=input_of(part.scheduling),
-        callbacks=[default_min_count(max(1, part.parallelism))],  # a suspended job has 0, a gang at least 1
+        callbacks=[default_min_count(max(1, part.parallelism))],  # a suspended job has 0; a gang needs at least 1
         children=[item_of(role) for role in part.roles],
     )
 
 
 def input_of(scheduling: AnyScheduling | None) -> WorkloadInput:
-    """The user's blocks, each with its field."""
+    """Return the blocks that the user set, each with its field name."""
     said = scheduling or GroupScheduling()
     claims = said.resource_claims if not isinstance(said, GroupScheduling) else ()
     return WorkloadInput(

@@ -1,4 +1,4 @@
-"""What an admission webhook of the controller would answer: its own rules, then the builder's."""
+"""The checks for the controller's admission webhook: its own rules, then the builder's."""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -13,10 +13,10 @@ from examples.job_controller.scheduling import builder_of, item_of
 
 
 def validate_job(new: Job, old: Job | None = None) -> list[FieldError]:
-    """Everything that is wrong with how a job wants to be scheduled, on create and on update.
+    """Return all errors in a job's scheduling configuration, on create or on update.
 
-    Roles that have no proper names make no tree, and roles that came or went no comparable one: these are reported
-    alone.
+    Invalid role names and added or removed roles are reported without further checks, because the other checks need a
+    valid tree that can be compared with the old one.
     """
     faults = [*_role_names(new.root), *(_fixed_roles(new.root, old.root) if old is not None else ())]
     if faults:
@@ -33,9 +33,9 @@ def validate_job(new: Job, old: Job | None = None) -> list[FieldError]:
 
 
 def _delegation(new: Job, old: Job | None) -> Iterator[FieldError]:
-    """The annotations go together, and not with `scheduling`; a link to a group does not, either.
+    """Require both delegation annotations or neither, and forbid `scheduling` with them or with `schedulingGroup`.
 
-    As Kubernetes' Job has it since v1.38: what the stored job has already may stay.
+    As for a Kubernetes Job since v1.38, a violation that the stored job already has is allowed.
     """
     said, before = ({} if job is None else job.metadata.annotations for job in (new, old))
     if [said.get(name) for name in DELEGATION_ANNOTATIONS] != [before.get(name) for name in DELEGATION_ANNOTATIONS]:
@@ -64,7 +64,7 @@ def _role_names(root: Part) -> Iterator[FieldError]:
 
 
 def _fixed_roles(new: Part, old: Part) -> Iterator[FieldError]:
-    """A Workload's templates are fixed when it is created, so a job's roles are too; their order is not."""
+    """Forbid adding or removing roles, because a Workload's set of templates is immutable. Reordering is allowed."""
     before = {role.name for role in old.roles}
     yield from (forbidden(role.path, "item may not be added") for role in new.roles if role.name not in before)
     for name in sorted(before - {role.name for role in new.roles}):
@@ -72,7 +72,7 @@ def _fixed_roles(new: Part, old: Part) -> Iterator[FieldError]:
 
 
 def _counts(root: Part) -> Iterator[FieldError]:
-    """A gang cannot ask for more Pods than the part has, also when the parallelism falls later."""
+    """Check that a gang's minCount does not exceed its parallelism, including after a scale-down."""
     for part in root.leaves():
         policy = part.scheduling.scheduling_policy if isinstance(part.scheduling, Scheduling) else None
         count = policy.gang.min_count if policy is not None and policy.gang is not None else None
@@ -82,7 +82,7 @@ def _counts(root: Part) -> Iterator[FieldError]:
 
 
 def _fixed_scheduling(new: Part, old: Part) -> Iterator[FieldError]:
-    """The field as a whole neither comes nor goes; what may change inside it is the builder's to say."""
+    """Forbid adding or removing `scheduling`. The builder validates changes inside it."""
     if (new.scheduling is None) != (old.scheduling is None):
         yield frozen(f"{new.path}.scheduling")
     for role, before in _pairs(new, old):
@@ -90,7 +90,7 @@ def _fixed_scheduling(new: Part, old: Part) -> Iterator[FieldError]:
 
 
 def _comparable(new: Part, old: Part) -> Part:
-    """The old part; where `scheduling` came or went, as the new one has it, because that is reported as a whole."""
+    """Return the old part, with the new `scheduling` wherever it was added or removed, to avoid a second error."""
     scheduling = old.scheduling if (new.scheduling is None) == (old.scheduling is None) else new.scheduling
     return replace(old, scheduling=scheduling, roles=tuple(_comparable(*pair) for pair in _pairs(new, old)))
 

@@ -18,7 +18,7 @@ _ACCEPTED: Final = Path(__file__).with_name("accepted.toml")
 
 @dataclass(frozen=True)
 class Comparison:
-    """How one surface differs from its snapshot. `save` records it."""
+    """The differences between one surface and its snapshot. `save` updates the snapshot."""
 
     breaking: list[str]
     is_recorded: bool

@@ -26,7 +26,7 @@ _KNOWN_KEYS: Final = re.compile(r"known.*? (\w+(?:, \w+)*)\.?$")
 
 
 def surface() -> Surface:
-    """Return the keys with their choices, and the value of each flag that is not given."""
+    """Return the keys with their choices, and the default of each flag."""
     with TemporaryDirectory() as folder:
         found = dict(_keys(Path(folder, "config.yaml"), ()))
     found |= {f"file {key}": "key" for key in RENAMED}

@@ -9,7 +9,7 @@ from tools.compat.snapshot import ROOT, SNAPSHOTS
 
 _IMAGE: Final = str(SNAPSHOTS / "proto.binpb")
 _FOUND_VIOLATIONS: Final = 100
-"""The exit code of buf."""
+"""The exit code of `buf breaking` when it finds violations."""
 
 
 def breaking_changes() -> list[str]:
@@ -18,7 +18,7 @@ def breaking_changes() -> list[str]:
 
 
 def is_recorded() -> bool:
-    """Whether the image has every addition. In the reverse direction, an addition is a removal."""
+    """Whether the image is up to date. Comparing in reverse reports each unrecorded addition as a removal."""
     return not _buf("breaking", _IMAGE, "--against", ".")
 
 

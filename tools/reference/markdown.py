@@ -1,4 +1,4 @@
-"""Writes Markdown. It knows nothing of Berth."""
+"""Generic helpers for writing Markdown."""
 
 import textwrap
 from collections.abc import Iterable, Sequence

@@ -1,4 +1,4 @@
-"""Describes RPCs, messages and enums with the comments of their proto files, which only a compiler's output retains."""
+"""Documents RPCs, messages and enums. It runs buf to get the proto comments, which generated code omits."""
 
 import subprocess
 import sys

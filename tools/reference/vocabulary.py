@@ -1,4 +1,4 @@
-"""Lists the closed sets that programs and dashboards match on, as a server with every kind enabled has them."""
+"""Lists the reasons and metrics that programs and dashboards match on, for a server with every kind enabled."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -24,7 +24,7 @@ _UNLISTED: Final = ("grpc_", "berth_build_info", "kruntimes_scheduler_filter_rej
 
 
 def reasons() -> Iterator[str]:
-    """Yield the reasons of errors, of rejections and of waiting."""
+    """Yield the tables of error, rejection and wait reasons."""
     yield "A newer server may add reasons, so handle those that you do not know."
     yield "## Errors"
     yield "[The gRPC API](../reference/api.md#errors) says what to do about each."
