@@ -13,7 +13,7 @@ from testkit.machine.machine import PlacementMachine
 from testkit.machine.process import HASH_SEED
 
 BATCH: Final = 250
-"""Histories for one run of Hypothesis, which keeps every example in memory."""
+"""Histories per Hypothesis run. Limited because Hypothesis keeps every example in memory."""
 
 
 def numbers(text: str) -> range:
@@ -32,7 +32,7 @@ def main() -> int:
     parser.add_argument("--shrink", action="store_true", help="shorten a history that fails (up to five minutes)")
     parser.add_argument("--keep-going", action="store_true", help="go on after a history that fails")
     given = parser.parse_args()
-    # Collections otherwise take a tenth of the time, and find little.
+    # With the default settings, garbage collection takes a tenth of the time and frees little.
     gc.freeze()
     gc.set_threshold(20_000)
     left, failed = [number for some in given.histories for number in some], 0

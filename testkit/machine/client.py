@@ -1,4 +1,4 @@
-"""An outside caller that reserves, binds and releases beside the driver, and checks the answers that it gets."""
+"""An external client that reserves, binds and releases concurrently with the driver, and checks the responses."""
 
 from collections.abc import Awaitable, Callable
 
@@ -21,7 +21,7 @@ from testkit.machine.replica import Replica
 
 
 class Client:
-    """Calls return at once and go on in tasks. Members are reserved, bound and released with their group."""
+    """Each call runs in a background task. Group members are reserved, bound and released as a group."""
 
     def __init__(self, replica: Replica, owner: str) -> None:
         self._replica = replica
@@ -30,11 +30,11 @@ class Client:
         self._hang_ups: list[Callable[[], object]] = []
 
     def reservations(self) -> list[Reservation]:
-        """Return its reservations, in any state."""
+        """Return this client's reservations, in any state."""
         return [each for each in self._replica.reservations if each.owner == self._owner]
 
     def reserve(self, item: Json, candidate: Json | None, hold: float) -> None:
-        """Reserve room for an item on a candidate; None: on the best one."""
+        """Reserve capacity for an item on `candidate`, or on the best candidate if that is None."""
         service, owner = self._service, self._owner
         named = ExistingItem(item["kind"], *key_of(item), uid_of(item))
         if self._replica.kind.group(item):
@@ -46,21 +46,21 @@ class Client:
             self._call(lambda: service.reserve(ReserveRequest(named, target, owner, hold=hold)))
 
     def bind(self, reservation: Reservation) -> None:
-        """Bind a reservation, also one that is already being bound."""
+        """Bind a reservation, even if its bind is already in progress."""
         if reservation.group:
             self._call(lambda: self._service.bind_group(BindGroupRequest(_named(reservation), self._owner)))
         else:
             self._call(lambda: self._bind(reservation))
 
     def release(self, reservation: Reservation) -> None:
-        """Release a reservation, also one for which it is too late."""
+        """Release a reservation, even if it is too late to release it."""
         if reservation.group:
             self._call(lambda: self._service.release_group(ReleaseGroupRequest(_named(reservation), self._owner)))
         else:
             self._call(lambda: self._service.release(ReleaseRequest(reservation.id, self._owner)))
 
     def die(self) -> None:
-        """Hang up on every call. What it holds is left to expire."""
+        """Cancel all calls in progress. The client's reservations are left to expire."""
         for hang_up in self._hang_ups:
             hang_up()
 

@@ -1,4 +1,4 @@
-"""The embedded store with every past state kept as plain JSON: the truth that the invariants are checked against.
+"""The embedded store, with every past state kept as plain JSON. The invariants are checked against it.
 
 Rules change it synchronously. Callers must not modify the objects that it returns.
 """
@@ -24,30 +24,27 @@ Snapshot = Mapping[Named, Json]
 
 
 def uid_of(thing: Json) -> str:
-    """Return the UID of an object."""
     return str(thing["metadata"]["uid"])
 
 
 def key_of(thing: Json) -> Named:
-    """Return the namespace and name of an object."""
     return thing["metadata"]["namespace"], thing["metadata"]["name"]
 
 
 def version_of(thing: Json) -> int:
-    """Return the resourceVersion of an object."""
     return int(thing["metadata"]["resourceVersion"])
 
 
 @dataclass(frozen=True, slots=True)
 class Revision:
-    """All objects of one kind after the write that made `version`."""
+    """All objects of one kind after the write that produced `version`."""
 
     version: int
     objects: Snapshot
 
 
 class Cluster(EmbeddedStore):
-    """Outlives the replicas that follow it."""
+    """The API server's state, which persists across replica failovers."""
 
     def __init__(self, kinds: Kinds, clock: Clock) -> None:
         super().__init__(Scheme(kinds.followed, kinds.decoder), now=lambda: instant(clock.wall()))
@@ -64,7 +61,7 @@ class Cluster(EmbeddedStore):
         return revisions[bisect_right(revisions, version, key=attrgetter("version")) - 1].objects
 
     def put(self, thing: Json) -> Json:
-        """Create an object with a new UID, deleting any other of its name first, and return it."""
+        """Create and return an object with a new UID. An existing object of the same name is deleted first."""
         if key_of(thing) in self.now(thing["kind"]):
             self.remove(thing)
         self.load([merge_patch(thing, {"metadata": {"uid": f"{key_of(thing)[1]}#{self.version + 1}"}})])
@@ -75,7 +72,6 @@ class Cluster(EmbeddedStore):
         self._write(thing, EventType.MODIFIED, patch)
 
     def remove(self, thing: Json) -> None:
-        """Delete an object."""
         self._write(thing, EventType.DELETED, {})
 
     def _write(self, thing: Json, event: EventType, patch: Json) -> None:

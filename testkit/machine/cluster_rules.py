@@ -23,13 +23,13 @@ LABELS: Final = ((RACK, "r0"), (RACK, "r1"), (RACK, None), ("runtime", "js"), ("
 
 
 def picked(choices: Iterable[T], pick: int) -> list[T]:
-    """Return one of the choices, or nothing if there is none."""
+    """Return a list with one of the choices, or an empty list if there are none."""
     listed = list(choices)
     return [listed[pick % len(listed)]] if listed else []
 
 
 class ClusterRules:
-    """Part of `PlacementMachine`. Names are few, so that objects are often recreated under an old name."""
+    """Mixin of `PlacementMachine`. It uses few names, so that objects are often recreated under an old name."""
 
     world: World
     with_groups: bool
@@ -39,20 +39,19 @@ class ClusterRules:
         return self.with_groups
 
     def has_runs(self) -> bool:
-        """Whether its items are Runs."""
+        """Whether this history's items are Runs."""
         return self.world.kind.items == "Run"
 
     def has_spare_candidate(self) -> bool:
-        """Whether there are more than two. Nothing happens in a cluster that has lost them all."""
+        """Whether there are more than two candidates. A cluster that loses them all exercises nothing."""
         return len(self.world.cluster.now(self.world.kind.candidates)) > 2
 
     def items(self) -> list[Json]:
-        """Return the items. Those with a reservation are listed three times: most races concern them."""
+        """Return the items. Reserved items are listed three times, because most races involve them."""
         items = list(self.world.cluster.now(self.world.kind.items).values())
         return items + 2 * [each for each in items if each["metadata"]["uid"] in self.world.replica.service.state.holds]
 
     def candidates(self) -> Iterable[Json]:
-        """Return the candidates."""
         return self.world.cluster.now(self.world.kind.candidates).values()
 
     def new_name(self) -> str:
@@ -67,7 +66,7 @@ class ClusterRules:
 
     @rule(shape=SHAPE, count=integers(1, 2))
     def create_items(self, shape: str, count: int) -> None:
-        """A user creates items that are alike."""
+        """A user creates items of the same shape."""
         for _ in range(count):
             self.world.cluster.put(self.world.kind.item(self.new_name(), shape))
 
@@ -88,7 +87,7 @@ class ClusterRules:
 
     @rule(pick=PICK)
     def relabel_item(self, pick: int) -> None:
-        """An item becomes a target of affinity or stops being one. Members get a label that nobody selects."""
+        """Toggle the label that affinity terms select. On group members, toggle a label that no term selects."""
         for item in picked(self.items(), pick):
             key = "tier" if self.world.kind.group(item) else "app"
             value = None if key in item["metadata"].get("labels", {}) else "x"
@@ -119,14 +118,14 @@ class ClusterRules:
 
     @rule(number=integers(0, 3), room=integers(1, 3))
     def replace_candidate(self, number: int, room: int) -> None:
-        """A candidate is created, in place of any other of its name."""
+        """A candidate is created, replacing any existing one of the same name."""
         racked = {"metadata": {"labels": {RACK: f"r{number % 2}"}}}
         self.world.cluster.put(merge_patch(self.world.kind.candidate(number, room), racked | self.world.heartbeat()))
 
     @precondition(has_spare_candidate)
     @rule(pick=PICK)
     def delete_candidate(self, pick: int) -> None:
-        """A candidate vanishes with its items still assigned."""
+        """A candidate is deleted while its items are still assigned to it."""
         for candidate in picked(self.candidates(), pick):
             self.world.cluster.remove(candidate)
 
@@ -139,13 +138,13 @@ class ClusterRules:
 
     @rule(pick=PICK, label=sampled_from(LABELS))
     def relabel_candidate(self, pick: int, label: tuple[str, str | None]) -> None:
-        """A candidate moves to another rack or pool, or to none. One that has left its pool comes back."""
+        """A candidate's rack or pool label changes or is removed. A rack change also restores its original pool."""
         for candidate in picked(self.candidates(), pick):
             self.world.cluster.edit(candidate, {"metadata": {"labels": dict([("runtime", "py"), label])}})
 
     @rule(pick=PICK, room=integers(0, 4))
     def resize_candidate(self, pick: int, room: int) -> None:
-        """Capacity goes up or down, also below what is in use."""
+        """A candidate's capacity goes up or down, possibly below its current usage."""
         for candidate in picked(self.candidates(), pick):
             self.world.cluster.edit(candidate, self.world.kind.resize(room))
 
@@ -161,7 +160,7 @@ class ClusterRules:
     @precondition(has_groups)
     @rule(pauses=integers(0, 6), change=sampled_from(("drain", "drain", "move", "candidate", "item")), pick=PICK)
     def interrupt_evaluation(self, pauses: int, change: str, pick: int) -> None:
-        """A group gets room and a member, and the cluster changes at one of the pauses of its evaluation."""
+        """Add capacity and a group member, then change the cluster while the group's evaluation is paused."""
         world = self.world
         world.gates.closed["evaluation"] = 1
         self.resize_candidate(pick, 4)
@@ -182,7 +181,7 @@ class ClusterRules:
     @precondition(has_groups)
     @rule(name=GROUP, minimum=integers(1, 3), key=KEY, parent=sampled_from(("", "root")))
     def replace_group(self, name: str, minimum: int, key: str, parent: str) -> None:
-        """A PodGroup is created, in place of any other of its name. A root that needs one member is a basic group."""
+        """A PodGroup is created or recreated. A root with a minimum of 1 gets the basic policy."""
         self.world.cluster.put(pod_group(name, minimum if parent or minimum > 1 else None, key=key, parent=parent))
 
     @precondition(has_groups)
@@ -194,7 +193,7 @@ class ClusterRules:
     @precondition(has_groups)
     @rule(pick=PICK, minimum=integers(0, 3))
     def resize_or_delete_group(self, pick: int, minimum: int) -> None:
-        """A gang gets another minCount. With 0, and if it has none, the group is deleted."""
+        """A gang's minCount changes. The group is deleted instead if `minimum` is 0 or it has no minCount."""
         cluster = self.world.cluster
         for group in picked((*cluster.now("PodGroup").values(), *cluster.now("CompositePodGroup").values()), pick):
             if minimum and "minCount" in group["spec"]["schedulingPolicy"].get("gang", {}):

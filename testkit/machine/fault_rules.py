@@ -17,7 +17,7 @@ STAGES: Final = ("pop", "plan", "evaluation", "bind", "done", "read", "heartbeat
 
 
 class FaultRules:
-    """Part of `PlacementMachine`."""
+    """Mixin of `PlacementMachine`."""
 
     world: World
 
@@ -26,7 +26,7 @@ class FaultRules:
         return bool(self.world.gates.closed)
 
     def has_writes(self) -> bool:
-        """Whether a write waits for its answer."""
+        """Whether a write is waiting for its response."""
         return bool(self.world.network.writes)
 
     def has_unlanded_writes(self) -> bool:
@@ -38,7 +38,7 @@ class FaultRules:
         return bool(self.world.replica.service.attempts)
 
     def resource(self, watch: str) -> str:
-        """Return the resource that `items` or `candidates` stands for; any other name as it is."""
+        """Map `items` and `candidates` to their resource kinds. Return any other name unchanged."""
         return {"items": self.world.kind.items, "candidates": self.world.kind.candidates}.get(watch, watch)
 
     def _write(self, pick: int) -> HeldWrite:
@@ -54,7 +54,7 @@ class FaultRules:
 
     @rule(stage=sampled_from(STAGES), steps=STEPS)
     def stall(self, stage: str, steps: int) -> None:
-        """For some steps a call of the driver, evaluations, GETs or heartbeats hang, or the driver's Binds get lost."""
+        """For some steps, one driver call, evaluations, GETs or heartbeats hang, or the driver's Binds are lost."""
         self.world.gates.closed[stage] = steps
 
     @precondition(is_stalled)
@@ -76,7 +76,7 @@ class FaultRules:
 
     @rule(watch=WATCH, pick=PICK)
     def repeat_event(self, watch: str, pick: int) -> None:
-        """A watch delivers the previous version of an object in view, or its predecessor of the same name."""
+        """A watch redelivers an older version of an object in the view, or an earlier object of the same name."""
         resource = self.resource(watch)
         for key, thing in picked(self.world.replica.view(resource).items(), pick):
             before = self.world.cluster.at(resource, max(int(thing["metadata"]["resourceVersion"]) - 2, 0))
@@ -87,20 +87,20 @@ class FaultRules:
     @precondition(has_writes)
     @rule(pick=PICK)
     def answer_write(self, pick: int) -> None:
-        """A write overtakes the others, and gets the store's own answer: 200, 404 or 409."""
+        """A write overtakes the others and gets the store's real response: 200, 404 or 409."""
         self.world.run(self.world.network.answer(self._write(pick)))
 
     @precondition(has_unlanded_writes)
     @rule(pick=PICK)
     def land_write(self, pick: int) -> None:
-        """A write lands before its answer is sent, or late, after its sender has given up."""
+        """A write is applied before its response is sent, or late, after its sender has given up."""
         network = self.world.network
         self.world.run(network.land(picked(network.late or network.unlanded(), pick)[0]))
 
     @precondition(has_writes)
     @rule(pick=PICK, refusal=sampled_from(tuple(REFUSALS)))
     def refuse_write(self, pick: int, refusal: str) -> None:
-        """A write is refused. An injected 409 is that of a version conflict, so the object changes first."""
+        """A write is refused. An injected 409 simulates a version conflict, so the object is modified first."""
         write = self._write(pick)
         if write.landed is not None:
             return
@@ -112,7 +112,7 @@ class FaultRules:
     @precondition(has_writes)
     @rule(pick=PICK)
     def time_out_write(self, pick: int) -> None:
-        """500, 504 or a reset before the API server has acted. The write may land later, or never."""
+        """A write gets a 500, a 504 or a reset before the API server applies it. It may be applied later, or never."""
         self.world.network.lose(self._write(pick))
 
     @precondition(has_writes)
@@ -125,7 +125,7 @@ class FaultRules:
     @precondition(has_writes)
     @rule(pick=PICK, lag=sampled_from((0, 12)), next_read_fails=sampled_from((False, False, True)))
     def lose_answer(self, pick: int, lag: int, *, next_read_fails: bool) -> None:
-        """500, 504 or a reset after the API server has acted. The watch may lag too, so only settling can tell."""
+        """An applied write gets a 500, a 504 or a reset. If the watch lags too, only settling finds the outcome."""
         network, write = self.world.network, self._write(pick)
         if lag:
             self.world.gates.closed[write.ref.kind] = lag
@@ -144,14 +144,14 @@ class FaultRules:
 
     @rule(seconds=sampled_from((2, 31, 301)))
     def step_monotonic_clock(self, seconds: int) -> None:
-        """The monotonic clock alone jumps, and every timer on the way fires late."""
+        """Only the monotonic clock jumps forward, so every timer in the skipped interval fires late."""
         self.world.clock.advance(seconds)
         self.world.clock.step_wall(-seconds)
         self.world.wait(0)
 
     @rule(seconds=sampled_from((-3600, -20, 20, 3600)))
     def step_wall_clock(self, seconds: int) -> None:
-        """The wall clock alone jumps."""
+        """Only the wall clock jumps."""
         self.world.clock.step_wall(seconds)
 
     @precondition(has_attempts)
@@ -163,6 +163,6 @@ class FaultRules:
 
     @rule(behind=sampled_from((0, 3, 10)), steps=integers(0, 2))
     def lose_leadership(self, behind: int, steps: int) -> None:
-        """The leader ends with its writes in flight. Some steps later a standby with an older view wins the lease."""
+        """The leader dies with writes in flight. Some steps later a standby with an older view acquires the lease."""
         self.world.gates.closed["lease"] = steps
         self.world.fail_over(behind)

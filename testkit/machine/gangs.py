@@ -1,4 +1,4 @@
-"""GANG and WAKE for trees of groups, from the JSON in a replica's view. It must not use `berth_server.groups`."""
+"""GANG and WAKE checks for group trees, based on the JSON in a replica's view. Must not use `berth_server.groups`."""
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -12,7 +12,7 @@ from testkit.oracle import groups as oracle
 
 
 def check_gang(replica: Replica, held: Sequence[Reservation]) -> None:
-    """GANG: each group that got a place, and each group above it, has its minimum, in one domain if it has a key."""
+    """GANG: each placed group and its ancestors reach their minimum, within one domain if they have a topology key."""
     assert held, "GANG: a decision that places nobody"
     items, places = replica.view(replica.kind.items), _places(replica)
     placed = {replica.kind.group(items[each.item.namespace, each.item.name]) for each in held}
@@ -31,9 +31,9 @@ def check_gang(replica: Replica, held: Sequence[Reservation]) -> None:
 
 
 def placeable_trees(replica: Replica) -> list[str]:
-    """Return the roots of which the oracle would place a member now."""
+    """Return the names of the roots for which the oracle would place a member now."""
     trees = [root for root in _trees(replica) if oracle._members(root) and _is_monotone(root)]
-    # A member that runs and is being cancelled does not make its group complete. The oracle knows no such members.
+    # A running member that is being cancelled does not complete its group. The oracle does not model that.
     kind, items = replica.kind, replica.view(replica.kind.items).values()
     leaving = {kind.group(each) for each in items if seat_of(kind, each) and each["spec"].get("cancelRequested")}
     trees = [root for root in trees if leaving.isdisjoint(each.name for each in _walk(root))]
@@ -42,7 +42,7 @@ def placeable_trees(replica: Replica) -> list[str]:
 
 
 def _is_monotone(root: oracle.Group) -> bool:
-    """Whether less room never helps. It can, where one child's choice of a domain decides if the next one fits."""
+    """Whether less capacity can never help. It can if one child's choice of domain decides whether the next fits."""
     if isinstance(root, oracle.PodGroup):
         return True
     return len(root.children) == 1 or not any(child.key for child in root.children)

@@ -1,6 +1,6 @@
-"""Runs numbered histories of the machine. A number stands for the same choices in every process.
+"""Runs numbered histories of the state machine. A number yields the same choices in every process.
 
-Hypothesis's own generator cannot promise that: it draws on constants from whatever modules are imported. It also spends
+Hypothesis's own generator cannot guarantee that, because it uses constants from the imported modules. It also spends
 many examples on short or nearly equal histories. So a seeded backend makes the choices, and Hypothesis still selects
 the rules, replays a failure, shrinks it and prints it.
 """
@@ -18,9 +18,9 @@ from testkit.machine.machine import PlacementMachine
 
 STEPS: Final = 50
 _MIN_PROBABILITY: Final = 2**-16
-"""With this probability Hypothesis ends a history before its last step. Here it never does."""
+"""The probability with which Hypothesis ends a history early. This backend treats it as zero."""
 _MAX_PROBABILITY: Final = 0.5
-"""Hypothesis disables a random share of the rules in each history. With more than half of them off, little happens."""
+"""Caps the random share of rules that Hypothesis disables in each history. With more than half off, little happens."""
 
 
 class NumberedChoices(PrimitiveProvider):
@@ -34,7 +34,7 @@ class NumberedChoices(PrimitiveProvider):
         self._random: Random | None = None
 
     def _rng(self) -> Random:
-        # On the first choice: Hypothesis also creates providers that it never draws from.
+        # Seed on the first draw, because Hypothesis also creates providers that it never draws from.
         if self._random is None:
             self._random = Random(self.upcoming.popleft())
         return self._random
@@ -59,11 +59,11 @@ AVAILABLE_PROVIDERS["numbered"] = NumberedChoices
 
 
 def run(numbers: Sequence[int], *, shrink: bool = False) -> None:
-    """Run histories of `STEPS` steps. Raises the first violation; those not begun stay in `upcoming`."""
+    """Run histories of `STEPS` steps and raise the first violation. Histories not yet started stay in `upcoming`."""
     NumberedChoices.upcoming = deque(numbers)
     chosen = settings(
         backend="numbered",
-        # Hypothesis adds the simplest history of all, and counts the beginning of each as a step.
+        # Hypothesis adds one minimal history, and counts each history's initialization as a step.
         max_examples=len(numbers) + 1,
         stateful_step_count=STEPS + 1,
         phases=[Phase.generate, Phase.shrink] if shrink else [Phase.generate],

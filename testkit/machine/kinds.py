@@ -1,6 +1,6 @@
-"""What the machine knows of Runs and of Pods: how to build, change and read them as JSON, and which oracle to ask.
+"""Adapters for Runs and Pods: how the state machine builds, changes and reads their JSON, and which oracle it uses.
 
-Nothing here may use the server's reading of an object, because that is what is tested.
+This module must not use the server's code for parsing objects, because that code is under test.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -29,28 +29,28 @@ _HUGE: Final = 2**62
 _X: Final = {"app": "x"}
 
 Reserved = Sequence[tuple[Json, str]]
-"""Items with the seat that each is reserved on."""
+"""Pairs of an item and the seat that it is reserved on."""
 
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """The oracle's verdict on an item: names of the candidates that can take it, and of the best of them."""
+    """The oracle's result for an item: the names of the feasible candidates, and of the best ones."""
 
     feasible: set[str]
     best: set[str]
 
 
 class Kind(Hashable, Protocol):
-    """One kind of item. A *seat* is what an assignment names: the UID of a Runtime Pod, the name of a Node."""
+    """One kind of item. A *seat* identifies a candidate in an assignment: a Runtime Pod's UID or a Node's name."""
 
     items: str
     candidates: str
     seat_field: str
-    """The field of a candidate's metadata that is its seat."""
+    """The metadata field that holds a candidate's seat."""
     kinds: Kinds
     profile: Profile
     cancel: Json
-    """The patch by which a user gives an item up."""
+    """The patch with which a user cancels an item."""
 
     def item(self, name: str, shape: str) -> Json:
         """Build a pending item of one of `SHAPES`."""
@@ -59,10 +59,10 @@ class Kind(Hashable, Protocol):
         """Build a small pending member of a group."""
 
     def candidate(self, number: int, room: int) -> Json:
-        """Build a ready candidate with room for so many small items."""
+        """Build a ready candidate with capacity for `room` small items."""
 
     def resize(self, room: int) -> Json:
-        """Return the patch that sets a candidate's room."""
+        """Return the patch that sets a candidate's capacity to `room` small items."""
 
     def set_ready(self, *, ready: bool) -> Json:
         """Return the patch that makes a candidate ready or not."""
@@ -71,39 +71,39 @@ class Kind(Hashable, Protocol):
         """Whether a candidate is ready."""
 
     def takes_members(self, candidate: Json) -> bool:
-        """Whether a candidate is ready and in the pool of the members of groups."""
+        """Whether a candidate is ready and in the pool that group members use."""
 
     def capacity(self, candidate: Json) -> Mapping[str, int]:
-        """Return what a candidate has."""
+        """Return a candidate's capacity by resource."""
 
     def requests(self, item: Json) -> Mapping[str, int]:
-        """Return what an item takes."""
+        """Return an item's requests by resource."""
 
     def assigned(self, item: Json) -> str:
-        """Return the seat that an item is assigned to, also after it has ended; empty: none."""
+        """Return the seat that an item is assigned to, even if the item has ended, or "" if it is unassigned."""
 
     def group(self, item: Json) -> str:
-        """Return the name of an item's PodGroup; empty: none."""
+        """Return the name of an item's PodGroup, or "" if it has none."""
 
     def judge(self, item: Json, items: Sequence[Json], candidates: Sequence[Json], reserved: Reserved) -> Choice:
         """Ask the oracle where an item can go."""
 
 
 def seat_of(kind: Kind, item: Json) -> str:
-    """Return the seat on which an item takes capacity; empty: none."""
+    """Return the seat on which an item uses capacity, or "" if it uses none."""
     return "" if item["status"]["phase"] in ENDED else kind.assigned(item)
 
 
 def is_waiting(kind: Kind, item: Json) -> bool:
-    """Whether an item is to be placed."""
+    """Whether an item is waiting to be placed."""
     given_up = item["spec"].get("cancelRequested") or item["metadata"].get("deletionTimestamp")
     return item["status"]["phase"] == "Pending" and not kind.assigned(item) and not given_up
 
 
 class Runs:
-    """Runs on Runtime Pods. The last Pod has the name of the first, in another namespace.
+    """Runs on Runtime Pods. The last Pod has the same name as the first, in another namespace.
 
-    `huge`: Pods also have about 2^62 bytes, which floats cannot tell apart and int64 cannot add.
+    With `huge`, Pods also advertise about 2^62 bytes: amounts that are equal as floats and overflow int64 when added.
     """
 
     items, candidates, seat_field = "Run", "Pod", "uid"

@@ -1,6 +1,6 @@
-"""What must hold once the faults end: all that fits is placed (WAKE), and nothing is left over (LEAK).
+"""Liveness checks for after the faults end: everything that fits is placed (WAKE), and no state leaks (LEAK).
 
-The checks only let time pass. They must not send an event or a call that could make up for a lost wake-up.
+The checks only advance time. They must not send an event or make a call that could hide a lost wake-up.
 """
 
 from collections.abc import Iterator
@@ -30,7 +30,7 @@ def check_quiet(world: World) -> None:
 
 
 def check_empty(world: World) -> None:
-    """Delete every item and group: the server then keeps nothing of them."""
+    """Delete every item and group, and check that the server keeps no state for them."""
     for resource in (world.kind.items, "PodGroup", "CompositePodGroup"):
         for thing in world.cluster.now(resource).values():
             world.cluster.remove(thing)
@@ -39,7 +39,7 @@ def check_empty(world: World) -> None:
 
 
 def _unfinished(replica: Replica) -> Iterator[str]:
-    """Yield the violations that this state would be if it lasted, the cheapest check first."""
+    """Yield the conditions that are violations if they persist, cheapest check first."""
     service, kind = replica.service, replica.kind
     for resource in kind.kinds.followed:
         if replica.view(resource) is not replica.cluster.now(resource):

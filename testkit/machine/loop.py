@@ -12,13 +12,13 @@ from typing import Any, Final
 from testkit.fakes.clock import FakeClock
 
 _RESOLUTION: Final = 2**-10
-"""Seconds. As on a real machine, both clocks have moved between two timers."""
+"""Minimum seconds between two timers. As on a real machine, both clocks advance between them."""
 _MAX_CALLBACKS: Final = 20_000
-"""A server that is still busy after so many callbacks at one instant spins."""
+"""A server that is still busy after this many callbacks at one instant is considered to be spinning."""
 
 
 class SteppedLoop(asyncio.BaseEventLoop):
-    """Runs only inside `run_until_idle`, which also raises what was passed to `fail` or escaped from a task."""
+    """Runs only inside `run_until_idle`, which also raises exceptions passed to `fail` or left unhandled by a task."""
 
     _ready: deque[asyncio.Handle]
 
@@ -41,7 +41,7 @@ class SteppedLoop(asyncio.BaseEventLoop):
         return self.call_at(self.time() + delay, callback, *args, context=context)
 
     def fail(self, failure: BaseException) -> None:
-        """Fail the current step, from a place where the server would catch an exception."""
+        """Fail the current step. Use this where the server would catch a raised exception."""
         self._failures.append(failure)
 
     def spawn(self, work: Coroutine[Any, Any, object], name: str) -> asyncio.Task[object]:
@@ -58,7 +58,7 @@ class SteppedLoop(asyncio.BaseEventLoop):
         assert not self._ready, "IDLE: the server spins"
 
     def run_for(self, seconds: float) -> None:
-        """Let time pass, stopping at every timer on the way."""
+        """Advance time, stopping to run each timer that comes due."""
         clock, end = self._clock, self.time() + seconds
         self.run_until_idle()
         while clock._calls and clock._calls[0][0] <= end:
@@ -67,7 +67,7 @@ class SteppedLoop(asyncio.BaseEventLoop):
         clock.advance(max(end - self.time(), 0.0))
 
     def cancel_all(self) -> None:
-        """End every task, as the end of a process does. Failures on their way out do not count."""
+        """Cancel every task, as if the process had exited. Exceptions raised during cancellation are ignored."""
         while tasks := asyncio.all_tasks(self):
             for task in tasks:
                 task.cancel()
@@ -88,7 +88,7 @@ class SteppedLoop(asyncio.BaseEventLoop):
 
 
 class Gates:
-    """Named points at which tasks can be stalled. A gate opens by itself, so that every history makes progress."""
+    """Named points at which tasks can be stalled. Gates reopen after some steps, so every history makes progress."""
 
     def __init__(self) -> None:
         self.closed: dict[str, int] = {}
@@ -96,7 +96,7 @@ class Gates:
         self._waiting: dict[str, list[asyncio.Future[None]]] = {}
 
     async def enter(self, name: str) -> bool:
-        """Wait if the gate is closed, and return whether it was."""
+        """Wait if the gate is closed, and return whether it was closed."""
         if name not in self.closed:
             return False
         waiter = asyncio.get_running_loop().create_future()
@@ -105,18 +105,17 @@ class Gates:
         return True
 
     def admit(self, name: str) -> None:
-        """Let the tasks through that wait now. The gate stays closed."""
+        """Release the tasks that are waiting now. The gate stays closed."""
         for waiter in self._waiting.pop(name, ()):
             if not waiter.done():
                 waiter.set_result(None)
 
     def open(self, *names: str) -> None:
-        """Open gates."""
         for name in names:
             self.closed.pop(name, None)
             self.admit(name)
 
     def tick(self) -> None:
-        """Count one step."""
+        """Count one step, and open the gates that are due."""
         self.closed = {name: steps - 1 for name, steps in self.closed.items()}
         self.open(*[name for name, steps in self.closed.items() if steps < 0])

@@ -44,7 +44,7 @@ class PlacementMachine(ClusterRules, FaultRules, RuleBasedStateMachine):
         rooms: tuple[int, ...],
         shapes: tuple[str, ...],
     ) -> None:
-        """Start with a few items that wait. `slow`: a watch or a stage that hangs again and again."""
+        """Start with a few pending items. `slow` names a watch or a stage that stalls repeatedly."""
         self.world = World(KINDS[kind], self.coverage, latency=latency, heartbeats=heartbeats)
         self.with_groups = groups != "none"
         self._slow = self.resource(slow)
@@ -125,12 +125,12 @@ class PlacementMachine(ClusterRules, FaultRules, RuleBasedStateMachine):
 
     @rule()
     def become_quiet(self) -> None:
-        """The faults end for a while: WAKE and LEAK."""
+        """End all faults for now, and check WAKE and LEAK."""
         self.coverage["quiet states checked"] += 1
         check_quiet(self.world)
 
     def teardown(self) -> None:
-        """End a history that has not failed with a quiet cluster, and then an empty one."""
+        """Unless the history has failed, check the cluster without faults, then again with no items or groups."""
         if not hasattr(self, "world"):
             return
         try:

@@ -37,7 +37,7 @@ REFUSALS: Final[Mapping[str, Callable[[], KubeError]]] = {
 
 
 def target_of(write: HeldWrite) -> str:
-    """Return the seat that a write assigns its item to; empty: it is no assignment."""
+    """Return the seat that a write assigns its item to, or "" if the write is not an assignment."""
     return write.target or write.status.get("assignedPodUID") or ""
 
 
@@ -50,7 +50,7 @@ class Network(GatedStore):
         self.list_at: dict[str, int] = {}
         """Kind -> the old version at which a lagging API server answers its next list."""
         self.changes: dict[int, tuple[Json, Json]] = {}
-        """Version -> the object before and after the server's write that made it."""
+        """Version -> the object before and after the server's write that produced that version."""
         self._cluster = cluster
         self._gates = gates
         self._broken: set[str] = set()
@@ -72,7 +72,7 @@ class Network(GatedStore):
         self._cluster._history(old["kind"]).wake()
 
     def tick(self) -> Sequence[HeldWrite]:
-        """Count one step, and return the writes whose answer is due."""
+        """Count one step, and return the writes whose response is due."""
         self._ages.update(self.writes)
         return [write for write in self.writes if self._ages[write] > self.latency]
 
@@ -105,7 +105,7 @@ class Network(GatedStore):
                 yield WatchEvent(change.type, kind, change.version, self._cluster.decoder.decode(kind, change.json))
 
     async def read(self, ref: ObjectRef) -> Resource:
-        """See Store. The answer may be out of date when it arrives."""
+        """See Store. The response may be stale by the time it arrives."""
         found = await super().read(ref)
         await self._gates.enter("read")
         return found

@@ -1,4 +1,4 @@
-"""Runs the machine in a process of its own, where the order of sets is fixed and the server may be a mutant."""
+"""Runs the state machine in a subprocess, with a fixed set iteration order and optionally a mutated server."""
 
 import os
 import subprocess
@@ -12,12 +12,12 @@ HASH_SEED: Final = {"PYTHONHASHSEED": "0"}
 
 
 def span(numbers: range) -> str:
-    """Write a range of histories as the command line takes it."""
+    """Format a range of histories as a command-line argument."""
     return f"{numbers[0]}-{numbers[-1]}"
 
 
 def run_machine(*arguments: str, server: Path = ROOT / "server") -> subprocess.CompletedProcess[str]:
-    """Run `python -m testkit.machine` against the package `berth_server` in that folder."""
+    """Run `python -m testkit.machine` against the `berth_server` package in the directory `server`."""
     command = [sys.executable, "-m", "testkit.machine", *arguments]
     environment = os.environ | HASH_SEED | {"PYTHONPATH": os.pathsep.join((str(server), str(ROOT / "client")))}
     return subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)

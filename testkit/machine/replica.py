@@ -1,6 +1,6 @@
 """One server process: the service with its own watches, driver, settle loop and promotion barrier, on a fake network.
 
-The election is not run here; `tests/property/test_election.py` covers it. A replica is handed the lease.
+The replica gets the lease without an election; `tests/property/test_election.py` covers leader election.
 """
 
 import asyncio
@@ -48,7 +48,7 @@ class _SlowCalls:
 
 
 class Replica(Harness):
-    """Starts as a standby and leads once the gate `lease` is open. `heartbeats`: Runtime Pods go stale without them."""
+    """Starts as a standby and leads once the gate `lease` opens. With `heartbeats`, Runtime Pods can go stale."""
 
     def __init__(
         self, kind: Kind, network: Network, gates: Gates, loop: SteppedLoop, clock: FakeClock, *, heartbeats: bool
@@ -77,27 +77,27 @@ class Replica(Harness):
 
     @property
     def leads(self) -> bool:
-        """Whether it has passed the promotion barrier."""
+        """Whether the replica has passed the promotion barrier."""
         return self.service.reader.replica.leader
 
     def tasks(self) -> list[str]:
-        """Return the names of the tasks that an idle server does not have."""
+        """Return the names of all tasks except the permanent ones, which an idle server also has."""
         tasks = asyncio.all_tasks(self.loop).difference(self._permanent, self.service.ingest._tasks)
         return sorted(task.get_name() for task in tasks)
 
     async def upkeep(self) -> None:
-        """Do the periodic work that writes. The sweep is left out: it would hide a lost wake-up."""
+        """Run the periodic jobs that write. The sweep is omitted because it would hide a lost wake-up."""
         self.service.partial_groups.check()
         self.service.rescuer.check()
 
-    # --- what it has been shown, as JSON --------------------------------------------------------------------------
+    # --- the replica's view, as JSON ------------------------------------------------------------------------------
 
     def view(self, resource: str) -> Snapshot:
-        """Return the cluster's objects at the version that the server says it has reached."""
+        """Return the cluster's objects at the version that the server's view has reached."""
         return self.cluster.at(resource, self.service.ingest.views[resource].version)
 
     def candidates(self) -> dict[str, Json]:
-        """Return the candidates in view, by seat. A Pod without a runtime is none."""
+        """Return the candidates in the view, by seat. A Pod without a `runtime` label is not a candidate."""
         found = self.view(self.kind.candidates).values()
         return {
             each["metadata"][self.kind.seat_field]: each
@@ -106,18 +106,17 @@ class Replica(Harness):
         }
 
     def seat(self, reservation: Reservation) -> str:
-        """Return the seat of a reservation."""
         return str(getattr(reservation.candidate, self.kind.seat_field))
 
     def reserved(self) -> Reserved:
-        """Return the reserved items as the view has them, with their seats."""
+        """Return the view's version of each reserved item, with its seat."""
         items = {uid_of(each): each for each in self.view(self.kind.items).values()}
         gone = [each.item.uid for each in self.reservations if each.item.uid not in items]
         assert not gone, f"LEAK: reservations of deleted items: {gone}"
         return [(items[each.item.uid], self.seat(each)) for each in self.reservations]
 
     def judge(self, item: Json, *, all_fresh: bool = False) -> Choice:
-        """Ask the oracle about an item of the view. Which heartbeats are fresh is the server's verdict."""
+        """Ask the oracle about an item in the view. The server decides which heartbeats are fresh."""
         candidates = list(self.candidates().values())
         if self.standing_at is None:
             candidates = [self._restamped(each, is_fresh=all_fresh) for each in candidates]
@@ -133,7 +132,7 @@ class Replica(Harness):
         await self.service.start()
         self._permanent.add(self.loop.spawn(self.service.follow(), "follow"))
         await self._gates.enter("lease")
-        # The fence: the API server has timed out every write of the old leader before its lease can be taken.
+        # Fencing ensures that all of the old leader's writes have timed out before its lease can be acquired.
         self.network.late.clear()
         elector: Any = SimpleNamespace()
         candidacy = Candidacy(elector, self.service.reader.replica, self._newest, self.clock, self.log)

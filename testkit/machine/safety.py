@@ -1,4 +1,4 @@
-"""What must hold after every step, and at the instant of every decision. docs/tasks/testing.md lists the invariants.
+"""Safety checks that run after every step and at every decision. docs/tasks/testing.md lists the invariants.
 
 The checks compare the server with the cluster's JSON, the writes on the network and the oracles. They change nothing.
 """
@@ -31,7 +31,7 @@ class Safety:
         self._checked_writes = len(replica.network.changes)
         self._judged_at: dict[str, int] = {}
         self._group_holds: dict[str, list[Reservation]] = {}
-        """UID of a root -> its last hold, until the binds begin."""
+        """Root UID -> the tree's latest reservations, kept until their binds begin."""
         reservations = replica.service.reservations
         self._after(reservations, "hold", lambda held, *_: self._held(held))
         self._after(reservations, "hold_all", lambda held, *_: self._held_all(held))
@@ -58,7 +58,7 @@ class Safety:
     # --- after every step -----------------------------------------------------------------------------------------
 
     def check(self) -> None:
-        """Check a server that is idle."""
+        """Check the invariants. The server must be idle."""
         replica = self._replica
         self._check_writes()
         check_one(replica)
@@ -81,7 +81,7 @@ class Safety:
             )
 
     def _check_sleepers(self) -> None:
-        """WAKE: no item waits for a cure that it already has. By the end of the faults another event may hide that."""
+        """WAKE: no unschedulable item fits. Checked now, because a later event could hide the lost wake-up."""
         service = self._replica.service
         moment = service.state.generation, self._replica.service.work.ended
         if moment == self._swept_at:
@@ -93,7 +93,7 @@ class Safety:
                 assert rejections.all(), f"WAKE: {item.uid} fits and waits for an event"
 
     def _check_writes(self) -> None:
-        """ONE: the server assigns only what waits, and touches an assigned item only to take back an unclaimed Run."""
+        """ONE: the server assigns only waiting items, and writes to assigned ones only to unassign unclaimed Runs."""
         kind, network = self._kind, self._replica.network
         changes = list(network.changes.values())[self._checked_writes :]
         self._checked_writes += len(changes)
@@ -131,14 +131,14 @@ class Safety:
                 assert got == want, f"ONE: {got} {resource} counted on {seat}, not {want}"
 
     def _check_counted(self) -> None:
-        """CAP: the leader counts all that is assigned or may still become so. Else it could give that room away."""
+        """CAP: the leader counts every actual or in-flight assignment, so it cannot allocate that capacity twice."""
         candidates, ledger = self._replica.candidates(), self._replica.service.state.occupancy.ledger
         for item, seat in self._committed():
             is_counted = seat not in candidates or ledger.own(uid_of(candidates[seat]), uid_of(item))
             assert is_counted, f"CAP: {uid_of(item)} is on {seat} or may land there, and is not counted"
 
     def _committed(self) -> Iterator[tuple[Json, str]]:
-        """Yield the assignments in the cluster, and those on the network whose precondition still holds."""
+        """Yield the assignments in the cluster, and the in-flight ones whose version precondition still holds."""
         items = self._replica.cluster.now(self._kind.items)
         yield from self._seated(items.values())
         for write in self._replica.network.unlanded():
@@ -177,7 +177,7 @@ class Safety:
             assert name in self._replica.judge(item).feasible, f"FIT: {uid_of(item)} no longer fits {name}"
 
     def _check_room(self, reservation: Reservation) -> Json:
-        """CAP: all that is assigned, in flight and reserved there fits the capacity in view. Return the item."""
+        """CAP: the assigned, in-flight and reserved items fit the candidate's capacity in the view. Return the item."""
         replica, kind, seat = self._replica, self._kind, self._replica.seat(reservation)
         item = replica.view(kind.items)[reservation.item.namespace, reservation.item.name]
         assert replica.leads, "ONE: a standby decides"
@@ -195,7 +195,7 @@ class Safety:
         self._coverage[f"{reservation.state.name} ended: {end.value}"] += 1
 
     def _apply_checked(self, event: WatchEvent) -> None:
-        """IDLE: the echo of the server's own message does not wake an item that waits for room."""
+        """IDLE: the watch event for the server's own status message does not wake an unschedulable item."""
         replica, queue = self._replica, self._replica.service.queue
         _, written = replica.network.changes.get(event.version, (None, None))
         uid = (

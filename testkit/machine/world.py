@@ -1,4 +1,4 @@
-"""One history's cluster, network, clock, server and client. Left alone it makes progress; rules disturb it."""
+"""The cluster, network, clock, server and client of one history. They run by themselves; rules inject changes."""
 
 import signal
 from collections import Counter
@@ -22,11 +22,11 @@ from testkit.machine.safety import Safety
 
 HEARTBEAT_SECONDS: Final = 14.0
 MAX_CPU_SECONDS: Final = 10.0
-"""Of one history, which needs about a tenth of a second. It ends a loop that never yields."""
+"""CPU limit for one history, which normally needs about 0.1 s. It interrupts a loop that never yields."""
 
 
 class World:
-    """Must be closed. `heartbeats`: Runtime Pods send them, stamped by a clock that is never stepped."""
+    """Must be closed. With `heartbeats`, Runtime Pods send heartbeats, stamped by a clock that never jumps."""
 
     def __init__(self, kind: Kind, coverage: Counter[str], *, latency: int, heartbeats: bool) -> None:
         self.kind = kind
@@ -39,9 +39,9 @@ class World:
         self._heartbeats = heartbeats and kind.items == "Run"
         self._serial = count()
         self._patches = ExitStack()
-        # Virtual time stands still during an evaluation, which would therefore never pause by itself.
+        # Virtual time does not advance during an evaluation, so it would never pause without this patch.
         self._patches.enter_context(patch.object(ShortSteps, "__call__", lambda _: self.gates.enter("evaluation")))
-        # Holds that end at the same instant end in the order of their ids, and a history must be repeatable.
+        # Holds with the same deadline expire in id order, so ids must be deterministic for a history to repeat.
         self._patches.enter_context(patch("secrets.token_hex", lambda _: f"{next(self._serial):08x}"))
         self._patches.callback(signal.signal, signal.SIGVTALRM, signal.signal(signal.SIGVTALRM, self._interrupt))
         self._patches.callback(signal.setitimer, signal.ITIMER_VIRTUAL, 0)
@@ -51,13 +51,13 @@ class World:
             self._keep_beating()
 
     def close(self) -> None:
-        """End every task, in whatever state the history is."""
+        """Cancel every task, whatever state the history is in."""
         with self._patches:
             self._kill_replica()
             self.loop.close()
 
     def run(self, work: Coroutine[Any, Any, object]) -> None:
-        """Run a coroutine and all that follows from it."""
+        """Start a coroutine and run the loop until it is idle."""
         _ = self.loop.spawn(work, "rule")
         self.loop.run_until_idle()
 
@@ -70,7 +70,7 @@ class World:
         self.safety.check()
 
     def wait(self, seconds: float) -> None:
-        """Let time pass on both clocks, with a round of upkeep before and after."""
+        """Advance both clocks, running the periodic jobs before and after."""
         self.run(self.replica.upkeep())
         self.loop.run_for(seconds)
         self.run(self.replica.upkeep())
@@ -86,17 +86,17 @@ class World:
         self.loop.run_until_idle()
 
     def stamp(self) -> str:
-        """Return the time as the other machines of the cluster tell it."""
+        """Return the current timestamp on the cluster's other machines, whose clocks do not jump."""
         return ago(-self._elapsed())
 
     def heartbeat(self) -> Json:
-        """Return the patch that a candidate's heartbeat makes now."""
+        """Return the patch for a candidate's heartbeat at the current time."""
         return {"status": {"conditions": pod(stamp=self.stamp())["status"]["conditions"]}} if self._heartbeats else {}
 
     # --- processes ------------------------------------------------------------------------------------------------
 
     def fail_over(self, behind: int) -> None:
-        """Kill the server. A standby whose view is `behind` versions old takes over; writes may still land."""
+        """Kill the server and start a standby whose view is `behind` versions old. Old writes may still be applied."""
         self._kill_replica()
         self.network.late = list(self.network.unlanded())
         self.network.writes.clear()
@@ -104,7 +104,7 @@ class World:
         self._start_replica()
 
     def replace_client(self) -> None:
-        """Start a client that knows nothing of the last one's reservations."""
+        """Start a new client that does not own the previous client's reservations."""
         self.client = Client(self.replica, f"local/{next(self._serial)}")
 
     def _start_replica(self) -> None:

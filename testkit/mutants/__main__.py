@@ -13,11 +13,11 @@ from testkit.machine.process import CI_HISTORIES, ROOT, run_machine, span
 from testkit.mutants.patches import PATCHES, PatchError, read
 
 _VIOLATION: Final = re.compile(r"history (\d+): ([A-Z]+: .*)")
-"""A mutant that merely crashes says nothing about the invariants."""
+"""Matches invariant violations only. A mutant that merely crashes does not show that the invariants work."""
 
 
 def attack(patch: Path) -> tuple[str, str]:
-    """Return the number of the history that kills a mutant (empty: none does), and what happened."""
+    """Return the number of the history that kills a mutant, or "" if none does, and a description of the result."""
     with TemporaryDirectory() as folder:
         server = shutil.copytree(ROOT / "server", Path(folder, "server"))
         try:

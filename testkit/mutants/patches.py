@@ -1,4 +1,4 @@
-"""Reads and applies mutants: a sentence, then a unified diff without context that replaces one line.
+"""Reads and applies mutant patches. Each has a sentence, then a one-line unified diff without context.
 
 The line is found by its text within the function that the hunk names, so edits around it do not break the patch.
 Nothing here writes to the working tree.
@@ -32,7 +32,7 @@ class Mutant:
     new: str
 
     def applied_to(self, source: str) -> str:
-        """Return the source with the defect. Raises PatchError unless the function has the line exactly once."""
+        """Return the mutated source. Raises PatchError unless the function contains the line exactly once."""
         lines = source.split("\n")
         found = [
             number

@@ -1,4 +1,4 @@
-"""Random Runs that hold capacity: active ones, with each oddity that an active Run can have, and reserved ones."""
+"""Random Runs that use capacity: reserved Runs, and active Runs with every edge case."""
 
 from collections.abc import Callable
 from typing import Any
@@ -14,7 +14,7 @@ LATER_PHASE = "Suspended"
 
 
 def pool_of(pod: Json) -> tuple[str, str]:
-    """Give the (namespace, runtime) of a Pod."""
+    """Return the (namespace, runtime) of a Pod."""
     return pod["metadata"]["namespace"], (pod["metadata"].get("labels") or {}).get("runtime") or "python"
 
 
@@ -40,7 +40,7 @@ def reserve(draft: Draft, run: Json, pod: Json) -> None:
 
 
 def add_odd_active_runs(draft: Draft, share: float) -> None:
-    """Plant each oddity of an active Run with that probability."""
+    """For each edge case, add an active Run with probability `share`."""
     for oddity in ACTIVE_ODDITIES:
         if draft.pods and draft.chance(share):
             oddity(draft, add_active(draft, draft.pick(draft.pods_of(draft.main[0]) or draft.pods)))

@@ -1,6 +1,6 @@
-"""Amounts at the edges of doubles and of int64, and the many ways to write one amount.
+"""Amounts at the limits of doubles and int64, and the different ways to write an amount.
 
-Must not know the rules: it makes texts, and what they mean is the parser's business.
+This module only generates strings. It must not depend on the rules for parsing them.
 """
 
 from random import Random
@@ -15,7 +15,7 @@ FRACTIONAL = ("0.5", "1500m", "1n", "1e-3", "0.3Ki", "1.5")
 
 
 def spell(rng: Random, amount: int) -> str:
-    """Write an amount in one of the forms that mean exactly that."""
+    """Format an amount in a randomly chosen equivalent notation."""
     forms = [str(amount)] * 6 + [
         f"{amount}000m",
         f"{amount}.0",
@@ -34,7 +34,7 @@ def spell(rng: Random, amount: int) -> str:
 
 
 def request_value(rng: Random, amount: int) -> Any:
-    """Write a request as text, or now and then as a JSON number, which Kubernetes takes for its text."""
+    """Format a request as a string or, occasionally, as a JSON number, which Kubernetes also accepts."""
     if amount < 2**53 and rng.random() < 0.15:
         return float(amount) if rng.random() < 0.1 and amount < 2**31 else amount
     return spell(rng, amount)

@@ -1,6 +1,6 @@
-"""What a Run asks for, read from its spec, and what is wrong with it.
+"""Parses and validates the requests and constraints in a Run's spec.
 
-Must not look at the world: everything here follows from the text of one Run.
+Must not read other objects: every result depends only on the one Run.
 """
 
 import json
@@ -33,7 +33,7 @@ MAX_TERMS = 32
 
 @dataclass(frozen=True, slots=True)
 class Ask:
-    """A Run's spec. Requests hold whole units, none of them 0, and always `runs`."""
+    """A Run's parsed spec. `requests` has non-zero whole amounts, and always includes `runs`."""
 
     runtime: str
     cancelled: bool
@@ -47,13 +47,13 @@ class Ask:
 
     @property
     def fault(self) -> str | None:
-        """The fault that counts: an unsupported value wins, so that no older version fails a newer one's Run."""
+        """The error to report. Unsupported values win, so that an old Berth never fails a newer version's Run."""
         order = (UNSUPPORTED, INVALID_RESOURCES, INVALID_AFFINITY, INVALID_WORKSPACE)
         return next((fault for fault in order if fault in self.faults), None)
 
 
 def read_ask(run: Json) -> Ask:
-    """Read the spec of the Run that is judged."""
+    """Parse the spec of the Run to evaluate."""
     spec = part(run, "spec")
     faults: Faults = set()
     affinity, anti_affinity = _affinities(spec, faults)
@@ -75,14 +75,14 @@ def read_ask(run: Json) -> Ask:
 
 
 def use_of(run: Json) -> dict[str, int]:
-    """Give what an active or reserved Run holds: its requests, or one run where they can't be read."""
+    """Return the usage of an active or reserved Run: its requests, or one run if they cannot be parsed."""
     faults: Faults = set()
     requests = _read_requests(part(run, "spec"), faults)
     return {"runs": 1} if faults else requests
 
 
 def repelled_by(run: Json) -> tuple[Selector, ...]:
-    """Give the required anti-affinity terms of an existing Run that compile; the others repel nobody."""
+    """Return the required anti-affinity terms of an existing Run. Terms that do not compile are ignored."""
     _, anti_affinity = _affinities(part(run, "spec"), set())
     compiled = []
     for term in _terms(anti_affinity, REQUIRED, set()):
@@ -101,7 +101,7 @@ def _read_requests(spec: Json, faults: Faults) -> dict[str, int]:
 
 
 def _read_amount(value: Any, faults: Faults) -> int:
-    """Read one request: text, or a number, whose JSON text is the quantity (so does Kubernetes)."""
+    """Parse one request. As in Kubernetes, a JSON number is parsed from its text, like a string."""
     if value is None:
         return 0
     if isinstance(value, bool) or not isinstance(value, str | int | float):

@@ -1,4 +1,4 @@
-"""Builders of the objects in hand-computed cases: ready, fresh and unconstrained unless a case says otherwise."""
+"""Object builders for hand-computed test cases. Objects are ready, fresh and unconstrained by default."""
 
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
@@ -13,7 +13,7 @@ AS_OF = datetime(2026, 3, 1, 12, tzinfo=UTC)
 
 
 def ago(seconds: float) -> str:
-    """Write the instant that is some seconds before `AS_OF`."""
+    """Return the timestamp `seconds` before `AS_OF`."""
     return (AS_OF - timedelta(seconds=seconds)).isoformat(timespec="microseconds").replace("+00:00", "Z")
 
 
@@ -97,11 +97,11 @@ def _terms(required: Sequence[Json], preferred: Sequence[tuple[int, Json]]) -> J
 
 
 def decide(judged: Json, *others: Json, reserved: Sequence[Reserved] = (), unbound: str = "ignore") -> Verdict:
-    """Judge one Run among other objects."""
+    """Evaluate the Run `judged` in a cluster that also has `others`."""
     key = (judged["metadata"]["namespace"], judged["metadata"]["name"])
     return judge([judged, *others], AS_OF, key, reserved=reserved, unbound=unbound)
 
 
 def reasons(verdict: Verdict) -> dict[str, str]:
-    """Give the reason for each rejected Pod."""
+    """Return the reason for each rejected Pod."""
     return {name: reason for name, (_, reason) in verdict.rejections.items()}

@@ -1,6 +1,6 @@
-"""Instants and durations of Kubernetes as exact seconds: a boundary of 15.000 s must not depend on a float.
+"""Parses Kubernetes timestamps and durations to exact seconds, so that float rounding cannot move a 15 s boundary.
 
-Instants are RFC 3339 as `metav1.Time` writes them, durations are Go's (`1m30s`). Reads no clock.
+Timestamps are RFC 3339, as `metav1.Time` writes them. Durations use Go's syntax (`1m30s`). No clock is read.
 """
 
 import re
@@ -25,12 +25,12 @@ _UNIT = {
 
 
 def seconds(moment: datetime) -> Fraction:
-    """Give the exact seconds from the epoch to an aware datetime."""
+    """Return the exact seconds from the epoch to an aware datetime."""
     return Fraction((moment - _EPOCH) // timedelta(microseconds=1), 10**6)
 
 
 def parse_instant(text: str | None) -> Fraction | None:
-    """Give the exact seconds from the epoch to an RFC 3339 instant, or None when it is missing or unparsable."""
+    """Return the exact seconds from the epoch to an RFC 3339 timestamp, or None if it is missing or unparsable."""
     form = _INSTANT.fullmatch(text or "")
     if form is None:
         return None
@@ -44,7 +44,7 @@ def parse_instant(text: str | None) -> Fraction | None:
 
 
 def parse_duration(text: str | None) -> Fraction | None:
-    """Give the exact seconds of a Go duration, or None when it is missing or unparsable."""
+    """Return the exact seconds of a Go duration, or None if it is missing or unparsable."""
     form = _DURATION.fullmatch(text or "")
     if form is None:
         return Fraction(0) if text == "0" else None

@@ -1,6 +1,6 @@
-"""Which of the situations that a scheduler can get wrong occur in a world, told from the world and its verdicts.
+"""Detects which error-prone scheduling situations occur in a world, from its objects and the oracle's results.
 
-Looks at what is there, never at what the generator meant to plant.
+It inspects the generated objects, not what the generator intended to create.
 """
 
 from collections import Counter
@@ -54,7 +54,7 @@ REQUIRED_FEATURES = (
 
 
 def features(world: World, verdicts: Sequence[Verdict]) -> set[str]:
-    """Name the situations that occur; `verdicts` belong to `world.runs`, in order."""
+    """Return the names of the situations that occur. `verdicts` correspond to `world.runs`, in order."""
     found = {"unbound: wait"} if world.unbound == "wait" else set()
     found.update(of_objects(world))
     runs = {(meta(run, "namespace"), meta(run, "name")): run for run in of_kind(world, "Run")}
@@ -88,7 +88,7 @@ def _of_scores(verdict: Verdict) -> Iterator[str]:
 
 
 def _of_loads(ask: Ask, view: View, verdict: Verdict) -> Iterator[str]:
-    """Find neighbours in the order of loads that a double can't tell apart, or only by their sums."""
+    """Find adjacent loads that are nearly equal as doubles, or that differ only in their sums."""
     loads = sorted(load(view, ask, pod) for pod in view.pool(ask.runtime) if pod.name in verdict.scores)
     for (largest, total), (next_largest, next_total) in pairwise(loads):
         low, high = (total, next_total) if largest == next_largest else (largest, next_largest)

@@ -1,7 +1,7 @@
-"""Reading fields of untyped JSON, with the faults that a Run can have collected on the way.
+"""Reads fields of untyped JSON and collects a Run's validation errors in `faults`.
 
-Null is absent, whatever the type. A value of the wrong JSON type is a fault and reads as absent. Must not decide what
-follows from a fault: which of several wins is a rule of its own.
+Null counts as absent for every type. A value of the wrong JSON type is an error and also reads as absent. This module
+must not act on errors: a separate rule decides which of several is reported.
 """
 
 from typing import Any, TypeVar
@@ -38,7 +38,7 @@ def as_flag(value: Any, faults: Faults) -> bool:
 
 
 def as_whole(value: Any, faults: Faults) -> int:
-    """Read an integer; absent is 0. A boolean is none, a whole double is one (JSON does not tell them apart)."""
+    """Read an integer; absent is 0. Booleans are rejected. Whole doubles are accepted, as JSON has one number type."""
     if isinstance(value, float) and value.is_integer():
         return int(value)
     if isinstance(value, bool):
@@ -57,26 +57,24 @@ def _typed(value: Any, kind: type[T], absent: T, faults: Faults) -> T:
 
 
 def meta(thing: Json, field: str) -> str:
-    """Give a text field of an object's metadata, empty when absent."""
+    """Return a string field of an object's metadata, or "" if it is absent."""
     return thing["metadata"].get(field) or ""
 
 
 def labels_of(thing: Json) -> dict[str, str]:
-    """Give an object's labels."""
     return thing["metadata"].get("labels") or {}
 
 
 def annotations_of(thing: Json) -> dict[str, str]:
-    """Give an object's annotations."""
     return thing["metadata"].get("annotations") or {}
 
 
 def part(thing: Json, field: str) -> Json:
-    """Give `spec` or `status` of an object, empty when absent."""
+    """Return an object's `spec` or `status`, or {} if it is absent."""
     return thing.get(field) or {}
 
 
 def condition_of(thing: Json, kind: str) -> Json:
-    """Give the condition of a type, empty when absent."""
+    """Return the condition of type `kind`, or {} if it is absent."""
     found = [entry for entry in part(thing, "status").get("conditions") or [] if entry.get("type") == kind]
     return found[0] if found else {}

@@ -1,6 +1,6 @@
-"""The filter chain of one Run, asked one Pod at a time; the first rejection is the reason.
+"""The filter chain for one Run, applied to one Pod at a time. The first rejection is the one reported.
 
-Every function of the chain gives a reason or None. Must not score, choose or remember.
+Each filter returns a reason or None. Filters must not score, choose a Pod or keep state.
 """
 
 from collections.abc import Callable
@@ -37,7 +37,7 @@ REASONS = (
 
 @dataclass(frozen=True, slots=True)
 class Question:
-    """One Run against one view. `now` is seconds from the epoch, `unbound` is `ignore` or `wait`."""
+    """The filters' input: one Run and one view. `now` is seconds from the epoch; `unbound` is `ignore` or `wait`."""
 
     ask: Ask
     labels: dict[str, str]
@@ -47,7 +47,7 @@ class Question:
 
 
 def first_rejection(question: Question, pod: RuntimePod) -> tuple[str, str] | None:
-    """Give (plugin, reason) of the first filter that rejects a Pod, None when it is feasible."""
+    """Return (plugin, reason) of the first filter that rejects a Pod, or None if the Pod is feasible."""
     for plugin, check in CHAIN:
         reason = check(question, pod)
         if reason is not None:
@@ -56,7 +56,7 @@ def first_rejection(question: Question, pod: RuntimePod) -> tuple[str, str] | No
 
 
 def every_rejection(question: Question, pod: RuntimePod) -> dict[str, str]:
-    """Ask the whole chain: plugin -> its first reason against a Pod, in order."""
+    """Run all filters on a Pod, and return each rejecting plugin's first reason, in chain order."""
     found: dict[str, str] = {}
     for plugin, check in CHAIN:
         if plugin not in found and (reason := check(question, pod)) is not None:
@@ -65,7 +65,7 @@ def every_rejection(question: Question, pod: RuntimePod) -> dict[str, str]:
 
 
 def pod_state(question: Question, pod: RuntimePod) -> str | None:
-    """Reject a Pod that goes away or does not serve."""
+    """Reject a Pod that is terminating or not ready."""
     if meta(pod.json, "deletionTimestamp"):
         return "RuntimePodTerminating"
     running = part(pod.json, "status").get("phase") == "Running"
@@ -75,7 +75,7 @@ def pod_state(question: Question, pod: RuntimePod) -> str | None:
 
 
 def heartbeat(question: Question, pod: RuntimePod) -> str | None:
-    """Judge the stamp as at first sight: 0 to 15 s old or up to 30 s ahead is fresh, both ends included."""
+    """Check a heartbeat as if newly observed: it is fresh from 15 s old to 30 s in the future, inclusive."""
     stamp = parse_instant(condition_of(pod.json, "kruntimes.io/RuntimedReady").get("lastProbeTime"))
     if stamp is None or question.now - stamp > FRESH_SECONDS:
         return "StaleHeartbeat"
@@ -83,7 +83,7 @@ def heartbeat(question: Question, pod: RuntimePod) -> str | None:
 
 
 def room(question: Question, pod: RuntimePod) -> str | None:
-    """Look at the requested resources only; `runs` is always one of them."""
+    """Check the capacity of the requested resources only, which always include `runs`."""
     if pod.capacity is None:
         return "InvalidCapacity"
     if any(resource not in pod.capacity for resource in question.ask.requests):
@@ -95,7 +95,7 @@ def room(question: Question, pod: RuntimePod) -> str | None:
 
 
 def workspace_placement(question: Question, pod: RuntimePod) -> str | None:
-    """Keep a Run with its workspace; one that is absent or not bound yet restricts only if told to wait."""
+    """Pin a Run to its workspace's Pod. A missing or unbound workspace rejects Pods only if `unbound` is `wait`."""
     if question.ask.workspace is None:
         return None
     workspace = question.view.workspaces.get(question.ask.workspace)
@@ -115,14 +115,14 @@ def workspace_placement(question: Question, pod: RuntimePod) -> str | None:
 
 
 def _still_there(view: View, workspace: Json) -> bool:
-    """Tell whether the Pod of a bound workspace exists, in whatever pool, and is the very one if a UID is known."""
+    """Whether a bound workspace's Pod exists in any pool, with a matching UID if the workspace records one."""
     status = part(workspace, "status")
     uid = status.get("boundPodUID")
     return any(pod.name == status["boundPod"] and (not uid or pod.uid == uid) for pod in view.runtime_pods)
 
 
 def run_affinity(question: Question, pod: RuntimePod) -> str | None:
-    """Require each affinity term on this Pod, or seed it; forbid each anti-affinity term."""
+    """Require each affinity term to match on this Pod or be seedable, and no anti-affinity term to match."""
     for term in question.ask.affinity:
         if not stands_on(question.view, pod, term) and not _may_seed(question, term):
             return "UnsatisfiedRunAffinity"
@@ -133,7 +133,7 @@ def run_affinity(question: Question, pod: RuntimePod) -> str | None:
 
 
 def _may_seed(question: Question, term: Selector) -> bool:
-    """A term that no target matches, on Pods of any runtime, may be seeded by a Run that matches it itself."""
+    """A Run may seed a term if it matches the term itself and no target on a Pod of any runtime does."""
     matched = any(term.matches(target.labels) for target in question.view.targets)
     return not matched and term.matches(question.labels)
 
@@ -147,7 +147,7 @@ def existing_run_anti_affinity(question: Question, pod: RuntimePod) -> str | Non
 
 
 def stands_on(view: View, pod: RuntimePod, term: Selector) -> bool:
-    """Tell whether a target that a term selects is on a Pod."""
+    """Whether the Pod has a target that the term selects."""
     return any(term.matches(target.labels) for target in view.targets_on(pod))
 
 

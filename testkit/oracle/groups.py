@@ -1,7 +1,7 @@
-"""Groups of Runs by the rules alone: whole worlds are copied for every try, nothing is undone, ratios are Fractions.
+"""Reference placement for groups of Runs. It copies the world for each try instead of undoing, and uses Fractions.
 
-A candidate takes a member if it advertises and has left all that is asked for. Of several the one goes that would be
-least loaded: by its fullest resource, then by the sum, then by name.
+A member fits a candidate that advertises, and has enough free of, every requested resource. The least loaded candidate
+after placement wins: by its highest utilization, then by the sum of its utilizations, then by name.
 """
 
 from collections.abc import Mapping, Sequence
@@ -13,7 +13,7 @@ Amounts = Mapping[str, int]
 
 @dataclass(frozen=True)
 class Place:
-    """A candidate: what it has, what is taken of it, and which domains it is in."""
+    """A candidate with its capacity, usage and topology labels."""
 
     name: str
     capacity: Amounts
@@ -31,7 +31,7 @@ class Member:
 
 @dataclass(frozen=True)
 class PodGroup:
-    """`running`: names of the candidates of members that are scheduled."""
+    """`running` has the candidate name of each member that is already scheduled."""
 
     name: str
     minimum: int
@@ -57,11 +57,11 @@ Placements = Mapping[str, str]
 
 
 class BrokenTopologyError(Exception):
-    """Scheduled members are where the constraint can't hold."""
+    """The members that are already scheduled violate the topology constraint."""
 
 
 def decide(world: World, root: Group) -> Placements | None:
-    """Return where everybody goes, or None if nobody does."""
+    """Return the candidate of each placed member, or None if no member is placed."""
     try:
         found = _anywhere(world, root)
     except BrokenTopologyError:
@@ -70,12 +70,12 @@ def decide(world: World, root: Group) -> Placements | None:
 
 
 def feasible_domains(world: World, group: Group) -> list[str]:
-    """Return the domains of its key in which a root would fit."""
+    """Return the domains of a root's topology key in which the root would fit."""
     return [value for value, inside in _domains(world, group) if _inside(inside, group) is not None]
 
 
 def _anywhere(world: World, group: Group) -> Placements | None:
-    """Try the group in each of its domains within a world."""
+    """Try the group in each of its domains, and return the placements in the best one."""
     if not group.key:
         return _inside(world, group)
     fits = [(inside, found) for _, inside in _domains(world, group) if (found := _inside(inside, group)) is not None]
@@ -123,7 +123,7 @@ def _children(world: World, group: CompositePodGroup) -> Placements | None:
     successes = 0
     for number, child in enumerate(group.children):
         if successes + len(group.children) - number < group.minimum:
-            # Too few are left: nobody looks at them, not even at whether their topology is broken.
+            # Too few children remain to reach the minimum. Skip them, without even checking their topology.
             return None
         found = _anywhere(world, child)
         if found is None:

@@ -1,4 +1,4 @@
-"""What the objects of a world show, whatever is decided about them: one generator of names for each kind of object."""
+"""Detects the situations in a world that depend only on its objects, not on scheduling results."""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -25,7 +25,7 @@ NAMED_AMOUNTS = {
 
 
 def of_objects(world: World) -> Iterator[str]:
-    """Name what the objects and the reservations show."""
+    """Yield the names of the situations found in the objects and reservations."""
     yield from _of_pods(world)
     yield from _of_amounts(world)
     yield from _of_selectors(world)
@@ -35,7 +35,6 @@ def of_objects(world: World) -> Iterator[str]:
 
 
 def of_kind(world: World, kind: str) -> list[Json]:
-    """List the objects of a kind."""
     return [thing for thing in world.objects if thing["kind"] == kind]
 
 

@@ -1,4 +1,4 @@
-"""Random Runs to judge that are not simply Pending: each way to be ineligible, invalid, unsupported or hard to fit."""
+"""Random edge-case Runs to evaluate: every way to be ineligible, invalid, unsupported or hard to fit."""
 
 from collections.abc import Callable
 from typing import Any
@@ -14,7 +14,7 @@ from testkit.oracle.world import Draft
 
 
 def add_odd_judged_runs(draft: Draft, share: float) -> None:
-    """Plant each kind of a Run that is not simply eligible with that probability, to be judged."""
+    """For each edge case, add a Run to evaluate with probability `share`."""
     for oddity in JUDGED_ODDITIES:
         if draft.chance(share):
             oddity(draft, add_run(draft, draft.main, judged=True))
@@ -121,7 +121,7 @@ def _later_phase(draft: Draft, run: Json) -> None:
 
 
 def _already_assigned(draft: Draft, run: Json) -> None:
-    """Judge an active Run, whose own use and own terms must not count against it."""
+    """Evaluate active Runs. A Run's own usage and terms must not count against it."""
     for active in draft.active[-3:]:
         draft.judged.append((active["metadata"]["namespace"], active["metadata"]["name"]))
 
@@ -143,7 +143,7 @@ def _odd_resource(draft: Draft, run: Json) -> None:
 
 
 def _seeds(draft: Draft, run: Json) -> None:
-    """Require a label that only the Run itself has, perhaps beside one that others have."""
+    """Require a label that only this Run has, sometimes with a second term that other Runs may match."""
     run["metadata"]["labels"] = {"set": "new", "app": "web"}
     own = term({"matchLabels": {"set": "new"}})
     second = [term(random_selector(draft))] if draft.chance(0.2) else []
@@ -152,7 +152,7 @@ def _seeds(draft: Draft, run: Json) -> None:
 
 
 def _target_in_another_pool(draft: Draft, run: Json) -> None:
-    """Require a label that the Run itself has and, in its namespace, a Run of another runtime."""
+    """Require a label that this Run shares with a Run of another runtime in the same namespace."""
     namespace, runtime = draft.main
     run["metadata"]["labels"] = {"set": "old"}
     run["spec"]["affinity"] = {"runAffinity": {REQUIRED: [term({"matchLabels": {"set": "old"}})]}}

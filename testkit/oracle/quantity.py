@@ -1,10 +1,10 @@
-"""Kubernetes quantities as exact rationals, so that the oracle never meets a rounding.
+"""Parses Kubernetes quantities to exact rationals, so that the oracle has no rounding errors.
 
 The grammar is that of Kubernetes' `ParseQuantity`: a sign, digits with at most one point, and one suffix: decimal
-(n, u, m, k, M, G, T, P, E), binary (Ki to Ei) or an exponent (`e3`, `E-3`). Unlike there nothing is rounded to nano
-and nothing is capped, and three texts that it accepts or hangs on are unparsable: more than 64 characters, an exponent
-beyond ±32, and a number without a digit. Must not use `int()` or `Decimal()` on unchecked text: both accept `1_000`,
-spaces and digits of other scripts.
+(n, u, m, k, M, G, T, P, E), binary (Ki to Ei) or an exponent (`e3`, `E-3`). Unlike `ParseQuantity`, this parser does
+not round to nano or cap values, and it rejects three inputs that Kubernetes accepts or hangs on: more than 64
+characters, an exponent beyond ±32, and a number without a digit. Must not use `int()` or `Decimal()` on unchecked
+text: both accept `1_000`, spaces and digits of other scripts.
 """
 
 import re
@@ -24,7 +24,7 @@ _TWOS = {"Ki": 10, "Mi": 20, "Gi": 30, "Ti": 40, "Pi": 50, "Ei": 60}
 
 @cache
 def parse_quantity(text: str) -> Fraction | None:
-    """Give the exact value of a quantity, or None when it is unparsable."""
+    """Return the exact value of a quantity, or None if it is unparsable."""
     form = _FORM.fullmatch(text)
     if form is None or len(text) > MAX_CHARACTERS:
         return None

@@ -1,4 +1,4 @@
-"""Random Runtime Pods: pools of mostly equal Pods, with each way to be unavailable planted now and then."""
+"""Random Runtime Pods: pools of mostly identical Pods, some of them unavailable in each possible way."""
 
 from collections.abc import Callable
 
@@ -13,7 +13,7 @@ SPELLED = (4 * 1024, 8 * 2**30, 2000, 5000, 64 * 2**20)
 
 
 def random_capacity(draft: Draft) -> dict[str, int]:
-    """Draw what a Pod of this world advertises: 0 to 8 resources, of which `runs` may be one."""
+    """Draw the base capacity of this world's Pods: 0 to 8 resources, which may include `runs`."""
     names = draft.rng.sample(RESOURCES, draft.pick((0, 0, 1, 1, 2, 2, 3, 4, 6, 8, 8)))
     capacity = {name: _template(draft) for name in names}
     if len(names) < 8 and draft.chance(0.8):
@@ -26,7 +26,7 @@ def _template(draft: Draft) -> int:
 
 
 def add_pods(draft: Draft, count: int) -> None:
-    """Add that many Pods, most of them to the main pool, and a few that are of no pool."""
+    """Add `count` Runtime Pods, most of them to the main pool, and sometimes a Pod that is in no pool."""
     pools = [(namespace, runtime) for namespace in draft.namespaces for runtime in draft.runtimes]
     next_index = dict.fromkeys(pools, 0)
     varied = draft.pick((0.0, 0.1, 0.5, 1.0))
@@ -68,14 +68,14 @@ def _vary(draft: Draft, amount: int) -> int:
 
 
 def _add_other_pod(draft: Draft) -> None:
-    """Add an ordinary Pod, which is no candidate, or one whose label is empty."""
+    """Add a Pod that is not a candidate, because its `runtime` label is missing or empty."""
     labels = draft.pick(({"app": "web"}, {"runtime": ""}))
     status = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
     draft.pods.append(draft.add("Pod", draft.main[0], "ordinary-0", labels=labels, spec={}, status=status))
 
 
 def _plant(draft: Draft, count: int) -> None:
-    """Give each fault, now and then, to one to three Pods of the main pool."""
+    """Apply each fault, with a small probability, to one to three Pods of the main pool."""
     victims = draft.pods_of(*draft.main)
     if not victims:
         return
@@ -91,7 +91,7 @@ def _terminating(draft: Draft, pod: Json) -> None:
 
 
 def _not_ready(draft: Draft, pod: Json) -> None:
-    """Break one of the three things that make a Pod ready; a Pod may have more than one fault."""
+    """Break one of the three readiness criteria. The Pod may already have other faults."""
     status = pod["status"]
     broken = draft.pick(("phase", "Ready", "kruntimes.io/RuntimedReady"))
     if broken == "phase":

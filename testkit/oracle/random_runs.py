@@ -1,4 +1,4 @@
-"""Random specs of Runs: requests near the edges, affinity of every kind and operator, labels that often match."""
+"""Random Run specs: requests near numeric limits, every affinity type and operator, and labels that often match."""
 
 from typing import Any
 
@@ -11,12 +11,12 @@ LABELS = {"app": ("web", "db", "cache"), "tier": ("a", "b"), "team": ("red", "bl
 
 
 def random_labels(draft: Draft) -> Json:
-    """Draw labels from a vocabulary so small that selectors meet them."""
+    """Draw labels from a small vocabulary, so that selectors often match."""
     return {key: draft.pick(values) for key, values in LABELS.items() if draft.chance(0.6)}
 
 
 def random_requests(draft: Draft, share: int) -> Json:
-    """Draw requests of which about `share` fit on an empty Pod; often an amount at an edge, seldom a 0."""
+    """Draw requests so that about `share` Runs fit on an empty Pod. Boundary amounts are common, zeros are rare."""
     requests = {}
     for resource, capacity in draft.capacity.items():
         if draft.chance(0.45):
@@ -30,7 +30,7 @@ def random_requests(draft: Draft, share: int) -> Json:
 
 
 def random_selector(draft: Draft, labels: Json | None = None) -> Any:
-    """Draw a selector; with labels, one that selects them."""
+    """Draw a selector. If `labels` is given, the selector matches them."""
     if labels:
         return {"matchLabels": dict(draft.rng.sample(sorted(labels.items()), draft.rng.randrange(1, len(labels) + 1)))}
     shape = draft.rng.random()
@@ -59,7 +59,7 @@ def _line(draft: Draft) -> Json:
 
 
 def term(selector: Any, **others: Any) -> Json:
-    """Write a term of this topology."""
+    """Build an affinity term with the Runtime Pod topology key."""
     return {"labelSelector": selector, "topologyKey": TOPOLOGY_KEY, **others}
 
 
@@ -94,7 +94,7 @@ def random_affinity(draft: Draft, labels: Json) -> Json | None:
 
 
 def add_run(draft: Draft, pool: tuple[str, str], *, judged: bool = False, **spec: Any) -> Json:
-    """Add a Pending Run that asks for little; entries of `spec` replace what is drawn."""
+    """Add a Pending Run with small requests. Entries of `spec` override the random ones."""
     namespace, runtime = pool
     labels = random_labels(draft)
     run = draft.add(

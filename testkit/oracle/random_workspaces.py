@@ -1,10 +1,10 @@
-"""Workspaces in every state, each with a Run that wants it."""
+"""Workspaces in every state, each with a Run that references it."""
 
 from testkit.oracle.fields import Json
 from testkit.oracle.random_runs import add_run
 from testkit.oracle.world import Draft
 
-# How often each state is drawn: what some of them show depends on the rest of the world too.
+# Relative frequency of each state. Some need more draws, because their effect depends on the rest of the world.
 STATES = {
     "absent": 3,
     "pending": 2,
@@ -23,7 +23,7 @@ STATES = {
 
 
 def add_workspaces(draft: Draft, share: float) -> None:
-    """Add a workspace of each state with that probability, times its weight, and a Run to judge that wants it."""
+    """For each state, with probability `share` times its weight, add a workspace and a Run that references it."""
     for state, weight in STATES.items():
         if draft.chance(weight * share):
             reference = draft.pick(({}, {"kind": "PersistentWorkspace"}, {"apiGroup": "kruntimes.io/v1alpha1"}))

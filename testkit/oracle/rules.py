@@ -1,7 +1,7 @@
-"""The oracle: one decision for one Run, slow and plain, to hold the engine to.
+"""The oracle: a slow, simple reference implementation of one decision for one Run, to test the engine against.
 
-Written from the rules alone. Must not import anything of ours outside this package, nor share a data structure, a trick
-or a rounding with what it judges.
+It is written from the rules alone. It must not import project code from outside this package, or share a data
+structure, an optimization or rounding behavior with the engine.
 """
 
 from collections import Counter
@@ -26,7 +26,7 @@ __all__ = ["Reserved", "Verdict", "judge"]
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """One decision. A Run that can't be read has no rows: `eligibility` tells why, the rest is empty."""
+    """One decision. If the Run's spec is unusable, `eligibility` gives the reason and the other fields are empty."""
 
     eligibility: str
     rejections: dict[str, tuple[str, str]]
@@ -46,10 +46,10 @@ def judge(
     unbound: str = "ignore",
     hypothetical: Json | None = None,
 ) -> Verdict:
-    """Judge the Run of that (namespace, name) at `as_of`, as if it were Pending and nowhere.
+    """Evaluate the Run with the (namespace, name) `key` at `as_of`, as if it were Pending and unassigned.
 
-    `objects` are Kubernetes JSON of kinds Run, Pod, PersistentWorkspace and Node. `hypothetical` is a Run that is
-    judged instead of one of the world; it leaves out nobody, unless it carries the UID of one. KeyError: no such Run.
+    `objects` are Kubernetes JSON of kinds Run, Pod, PersistentWorkspace and Node. If given, the Run `hypothetical` is
+    evaluated instead; it excludes an existing Run only if their UIDs match. Raises KeyError if there is no such Run.
     """
     run = hypothetical if hypothetical is not None else _find_run(objects, key)
     ask = read_ask(run)
@@ -77,7 +77,7 @@ def judge(
 def judge_by_all(
     objects: Sequence[Json], as_of: datetime, key: Key, *, reserved: Sequence[Reserved] = (), unbound: str = "ignore"
 ) -> dict[str, dict[str, str]]:
-    """Ask every filter about every Pod of the Run's pool: Pod -> plugin -> reason. The Run must be readable."""
+    """Run every filter on every Pod of the Run's pool, and return Pod -> plugin -> reason. The Run must be valid."""
     run = _find_run(objects, key)
     ask = read_ask(run)
     view = build_view(objects, reserved, key[0], meta(run, "uid"))
@@ -86,7 +86,7 @@ def judge_by_all(
 
 
 def judge_eligibility(run: Json, ask: Ask, now: Fraction) -> str:
-    """Give `Eligible`, or the first reason, in this order, why the Run is not to be placed now."""
+    """Return `Eligible`, or the first reason why the Run must not be placed now. The order of the checks matters."""
     phase = phase_of(run)
     if is_active(run):
         return "AlreadyAssigned"
@@ -108,7 +108,7 @@ def judge_eligibility(run: Json, ask: Ask, now: Fraction) -> str:
 
 
 def waiting_message(rejections: dict[str, tuple[str, str]]) -> str:
-    """Write the status text: reasons by count, largest first, then in the order of the filter chain."""
+    """Format the status message: reasons by descending count, then in the order of the filter chain."""
     counts = Counter(reason for _, reason in rejections.values())
     ordered = sorted(counts, key=lambda reason: (-counts[reason], REASONS.index(reason)))
     listed = ", ".join(f"{counts[reason]} {reason}" for reason in ordered)
@@ -123,12 +123,12 @@ def _find_run(objects: Sequence[Json], key: Key) -> Json:
 
 
 def _unreadable_runtime(run: Json) -> bool:
-    """A runtime of the wrong JSON type is not an empty one."""
+    """Whether `spec.runtime` has the wrong JSON type, which is reported differently from an empty runtime."""
     return not isinstance(part(run, "spec").get("runtime") or "", str)
 
 
 def _retry_delay_lasts(run: Json, now: Fraction) -> bool:
-    """From the second attempt on a Run waits after its last end: backoff * 2^(attempt-2), at most 60 s."""
+    """Whether the retry delay is still running. From attempt 2 on it is backoff * 2^(attempt-2), at most 60 s."""
     attempt: int = part(run, "status").get("attempt") or 0
     ended = condition_of(run, "Running")
     if attempt < 2 or ended.get("status") != "False":

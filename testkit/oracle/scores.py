@@ -1,6 +1,6 @@
-"""The two scores over the feasible Pods, in rational arithmetic.
+"""The PreferredRunAffinity and LeastLoaded scores, in rational arithmetic.
 
-Maximum and ranks are taken over the feasible rows only. Both weights are 1, their default.
+The maximum and the ranks are taken over the feasible Pods only. Both plugins have their default weight of 1.
 """
 
 from dataclasses import dataclass
@@ -23,7 +23,7 @@ class PodScore:
 
 
 def score_pods(question: Question, feasible: list[RuntimePod]) -> dict[str, PodScore]:
-    """Score every feasible Pod, by name."""
+    """Return the scores of the feasible Pods, keyed by name."""
     wishes = {pod.name: preference(question, pod) for pod in feasible}
     loads = {pod.name: load(question.view, question.ask, pod) for pod in feasible}
     wished = normalize_preference(wishes)
@@ -47,13 +47,13 @@ def preference(question: Question, pod: RuntimePod) -> int:
 
 
 def normalize_preference(wishes: dict[str, int]) -> dict[str, int]:
-    """Scale to 0..100 by the largest."""
+    """Scale to 0..100, relative to the largest value."""
     largest = max(wishes.values(), default=0)
     return {name: wish * 100 // largest if largest else 0 for name, wish in wishes.items()}
 
 
 def load(view: View, ask: Ask, pod: RuntimePod) -> tuple[Fraction, Fraction]:
-    """Give (largest, sum) of (used + request) / capacity over the advertised resources with positive capacity."""
+    """Return (max, sum) of (used + request) / capacity over the advertised resources with positive capacity."""
     ratios = [
         Fraction(view.used(pod, resource) + ask.requests.get(resource, 0), capacity)
         for resource, capacity in (pod.capacity or {}).items()
@@ -63,7 +63,7 @@ def load(view: View, ask: Ask, pod: RuntimePod) -> tuple[Fraction, Fraction]:
 
 
 def normalize_load(loads: dict[str, tuple[Fraction, Fraction]]) -> dict[str, int]:
-    """Rank ascending; equal loads share the score of the first position of their group."""
+    """Score by rank, lowest load first. Equal loads all get the score of the best rank among them."""
     ascending = sorted(loads.values())
     last = len(ascending) - 1
     return {name: (last - ascending.index(own)) * 100 // last if last else 100 for name, own in loads.items()}

@@ -11,14 +11,13 @@ from testkit.oracle.fields import INVALID_AFFINITY, UNSUPPORTED, Faults, as_list
 
 @dataclass(frozen=True, slots=True)
 class Requirement:
-    """One line of a selector."""
+    """One requirement of a selector."""
 
     key: str
     operator: str
     values: tuple[str, ...]
 
     def holds(self, labels: dict[str, str]) -> bool:
-        """Tell whether labels satisfy this line."""
         value = labels.get(self.key)
         match self.operator:
             case "In":
@@ -33,17 +32,17 @@ class Requirement:
 
 @dataclass(frozen=True, slots=True)
 class Selector:
-    """A compiled selector; `requirements` None is the null selector."""
+    """A compiled selector. `requirements` is None for the null selector."""
 
     requirements: tuple[Requirement, ...] | None
 
     def matches(self, labels: dict[str, str]) -> bool:
-        """Tell whether labels satisfy every line."""
+        """Whether the labels satisfy every requirement."""
         return self.requirements is not None and all(line.holds(labels) for line in self.requirements)
 
 
 def read_selector(raw: Any, faults: Faults) -> Selector:
-    """Compile a selector; what is wrong with it is added to `faults`."""
+    """Compile a selector, and add any errors to `faults`."""
     if raw is None:
         return Selector(None)
     body = as_map(raw, faults)

@@ -1,6 +1,6 @@
-"""The world as one Run sees it: its pool, what is in use on each Pod, and the Runs that attract or repel it.
+"""The cluster as one Run sees it: its pool, the usage of each Pod, and its affinity and anti-affinity targets.
 
-An item is judged as if it were nowhere, so its own use, its reservation and itself as a target are never in a view.
+A Run is evaluated as if it were unassigned, so the view omits its usage and reservation, and never has it as a target.
 """
 
 from collections import Counter
@@ -25,7 +25,7 @@ Key = tuple[str, str]
 
 @dataclass(frozen=True, slots=True)
 class Reserved:
-    """An assumed reservation of a Run of the world on a Pod."""
+    """A reservation of an existing Run on a Pod."""
 
     run_uid: str
     run_key: Key
@@ -34,7 +34,7 @@ class Reserved:
 
 @dataclass(frozen=True, slots=True)
 class RuntimePod:
-    """A Pod that can take Runs. `capacity` None: an annotation is unparsable or negative."""
+    """A Pod that can take Runs. `capacity` is None if an annotation is unparsable or negative."""
 
     json: Json
     uid: str
@@ -46,7 +46,7 @@ class RuntimePod:
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """An active or reserved Run, on a Runtime Pod in view, in the namespace of the Run that is judged."""
+    """An active or reserved Run on a known Runtime Pod, in the namespace of the Run being evaluated."""
 
     labels: dict[str, str]
     pod_uid: str
@@ -55,7 +55,7 @@ class Target:
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """What one decision looks at. `use` is keyed by Pod UID, then resource, and never above 2^62."""
+    """The input of one decision. `use` is keyed by Pod UID, then resource, and is capped at 2^62."""
 
     namespace: str
     runtime_pods: list[RuntimePod]
@@ -64,20 +64,19 @@ class View:
     workspaces: dict[str, Json]
 
     def pool(self, runtime: str) -> list[RuntimePod]:
-        """Give the candidates of a runtime, by name."""
+        """Return the candidates of a runtime, sorted by name."""
         return sorted((pod for pod in self.runtime_pods if pod.runtime == runtime), key=lambda pod: pod.name)
 
     def used(self, pod: RuntimePod, resource: str) -> int:
-        """Give what others use of one resource of one Pod."""
+        """Return how much of a resource the other Runs use on a Pod."""
         return self.use.get(pod.uid, {}).get(resource, 0)
 
     def targets_on(self, pod: RuntimePod) -> list[Target]:
-        """Give the targets that stand on one Pod."""
         return [target for target in self.targets if target.pod_uid == pod.uid]
 
 
 def build_view(objects: Iterable[Json], reserved: Sequence[Reserved], namespace: str, judged_uid: str) -> View:
-    """Look at the world of one namespace without the Run that is judged."""
+    """Build the view of one namespace, excluding the Run being evaluated."""
     kinds: dict[str, list[Json]] = {"Run": [], "Pod": [], "PersistentWorkspace": [], "Node": []}
     for thing in objects:
         kinds[thing["kind"]].append(thing)
@@ -95,7 +94,7 @@ def build_view(objects: Iterable[Json], reserved: Sequence[Reserved], namespace:
 
 
 def is_active(run: Json) -> bool:
-    """Tell whether a Run holds capacity by its phase; a phase that nobody knows does if the Run is assigned."""
+    """Whether a Run's phase means that it uses capacity. An unknown phase counts if the Run is assigned."""
     phase = phase_of(run)
     unknown = phase not in ACTIVE_PHASES + TERMINAL_PHASES + PENDING_PHASES
     status = part(run, "status")
@@ -103,7 +102,6 @@ def is_active(run: Json) -> bool:
 
 
 def phase_of(run: Json) -> str:
-    """Give the phase of a Run."""
     return part(run, "status").get("phase") or ""
 
 
@@ -151,7 +149,7 @@ def _runtime_pod(pod: Json) -> RuntimePod:
 
 
 def _read_capacity(pod: Json) -> dict[str, int] | None:
-    """Read the advertised capacity; `runs` is advertised even when no annotation says so."""
+    """Parse the advertised capacity. `runs` has a default, so it is present even without an annotation."""
     amounts: dict[str, Fraction | None] = {"runs": Fraction(DEFAULT_RUNS)}
     for name, text in annotations_of(pod).items():
         if name.startswith(CAPACITY_PREFIX):

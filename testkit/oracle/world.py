@@ -1,4 +1,4 @@
-"""A world that the oracle and an engine are both shown, and the draft in which a random one is written.
+"""The test world given to both the oracle and the engine, and the builder for random worlds.
 
 A world is plain Kubernetes JSON, as an API server would list it: every object has uid, namespace (Nodes have none),
 creationTimestamp and resourceVersion, and no two share a uid or a name.
@@ -20,7 +20,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class World:
-    """One world: what exists, when it is looked at, what is reserved, and the Runs to judge.
+    """One test case: the objects, the evaluation time, the reservations, and the Runs to evaluate.
 
     `unbound` is the argument of WorkspacePlacement: `ignore` or `wait`.
     """
@@ -34,7 +34,7 @@ class World:
 
 @dataclass(slots=True)
 class Draft:
-    """A world in the making. `main` is the (namespace, runtime) of the pool that most of it is about."""
+    """A world under construction. `main` is the (namespace, runtime) of the pool that gets most of the objects."""
 
     rng: Random
     as_of: datetime
@@ -50,29 +50,27 @@ class Draft:
 
     @property
     def main(self) -> Key:
-        """Give the namespace and the runtime of the main pool."""
         return self.namespaces[0], self.runtimes[0]
 
     def chance(self, share: float) -> bool:
-        """Be true in that share of the cases."""
+        """Return True with probability `share`."""
         return self.rng.random() < share
 
     def pick(self, choices: Sequence[T]) -> T:
-        """Give one of several at random."""
         return choices[self.rng.randrange(len(choices))]
 
     def stamp(self, age: float) -> str:
-        """Write the instant that is `age` seconds before `as_of`, to the microsecond."""
+        """Return the timestamp `age` seconds before `as_of`, with microsecond precision."""
         moment = self.as_of - timedelta(seconds=age)
         return moment.isoformat(timespec="microseconds" if moment.microsecond else "seconds").replace("+00:00", "Z")
 
     def next_run(self, namespace: str) -> int:
-        """Number the Runs of each namespace, so that namespaces share names."""
+        """Return the next Run number in a namespace. Each namespace counts separately, so names repeat across them."""
         self.run_counts[namespace] += 1
         return self.run_counts[namespace]
 
     def add(self, kind: str, namespace: str, name: str, **parts: Any) -> Json:
-        """Add an object; `labels` and `annotations` go to its metadata, other parts stand beside it."""
+        """Add an object. `labels` and `annotations` go into its metadata; other `parts` become top-level fields."""
         count = len(self.objects)
         metadata = {
             "name": name,

@@ -1,7 +1,7 @@
-"""Random worlds that are small enough to judge slowly and odd enough to find what an engine forgot.
+"""Random worlds that are small enough for the slow oracle and have enough edge cases to expose engine bugs.
 
-The same seed gives the same world, on every machine. Half of the worlds have at most 8 Pods; those with more than 100
-hold few Runs, so that thousands of worlds are judged in minutes.
+The same seed gives the same world on every machine. Half of the worlds have at most 8 Pods. Those with more than 100
+have few Runs, so that thousands of worlds can be evaluated in minutes.
 """
 
 from datetime import UTC, datetime, timedelta
@@ -22,7 +22,6 @@ LARGE = 100
 
 
 def random_world(seed: int) -> World:
-    """Make the world of a seed."""
     rng = Random(seed)
     draft = Draft(
         rng=rng,
@@ -77,7 +76,7 @@ def _any_pool(draft: Draft) -> tuple[str, str]:
 
 
 def _fill(draft: Draft, busy: int) -> None:
-    """Put 0 to 2 Runs on each Pod: often twins of one Run, so that many Pods are equally loaded."""
+    """Put 0 to 2 Runs on each Pod, at most `busy` in all. They are often identical, so that many loads are equal."""
     twin = {"resources": {"requests": random_requests(draft, share=4)}, "affinity": None}
     labels = random_labels(draft)
     alike = draft.pick((0.0, 0.5, 0.9, 1.0))
@@ -91,7 +90,7 @@ def _fill(draft: Draft, busy: int) -> None:
 
 
 def _add_reservations(draft: Draft) -> None:
-    """Reserve Pods for a few Pending Runs, and now and then the Pod on which a Run is active already."""
+    """Reserve Pods for a few Pending Runs, and occasionally reserve an active Run's own Pod for it."""
     if draft.pods and draft.chance(0.4):
         for _ in range(draft.pick((1, 2, 3))):
             pod = draft.pick(draft.pods)

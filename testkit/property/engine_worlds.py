@@ -1,4 +1,4 @@
-"""Shows a world of plain Kubernetes JSON to the engine, by the same way as a cluster."""
+"""Loads a world of plain Kubernetes JSON into the engine, through the same ingest path as a real cluster."""
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
@@ -23,7 +23,7 @@ EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def micros(moment: datetime) -> int:
-    """Return wall microseconds."""
+    """Return the microseconds since the epoch."""
     return (moment - EPOCH) // timedelta(microseconds=1)
 
 
@@ -34,7 +34,7 @@ def listing(kind: str, objects: Sequence[Mapping[str, Any]], version: int = 1) -
 
 
 def reader_of(world: World, kinds: Iterable[str] = tuple(KINDS.followed)) -> Reader:
-    """Return a reader on a state that has taken in `world`, kind by kind in that order, its reservations too."""
+    """Return a reader whose state has `world`'s objects, ingested in the order of `kinds`, and its reservations."""
     clock = FakeClock(wall=micros(world.as_of))
     state = ClusterState(standing_at=micros(world.as_of))
     ingest = Ingest(DeafStore(), state, KINDS, clock, NullLog())

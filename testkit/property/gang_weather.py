@@ -1,4 +1,4 @@
-"""Groups in random weather: members, groups, places and domains come, change and go, and writes fail in every way."""
+"""Random events for groups: members, groups, candidates and domains change, and writes fail."""
 
 import contextlib
 from collections.abc import Sequence
@@ -20,7 +20,7 @@ ROOTS = ("", "root")
 
 
 class GangWeather:
-    """One world. Every decision that takes room is judged when it does: GANG."""
+    """One random cluster. GANG is checked whenever a decision reserves capacity."""
 
     def __init__(self, rng: Random, members: Members) -> None:
         self._rng = rng
@@ -30,7 +30,7 @@ class GangWeather:
         self.decisions = 0
 
     async def start(self) -> Harness:
-        """Build the world and follow it."""
+        """Build the cluster and start a service that watches it."""
         rng = self._rng
         things = [thing for number in range(rng.randrange(2, 6)) for thing in self._place(f"p{number}")]
         things += [self._group(name) for name in GROUPS]
@@ -62,7 +62,7 @@ class GangWeather:
         return sum(map(self._has_enough, state.groups.children(group))) >= group.minimum
 
     def _check_domain(self, group: Group) -> None:
-        """Whoever was placed now is in one domain with all others of its group."""
+        """Check that each group with a topology key and a reserved member has all its placed members in one domain."""
         state = self.harness.service.state
         for child in state.groups.children(group):
             self._check_domain(child)
@@ -79,11 +79,11 @@ class GangWeather:
         found = ((uid, seat_of(state, state.items[uid])) for uid in state.groups.members(group))
         return [(uid, seat) for uid, seat in found if seat is not None]
 
-    # --- what others do -------------------------------------------------------------------------------------------
+    # --- changes by other components ------------------------------------------------------------------------------
 
     async def blow(self) -> None:
-        """Let one thing happen to the cluster that is not Berth's doing."""
-        # What is not there, or not like that, stays as it is.
+        """Make one random change to the cluster that does not come from Berth."""
+        # Skip the change if its object is missing or in the wrong state.
         with contextlib.suppress(KubeError):
             await self._blow()
 
@@ -121,7 +121,7 @@ class GangWeather:
                 pass
 
     def spoil(self) -> None:
-        """Let one write on its way be answered, refused or lost."""
+        """With probability 0.3, refuse one in-flight write with a 403."""
         store, rng = self.harness.store, self._rng
         fresh = [write for write in store.writes if write.landed is None]
         if fresh and rng.random() < 0.3:

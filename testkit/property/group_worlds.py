@@ -1,4 +1,4 @@
-"""Random worlds of groups of Runs, for the server and for the oracle: the same world twice, in either's own words."""
+"""Random clusters with groups of Runs, each built twice: in the server's types and in the oracle's."""
 
 import json
 from collections.abc import Coroutine, Mapping
@@ -29,7 +29,7 @@ KEYS: Final = ("zone", "rack", "row")
 
 
 def evaluated(state: ClusterState, tree: Tree) -> Outcome:
-    """Evaluate a tree on a state as it is."""
+    """Evaluate a tree of Runs against the current state."""
     return at_once(evaluate(PlacementContext(state, {"Run": Engine(DEFAULT_PROFILE)}, KINDS, Trial(state)), tree))
 
 
@@ -44,7 +44,7 @@ def at_once(evaluation: Coroutine[Any, Any, Outcome]) -> Outcome:
 
 
 async def no_shapes(*_: object) -> None:
-    """In the place of `shapes_of`, make an evaluation try every member in every domain."""
+    """Stub for `shapes_of` that makes an evaluation try every member in every domain."""
 
 
 def where(outcome: Outcome) -> dict[str, str]:
@@ -53,12 +53,12 @@ def where(outcome: Outcome) -> dict[str, str]:
 
 
 def place(name: str, labels: Mapping[str, str], **capacity: int) -> Candidate:
-    """Build a Runtime Pod that is in these domains."""
+    """Build a Runtime Pod with these topology labels."""
     return replace(candidate(name, capacity=capacity), labels=dict(labels))
 
 
 class World:
-    """A few Runtime Pods in zones and racks, some taken, and a tree of groups over them."""
+    """A few partly used Runtime Pods in zones and racks, and a tree of groups to place on them."""
 
     def __init__(self, rng: Random, *, alike: bool = False) -> None:
         self._rng = rng
@@ -131,7 +131,7 @@ class World:
 
 
 def engines_evaluated(state: ClusterState, tree: Tree, strategy: str) -> Outcome:
-    """Evaluate a tree of Pods under a scoring strategy; of a member that is refused, why."""
+    """Evaluate a tree of Pods with a scoring strategy, and record the rejection codes of members that do not fit."""
     context = PlacementContext(state, {"Pod": _engine(strategy)}, PODS, Trial(state))
     return at_once(evaluate(context, tree, lambda _cycle, _rows, codes, _first: codes.tolist()))
 
@@ -143,7 +143,7 @@ def _engine(strategy: str) -> Engine:
 
 
 def pod_gangs(rng: Random, *, alike: bool) -> tuple[ClusterState, Tree]:
-    """Build Nodes in racks, with Pods of others on them, and one or two gangs of Pods."""
+    """Build Nodes in racks with unrelated Pods on them, and one or two gangs of Pods."""
     state = state_of()
     for number in range(rng.randrange(2, 12)):
         labels = {"rack": rng.choice("abc")} if rng.random() < 0.9 else {}

@@ -1,8 +1,8 @@
-"""A small model of everything that can happen around a bind, one step at a time, and a search through all orders of it.
+"""A small model of the events around a bind, and an exhaustive search of their interleavings.
 
-A step is one thing that one party does: a caller reserves, binds or releases, a write lands or is answered, the view is
-told one event, time passes, somebody else changes the API. The search replays paths on fresh worlds and goes on only
-from states that it has not met, so it tries every order without trying every path.
+A step is one action by one party: a caller reserves, binds or releases, a write is applied or answered, the view gets
+one event, time passes, or another client changes an object. The search replays each path on a fresh model, and extends
+only the paths that reach a new state.
 """
 
 import asyncio
@@ -30,12 +30,12 @@ _METRICS: Final = new_metrics()
 ONE_RUN: Final = ("a",)
 TWO_RUNS: Final = ("a", "b")
 HOPELESS: Final = {Reason.INTERNAL}
-"""What no caller may ever hear, whatever the others do."""
+"""Errors that no caller may ever get, in any interleaving."""
 
 
 @dataclass
 class Caller:
-    """One who reserves and binds. `attempts`: Run name -> attempt id, if it takes its work from the queue."""
+    """A client that reserves and binds. If it pops the queue, `attempts` maps Run names to attempt ids."""
 
     owner: str
     reserved: dict[str, str] = field(default_factory=dict)
@@ -44,7 +44,7 @@ class Caller:
 
 
 class Model:
-    """One world on its way. `left`: how often each change of the API may still happen."""
+    """The state along one path. `left` counts how many more times each external change may happen."""
 
     def __init__(self, runs: Sequence[str], owners: Sequence[str], changes: Sequence[str]) -> None:
         self.runs = runs
@@ -58,15 +58,15 @@ class Model:
         self.made = 0
 
     async def start(self) -> "Model":
-        """Show the world to the service."""
+        """Start the service on the initial objects."""
         await self.harness.start()
         self.bounds = Bounds(self.harness)
         return self
 
-    # --- what can be done now ----------------------------------------------------------------------------------
+    # --- enabled steps -----------------------------------------------------------------------------------------
 
     def steps(self) -> Iterator[tuple[str, Step]]:
-        """Yield every step that something can come of, by a name that is unique here."""
+        """Yield every step that can have an effect in this state, with a unique name."""
         for caller in self.callers:
             yield from self._steps_of(caller)
         store = self.harness.store
@@ -106,7 +106,7 @@ class Model:
     # --- callers -----------------------------------------------------------------------------------------------
 
     async def plan(self, caller: Caller) -> None:
-        """Take one key and plan it, as the driver does, up to the bind."""
+        """Pop one key and plan it as the driver does, stopping before the bind."""
         service = self.harness.service
         for popped in await service.pop(max_items=1, wait=0):
             name = popped.item.name
@@ -124,13 +124,13 @@ class Model:
                 await self.done(caller, name)
 
     async def done(self, caller: Caller, name: str) -> None:
-        """End an attempt, bound or not."""
+        """End an attempt, whether or not its Run was bound."""
         caller.reserved.pop(name, None)
         caller.calls.pop(name, None)
         _ = self._begin(self.harness.service.done(caller.attempts.pop(name)))
 
     async def reserve(self, caller: Caller, name: str) -> None:
-        """Reserve p1 by name, as the view has it."""
+        """Reserve the Pod that is named p1 in the view."""
         if ("Run", "ns", "p1") in self.harness.service.state.candidate_uids:
             try:
                 caller.reserved[name] = (await self.harness.reserve(name, owner=caller.owner)).id
@@ -138,7 +138,7 @@ class Model:
                 self.heard.append(error)
 
     async def bind(self, caller: Caller, name: str) -> None:
-        """Begin to bind; what comes of it is heard later."""
+        """Start a bind in the background. Any error is recorded when it finishes."""
         caller.calls[name] = self._begin(self._bind(caller, name, caller.reserved[name], caller.attempts.get(name, "")))
 
     async def _bind(self, caller: Caller, name: str, reservation_id: str, attempt_id: str) -> None:
@@ -150,16 +150,16 @@ class Model:
             await self.harness.service.done(attempt_id)
 
     async def release(self, caller: Caller, name: str) -> None:
-        """Give back what is held."""
+        """Release the caller's reservation."""
         _ = self._begin(self.harness.service.release(ReleaseRequest(caller.reserved.pop(name), caller.owner)))
 
     async def wait(self) -> None:
-        """Let holds and backoffs end; twice: the lease of an attempt."""
+        """Advance time until holds and backoffs expire. A second call also expires an attempt's lease."""
         self.waited += 1
         await self.harness.advance(31.0)
 
     def _begin(self, call: Awaitable[object]) -> asyncio.Task[None]:
-        """Call in a task: it may have to write, and a write waits for a step of its own."""
+        """Run a call in a task, because it may write, and a write blocks until a later step answers it."""
         task = asyncio.create_task(self._hear(call))
         self.tasks.append(task)
         return task
@@ -170,10 +170,10 @@ class Model:
         except PlacementError as error:
             self.heard.append(error)
 
-    # --- the others --------------------------------------------------------------------------------------------
+    # --- external changes --------------------------------------------------------------------------------------
 
     async def change(self, change: str) -> None:
-        """Let somebody else change the API; a change of what is not there changes nothing."""
+        """Apply an external change, or do nothing if its object does not exist."""
         self.left[change] -= 1
         harness = self.harness
         there = harness.api._objects.get("Pod" if "Pod" in change or "capacity" in change else "Run", {})
@@ -181,14 +181,14 @@ class Model:
             await CHANGES[change](self)
 
     def another(self, what: str) -> str:
-        """Return a UID that is new."""
+        """Return a new UID."""
         self.made += 1
         return f"{what}#{self.made}"
 
     # --- after each step ---------------------------------------------------------------------------------------
 
     async def do(self, step: Step) -> None:
-        """Take a step and check everything that must hold."""
+        """Take a step and check the invariants."""
         await step()
         await self.harness.rest()
         self.bounds.check(self.harness)
@@ -200,7 +200,7 @@ class Model:
         assert not self.harness.log.lines or all("bug" not in line for line, _ in self.harness.log.lines)
 
     async def settle(self) -> None:
-        """Let everything come to its end: nobody waits in vain, and once the Runs are gone nothing is left."""
+        """Run to completion. Check that no item misses a wake-up, and that no state remains after deleting the Runs."""
         harness = self.harness
         harness.store.held = False
         await self._let_writes_end()
@@ -227,7 +227,7 @@ class Model:
         check_nothing_left(harness)
 
     async def abandon(self) -> None:
-        """Leave the world as it is."""
+        """Cancel all tasks without running the model to completion."""
         tasks = asyncio.all_tasks() - {asyncio.current_task()}
         for task in tasks:
             task.cancel()
@@ -242,7 +242,7 @@ class Model:
             await store.land(store.late[0])
 
     def key(self) -> object:
-        """Return what tells this state from others: equal keys have equal futures."""
+        """Return a fingerprint of the state. States with equal fingerprints behave the same from here on."""
         harness, service = self.harness, self.harness.service
         now = harness.clock.monotonic()
         versions = self._ranks()
@@ -383,7 +383,7 @@ CHANGES: Final[dict[str, Callable[[Model], Awaitable[object]]]] = {
 
 @dataclass
 class Search:
-    """All orders of what can happen in one small world. `most`: paths of at most so many steps; `states`: found."""
+    """Explores all interleavings of a small model. `most` limits the path length; `states` counts distinct states."""
 
     runs: Sequence[str]
     owners: Sequence[str]
@@ -394,7 +394,7 @@ class Search:
     steps: int = 0
 
     async def go(self) -> None:
-        """Search breadth first. An assertion that fails carries the path to it."""
+        """Search breadth first. A failed assertion includes the path that led to it."""
         seen: set[str] = set()
         paths: deque[tuple[str, ...]] = deque()
         await self._visit((), seen, paths)
@@ -404,7 +404,7 @@ class Search:
                 await self._visit(path, seen, paths)
 
     async def _visit(self, path: tuple[str, ...], seen: set[str], paths: deque[tuple[str, ...]]) -> None:
-        """Go a path; if it leads to a new state, note where one can go from there, and let it end."""
+        """Replay a path. If it reaches a new state, enqueue its successors and run the model to completion."""
         self.steps += 1
         model = await Model(self.runs, self.owners, self.changes).start()
         try:

@@ -1,4 +1,4 @@
-"""Asks the service in process about Pods in a world of plain Kubernetes JSON, and answers as the oracle does."""
+"""Queries an in-process service about Pods in a world of Kubernetes JSON, and returns results in the oracle's types."""
 
 import json
 from collections import Counter
@@ -30,7 +30,7 @@ ALL = 1000
 
 
 class PodService:
-    """The reading part of the service on what it is shown. What is kept of a class of Pods lives as long as it."""
+    """The read-only part of the service. Its caches for Pod classes last as long as this object."""
 
     def __init__(self) -> None:
         clock = FakeClock()
@@ -43,7 +43,7 @@ class PodService:
         self._reader = Reader(self._ingest, kinds, engines, clock, Replica("test"))
 
     def translate(self, objects: Iterable[Json]) -> None:
-        """Take these for all that there is."""
+        """Replace all objects in the view with these."""
         by_kind: dict[str, list[Json]] = {kind: [] for kind in self._kinds}
         for each in objects:
             by_kind[each["kind"]].append(each)
@@ -52,7 +52,7 @@ class PodService:
             assert self._ingest.replace(self._listing(kind, found, version))
 
     async def judge(self, namespace: str, name: str) -> tuple[Verdict, str]:
-        """Return the verdict on a Pod that was seen, and the Node that it would go to, empty for none."""
+        """Return the verdict for a known Pod, and the name of the chosen Node, or "" if there is none."""
         item = ExistingItem("Pod", namespace, name)
         filtered = await filter_candidates(self._reader, FilterRequest(item, page_size=ALL))
         scored = await score_candidates(self._reader, ScoreRequest(item, limit=ALL))
@@ -61,14 +61,14 @@ class PodService:
     def _listing(self, kind: str, objects: Sequence[Json], version: int) -> Listing:
         resources = []
         for each in objects:
-            # Objects that no API server has seen have no version; without a new one they would be taken for known.
+            # Generated objects have no resourceVersion. Without a new one, ingest would treat them as unchanged.
             versioned = {**each, "metadata": {"resourceVersion": str(version)} | each["metadata"]}
             resources.append(self._decoder.decode(kind, json.dumps(versioned).encode()))
         return Listing(kind, version, resources)
 
 
 def objects_of(world: World) -> Iterator[Json]:
-    """Yield all objects of a world as an API server shows them."""
+    """Yield all objects of a world as an API server returns them."""
     for title, labels in world.namespaces.items():
         yield {"kind": "Namespace", "metadata": {"name": title, "uid": title, "labels": labels}}
     for every in (world.nodes, world.volumes, world.claims, world.csi_nodes, world.pods):
@@ -88,6 +88,6 @@ def _verdict(filtered: FilterResult, scored: ScoreResult) -> Verdict:
 
 def _rejection(row: FilterRow) -> Rejection:
     (first,) = row.rejections
-    # Of resources the detail names each that is short; of all else it may name what stands in the way.
+    # NodeResourcesFit's detail lists the insufficient resources. Other details may name the blocking object.
     words = first.detail.split(", ") if first.plugin == "NodeResourcesFit" else [PHRASES[first.reason]]
     return Rejection(first.plugin, first.reason, tuple(words))

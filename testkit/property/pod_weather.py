@@ -1,4 +1,4 @@
-"""Random events in a cluster of Pods and Nodes, of every kind that the view can be told."""
+"""Random events in a cluster of Pods and Nodes, covering every type of change that the view handles."""
 
 from contextlib import suppress
 from random import Random
@@ -13,11 +13,11 @@ CPUS: Final = ("500m", "1", "2")
 HOST: Final = "kubernetes.io/hostname"
 ZONE: Final = "topology.kubernetes.io/zone"
 UNREADABLE: Final = [{"key": "a", "effect": "Sometimes"}]
-"""Taints for which a Node takes nothing. What it has stays what it is: shrinking would break CAP by itself."""
+"""Invalid taints that make a Node unusable. Its capacity is kept, because shrinking it would itself violate CAP."""
 
 
 def random_pod(rng: Random, name: str, uid: str) -> Json:
-    """Build a Pod of ours, or now and then one of another scheduler, gated, picky or shy: with every rule at times."""
+    """Build a Pod with random constraints of every type. Some Pods are gated or belong to another scheduler."""
     labels = {"app": rng.choice(("web", "db"))}
     like = {"labelSelector": {"matchLabels": labels}}
     main: Json = {"name": "main", "image": "main:1", "resources": {"requests": {"cpu": rng.choice(CPUS)}}}
@@ -50,12 +50,12 @@ def _required(term: Json) -> Json:
 
 
 def random_node(rng: Random, name: str, uid: str) -> Json:
-    """Build a Node. Its size hangs on its name alone, so that one that is made anew has what the old one had."""
+    """Build a Node. Its size depends only on its name, so a recreated Node has the same capacity as before."""
     return node_json(name, uid=uid, cpu=str(2 + int(name[1:])), pods="4", labels={ZONE: rng.choice("ab")})
 
 
 def related() -> list[Json]:
-    """Build what else bears on Pods: two volumes, one of them in a zone, their claims, and how many a Node attaches."""
+    """Build the related objects: a namespace, two volumes (one zonal), their claims, and CSINode attach limits."""
     zone = {"key": ZONE, "operator": "In", "values": ["a"]}
     affinity = {"required": {"nodeSelectorTerms": [{"matchExpressions": [zone]}]}}
     volumes = [
@@ -79,7 +79,7 @@ def _driver(count: int) -> Json:
 
 
 class PodWeather:
-    """What kubelets, people, controllers and, with `others`, another scheduler may do."""
+    """Random changes by kubelets, users, controllers and, with `others`, another scheduler."""
 
     def __init__(self, rng: Random, harness: Harness, *, others: bool) -> None:
         self._rng = rng
@@ -88,7 +88,7 @@ class PodWeather:
         self._made = 0
 
     async def blow(self) -> str:
-        """Let one thing happen and say what."""
+        """Make one random change and return its description."""
         happen = self._rng.choice((self._new_pod, self._new_pod, self._pod, self._node, self._around))
         return await happen()
 
@@ -128,10 +128,10 @@ class PodWeather:
         return f"{what} {name}"
 
     async def _bind(self, name: str) -> None:
-        """Bind as another scheduler does, wherever it likes."""
+        """Bind a Pod to a random Node, as another scheduler might."""
         raw = self._harness.api.get(self._harness.ref("Pod", name))
         version = int(raw["metadata"]["resourceVersion"])
-        # One that is gated can't be bound by anybody.
+        # The API server refuses to bind a gated Pod.
         with suppress(ConflictError):
             await self._harness.api.bind(
                 ObjectRef("Pod", "ns", name), self._rng.choice(("n0", "n1", "n2")), version=version
@@ -165,7 +165,7 @@ class PodWeather:
         return f"{what} {name}"
 
     async def _drain(self, name: str) -> None:
-        """Do as kubectl drain: cordon the Node, and delete what is there."""
+        """Cordon the Node and delete its Pods, like kubectl drain."""
         harness = self._harness
         await harness.change("Node", name, {"spec": {"unschedulable": True}}, "")
         for _, pod in sorted(harness.api._objects.get("Pod", {})):
@@ -173,7 +173,7 @@ class PodWeather:
                 await harness.delete("Pod", pod)
 
     async def _around(self) -> str:
-        """Let something happen that Pods look at besides Nodes: claims, what a Node attaches, a namespace's labels."""
+        """Change a related object: a claim, a Node's attach limit, or the namespace's labels."""
         harness, rng = self._harness, self._rng
         what = rng.choice(("bind claim", "unbind claim", "delete claim", "make claim", "limit", "namespace"))
         is_there = ("ns", "c1") in harness.api._objects.get("PersistentVolumeClaim", {})

@@ -1,4 +1,4 @@
-"""The queue as plain lists: everything is looked for everywhere, and nothing that ever happened is thrown away."""
+"""A reference model of the queue. It uses linear searches instead of indexes, and never discards an event."""
 
 from dataclasses import dataclass
 from math import inf
@@ -15,7 +15,7 @@ IN_FLIGHT, RETRY_DELAY = PendingState.IN_FLIGHT, PendingState.RETRY_DELAY
 
 @dataclass
 class Record:
-    """One key. `view` counts the events that its attempt has seen."""
+    """The state of one key. `view` is the number of events that had happened when its attempt began."""
 
     key: QueueKey
     state: PendingState = ACTIVE
@@ -30,11 +30,10 @@ class Record:
 
     @property
     def pool(self) -> PoolKey:
-        """Where it wants to go."""
         return self.key.pool
 
     def activate(self, now: float, *, reset: bool) -> None:
-        """Its wait for a cure is over."""
+        """Stop waiting for an event. If the key is in flight, this takes effect when its attempt ends."""
         if self.state is IN_FLIGHT:
             self.activations = (*self.activations, reset)
             return
@@ -47,7 +46,7 @@ class Record:
 
 
 class Model:
-    """What the queue must do."""
+    """The expected behavior of PendingQueue."""
 
     def __init__(self, hints: QueueingHints) -> None:
         self.hints = hints
@@ -81,7 +80,7 @@ class Model:
         return len(cured)
 
     def cured(self, record: Record, events: list[ClusterEvent]) -> bool:
-        """Whether one of `events` can cure one of its reasons."""
+        """Whether one of `events` matches a queueing hint for one of the record's rejection reasons."""
         return any(
             cure.kind is event.kind
             and event.pool[:2] == record.pool[:2]
@@ -92,7 +91,7 @@ class Model:
         )
 
     def pop(self, now: float) -> Record | None:
-        """See PendingQueue; one at a time."""
+        """See PendingQueue. Pops a single key."""
         self.end_timers(now)
         record = self.next_active() or self.earliest_backoff()
         if record is None:
@@ -103,7 +102,7 @@ class Model:
         return record
 
     def end_timers(self, now: float) -> None:
-        """What has waited long enough is active."""
+        """Activate the records whose backoff or retry delay has expired."""
         for record in self.records.values():
             if (record.state is BACKOFF and record.until <= now) or (
                 record.state is RETRY_DELAY and record.retry_at <= now
@@ -111,7 +110,7 @@ class Model:
                 record.state = ACTIVE
 
     def next_active(self) -> Record | None:
-        """Return the oldest of the pool whose turn it is, among the highest priority."""
+        """Return the oldest active record of the highest priority, from the next pool in round-robin order."""
         active = sorted(self.among(ACTIVE), key=lambda record: record.key.order)
         if not active:
             return None
@@ -128,7 +127,7 @@ class Model:
         return next(record for record in active if record.pool == turns[0])
 
     def earliest_backoff(self) -> Record | None:
-        """Return what may go early."""
+        """Return the record to pop early from backoff. Records that are backing off after an error are excluded."""
         ready = [record for record in self.among(BACKOFF) if not record.errors]
         return min(ready, key=lambda record: (record.until, record.key.order), default=None)
 
@@ -159,11 +158,11 @@ class Model:
             record.activate(now, reset=reset)
 
     def settle(self) -> None:
-        """A priority without active keys has no round."""
+        """Drop the round-robin order of each priority that has no active keys."""
         priorities = {record.key.priority for record in self.among(ACTIVE)}
         self.turns = {priority: turns for priority, turns in self.turns.items() if priority in priorities}
 
 
 def delay(failures: int) -> float:
-    """Return the backoff after that many failures in a row."""
+    """Return the backoff after `failures` consecutive failures."""
     return [1.0, 2.0, 4.0, 8.0, 10.0][min(failures, 5) - 1] * (1 - 0.1 * JITTER)

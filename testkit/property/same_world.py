@@ -1,7 +1,7 @@
-"""A small cluster that changes at random, and a state that follows it late, in pieces, and sometimes by relisting.
+"""A small, randomly changing cluster, and a state that follows it through delayed events and occasional relists.
 
-`told` holds what the state has been told so far, `seen` the last good version of each object in it: from that a second
-state can be built at any moment. Now and then a write makes an object that can't be decoded, and a later one mends it.
+`told` has the objects delivered to the state, and `seen` the last decodable version of each, from which a second state
+can be built at any time. Occasionally a write makes an object undecodable, and a later write fixes it.
 """
 
 from collections import Counter
@@ -60,7 +60,7 @@ CAPACITIES: tuple[dict[str, Any], ...] = (
     {"gpu": "x"},
 )
 ODD, ODD_TURNS = 0.05, 0.2
-"""How many writes make what can't be decoded: of what was well, and where it begins, ends, or was so before."""
+"""Probability that a write is undecodable: on updating a valid object; on create, delete or updating a broken one."""
 Key = tuple[str, str, str]
 """(kind, namespace, name)."""
 
@@ -68,22 +68,21 @@ RESOURCES = tuple(KINDS.followed)
 
 
 def key_of(thing: Json) -> Key:
-    """Return the key of an object."""
     return thing["kind"], thing["metadata"].get("namespace", ""), thing["metadata"]["name"]
 
 
 def is_odd(thing: Json) -> bool:
-    """Tell whether an object was broken."""
+    """Whether an object was made undecodable by `broken`."""
     return bool(thing["metadata"].get("creationTimestamp") == broken(thing)["metadata"]["creationTimestamp"])
 
 
 def follower(seen: ClusterState) -> Ingest:
-    """Return an ingest into a state, on a clock that stands still."""
+    """Return an Ingest that feeds the state `seen`, with a stopped clock."""
     return Ingest(DeafStore(), seen, KINDS, FakeClock(monotonic=MONOTONIC, wall=NOW), NullLog())
 
 
 class ChangingCluster:
-    """`api`: what exists. `late`: the events, by kind, that the state has not been told yet. `done`: what happened."""
+    """`api` has the current objects, `late` the undelivered events by kind, and `done` counts what has happened."""
 
     def __init__(self, rng: Random) -> None:
         self.rng = rng
@@ -113,13 +112,13 @@ class ChangingCluster:
         ]
 
     def step(self) -> None:
-        """Let one thing happen."""
+        """Take one random step."""
         self.rng.choice(self._steps)()
 
     # --- the API changes -------------------------------------------------------------------------------------------
 
     def pod_step(self) -> None:
-        """A Pod is created, recreated, relabelled, resized, or goes."""
+        """Create, recreate, relabel, resize or delete a Pod, or change its readiness."""
         key = ("Pod", self.rng.choice(NAMESPACES), self.rng.choice(POD_NAMES))
         known = self.api.get(key)
         if known is None or self.rng.random() < 0.12:
@@ -158,7 +157,7 @@ class ChangingCluster:
         )
 
     def run_step(self) -> None:
-        """A Run is created, recreated, changed, assigned, ends, or goes."""
+        """Create, recreate, modify, assign, finish or delete a Run."""
         key = ("Run", self.rng.choice(NAMESPACES), self.rng.choice(RUN_NAMES))
         known = self.api.get(key)
         if known is None or self.rng.random() < 0.08:
@@ -211,7 +210,7 @@ class ChangingCluster:
         self._write(key, thing, f"assigned {how}" if view else "assigned before its pod was seen")
 
     def workspace_step(self) -> None:
-        """A workspace is created, bound elsewhere, lost, or goes."""
+        """Create or delete a workspace, or change its phase and binding."""
         key = ("PersistentWorkspace", self.rng.choice(NAMESPACES), "w")
         if key in self.api and self.rng.random() < 0.3:
             self._delete(key, "workspace deleted")
@@ -223,11 +222,11 @@ class ChangingCluster:
         self._write(key, thing, "workspace changed")
 
     def node_step(self) -> None:
-        """A Node is written; nothing depends on it yet."""
+        """Write a Node. Nothing in this cluster depends on it."""
         self._write(("Node", "", "n1"), node(labels={"zone": self.rng.choice("xy")}), "node changed")
 
     def mend(self) -> None:
-        """Write everything that can't be decoded until it can."""
+        """Rewrite every undecodable object until it is decodable."""
         while odd := [key for key, thing in self.api.items() if is_odd(thing)]:
             self._write(odd[0], deepcopy(self.api[odd[0]]), "mended by hand")
 
@@ -238,7 +237,7 @@ class ChangingCluster:
         same = known is not None and known["metadata"]["uid"] == thing["metadata"]["uid"]
         thing["metadata"]["generation"] = 1
         if known is not None and same:
-            # As an API server counts: a spec, and all else that is neither metadata nor status.
+            # Like an API server, increment the generation only when the spec changes.
             thing["metadata"]["generation"] = known["metadata"]["generation"] + (known.get("spec") != thing.get("spec"))
         was_odd = known is not None and is_odd(known)
         if self.rng.random() < (ODD if same and not was_odd else ODD_TURNS):
@@ -248,7 +247,7 @@ class ChangingCluster:
         elif is_odd(thing):
             self.done["made odd" if known else "odd from the start"] += 1
         self.api[key] = thing
-        # Recreated while the watch is broken, an object shows as one modification.
+        # An object that is recreated while the watch is broken appears as a single modification.
         self._queue(EventType.ADDED if known is None else EventType.MODIFIED, thing)
         self.done[what] += 1
         return self._version
@@ -275,10 +274,10 @@ class ChangingCluster:
         at = kind, version
         return WatchEvent(event, kind, version, self.resources.get(at), self.undecodable.get(at))
 
-    # --- the state is told -----------------------------------------------------------------------------------------
+    # --- event delivery --------------------------------------------------------------------------------------------
 
     def deliver(self) -> None:
-        """Tell the state the next few events of one kind: kinds may be far apart."""
+        """Deliver the next few events of one kind, so that some kinds can lag far behind others."""
         kind = self.rng.choice(RESOURCES)
         count = self.rng.choice((1, 2, 5, 99))
         events, self.late[kind] = self.late[kind][:count], self.late[kind][count:]
@@ -307,7 +306,7 @@ class ChangingCluster:
             self.done["recreated odd"] += 1
 
     def relist(self) -> None:
-        """List one kind anew: what was late is in the list."""
+        """Relist one kind. The list supersedes that kind's undelivered events."""
         kind = self.rng.choice(RESOURCES)
         order = [deepcopy(thing) for key, thing in self.api.items() if key[0] == kind]
         self.rng.shuffle(order)
@@ -331,7 +330,7 @@ class ChangingCluster:
         )
 
     def repeat_an_old_event(self) -> None:
-        """Tell once more what is older than what the state holds of that name."""
+        """Redeliver an event that is older than the last one delivered for that name."""
         kind = self.rng.choice(("Run", "Pod"))
         old = [thing for (of, version), thing in self.raw.items() if of == kind and version < self._told_version(thing)]
         if old:
@@ -357,7 +356,7 @@ class ChangingCluster:
     # --- reservations ----------------------------------------------------------------------------------------------
 
     def hold(self) -> None:
-        """Reserve room for a Pending Run on some Pod in view."""
+        """Reserve capacity for a Pending Run on a random Pod in the view."""
         free = [
             item
             for item in self.state.items.values()
@@ -372,7 +371,7 @@ class ChangingCluster:
         self.done["held"] += 1
 
     def bind_step(self) -> None:
-        """Bring a reservation one step on: sent, then written, refused, or of unknown outcome."""
+        """Advance a reservation by one step: send its write, then apply it, refuse it or leave its outcome unknown."""
         known = list(self.reservations)
         if not known:
             return
@@ -395,7 +394,7 @@ class ChangingCluster:
                 pass
 
     def _land(self, found: Reservation) -> int:
-        """Let the write reach the API; 0 if the object is not as it was."""
+        """Apply the write and return the new version, or 0 if the Run has changed or been deleted."""
         item = found.item
         known = self.api.get(("Run", item.namespace, item.name))
         if known is None or int(known["metadata"]["resourceVersion"]) != found.version:
@@ -406,7 +405,7 @@ class ChangingCluster:
         return self._write(("Run", item.namespace, item.name), thing, "assignment landed")
 
     def drop(self) -> None:
-        """Give up a hold, or let all of them expire."""
+        """Release one held reservation, or let all of them expire."""
         held = [one for one in self.reservations if one.state is State.HELD]
         if held and self.rng.random() < 0.8:
             self.reservations.drop(self.rng.choice(held), End.RELEASED)
@@ -416,10 +415,10 @@ class ChangingCluster:
     def _ended(self, reservation: Reservation, end: End) -> None:
         self.done[f"reservation {end.value}"] += 1
 
-    # --- the same from scratch -------------------------------------------------------------------------------------
+    # --- rebuilding the state --------------------------------------------------------------------------------------
 
     def rebuilt(self) -> ClusterState:
-        """Build a state from what was seen, kinds and objects in another order, with the reservations that stand."""
+        """Build a new state from `seen`, with kinds and objects in random order, and add the current reservations."""
         state = ClusterState(NOW)
         ingest = follower(state)
         for kind in self.rng.sample(RESOURCES, len(RESOURCES)):

@@ -21,12 +21,12 @@ from testkit.property.engine_worlds import micros
 from testkit.property.pod_service import objects_of
 
 Submission = Callable[[str], list[Json]]
-"""Builds one copy under a name: an item, or all objects of a tree."""
+"""Builds one copy of a submission with the given name: an item, or all objects of a tree."""
 
 
 @dataclass
 class Scenario:
-    """A cluster in which nothing of ours waits, and what is submitted to it how often."""
+    """A cluster with no pending items of Berth's, and the submissions to simulate, each with its count."""
 
     kind: str
     objects: list[Json]
@@ -35,7 +35,7 @@ class Scenario:
 
 
 def of_runs(rng: Random) -> Scenario:
-    """Take a world of the oracle, with affinity, workspaces and sick Pods; its pending Runs are the submissions."""
+    """Build from a Run oracle world, with affinity, workspaces and unhealthy Pods. Its pending Runs are submitted."""
     while len((world := random_world(rng.getrandbits(48))).objects) > 150:
         pass
     pending = [
@@ -48,7 +48,7 @@ def of_runs(rng: Random) -> Scenario:
 
 
 def of_pods(rng: Random) -> Scenario:
-    """Take a world of the Pod oracle, with taints, ports, volumes, spreading and nominations."""
+    """Build from a Pod oracle world, with taints, ports, volumes, topology spread and nominations."""
     world = worlds.world(rng)
     if rng.random() < 0.3:
         worlds.nominate(rng, world)
@@ -86,7 +86,7 @@ def of_groups(rng: Random) -> Scenario:
 
 
 def change(rng: Random, scenario: Scenario, objects: list[Json], candidate: Json) -> ClusterChange:
-    """Change `objects` at random, as an operator would, and return the same as a hypothesis."""
+    """Change `objects` at random, as an operator would, and return the equivalent ClusterChange."""
     meta, is_node = candidate["metadata"], candidate["kind"] == "Node"
     key = whatif.node(meta["name"]) if is_node else whatif.runtime_pod(meta["name"], namespace=meta["namespace"])
     items = [each for each in objects if each["kind"] == scenario.kind]
@@ -148,7 +148,7 @@ def _named(shape: Json, name: str) -> list[Json]:
 
 
 def _on_the_wire(value: object) -> object:
-    """Return JSON that a Struct carries unchanged: whole numbers as integers, and those from 2^53 as text."""
+    """Convert JSON so that a protobuf Struct preserves it: whole numbers to integers, those from 2^53 to strings."""
     match value:
         case dict():
             return {key: _on_the_wire(each) for key, each in value.items()}

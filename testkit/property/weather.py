@@ -1,4 +1,4 @@
-"""Random events in a world of plain Kubernetes JSON: whatever the other components of a cluster may do to it."""
+"""Random changes to a world of plain Kubernetes JSON, as the other components of a cluster might make them."""
 
 from random import Random
 
@@ -8,7 +8,7 @@ from testkit.harness import Harness
 
 
 class Weather:
-    """Random events in a world, of every kind that the view can be told."""
+    """Generates every type of change that the view handles."""
 
     def __init__(self, rng: Random, harness: Harness) -> None:
         self._rng = rng
@@ -16,7 +16,7 @@ class Weather:
         self._made = 0
 
     async def blow(self) -> str:
-        """Let one thing happen and say what."""
+        """Make one random change and return its description."""
         rng = self._rng
         happen = rng.choice((self._run, self._run, self._pod, self._pod, self._workspace, self._client))
         return await happen()
@@ -86,7 +86,7 @@ class Weather:
         return f"{phase} workspace {namespace}/{name}"
 
     async def _client(self) -> str:
-        """An outside client holds a Run somewhere, or lets go."""
+        """An external client reserves capacity for a Run, or releases a reservation."""
         harness, rng = self._harness, self._rng
         held = [each for each in harness.reservations if each.owner == "client"]
         if held and rng.random() < 0.5:
@@ -110,7 +110,7 @@ class Weather:
         self._harness.put({**raw, "metadata": meta, **changed})
 
     def _put_back(self, key: tuple[str, str]) -> None:
-        """Let a Pod come back ready with other room than it had, in one event."""
+        """Make a Pod ready and change its capacity, in a single event."""
         harness = self._harness
         raw = harness.api.get(harness.ref("Pod", key[1], key[0]))
         room = {"kruntimes.io/capacity.runs": str(self._rng.choice((1, 4)))}

@@ -56,7 +56,7 @@ claims = st.lists(short_names, max_size=4, unique=True).flatmap(
 
 
 def modes(draw: st.DrawFn, policy: Any, *, under_all: bool = False) -> Any:
-    """A mode that goes with the policy: `all` needs a gang, and there is no other below it."""
+    """Draw a disruption mode valid for the policy. `all` requires a gang, and its descendants must also be `all`."""
     if under_all:
         return whole()
     return draw(st.none() | st.sampled_from([single()] if policy.gang is None else [single(), whole()]))
@@ -106,7 +106,7 @@ conditions = st.lists(
 
 @st.composite
 def workloads(draw: st.DrawFn, *, plain: bool = False) -> Workload:
-    """A valid Workload; `plain` ones keep to what v1alpha2 can say."""
+    """A valid Workload. With `plain`, it uses only fields that v1alpha2 has."""
     names = draw(st.lists(short_names, min_size=1, max_size=12, unique=True))
     shared = {
         "priority_class_name": draw(st.just("") | long_names),
@@ -129,7 +129,7 @@ def workloads(draw: st.DrawFn, *, plain: bool = False) -> Workload:
 
 
 class _Parent(NamedTuple):
-    """What a template above asks of those below it."""
+    """The constraints that a parent template imposes on its children."""
 
     is_gang: bool = False
     is_all: bool = False
@@ -150,7 +150,7 @@ def _leaf(draw: st.DrawFn, name: str, shared: dict[str, Any], parent: _Parent = 
 def _tree(
     draw: st.DrawFn, names: list[str], shared: dict[str, Any], parent: _Parent, level: int
 ) -> CompositePodGroupTemplate:
-    """A composite that takes its own name and its children's off `names`; without a name left, one is made up."""
+    """Draw a composite, popping its name and its children's from `names`. If it has no child, generate a leaf."""
     name = names.pop()
     policy = draw(composite_gangs if parent.is_gang else composite_policies)
     mode = modes(draw, policy, under_all=parent.is_all)
@@ -176,7 +176,7 @@ def _tree(
 
 @st.composite
 def pod_groups(draw: st.DrawFn, *, plain: bool = False) -> PodGroup:
-    """A valid PodGroup with a status; `plain` ones keep to what v1alpha2 can say."""
+    """A valid PodGroup with a status. With `plain`, it uses only fields that v1alpha2 has."""
     parent = None if plain else draw(st.none() | long_names)
     policy = draw(policies)
     own_claims = draw(claims)
@@ -227,7 +227,7 @@ any_json = st.recursive(
 
 @st.composite
 def damaged(draw: st.DrawFn, body: dict[str, Any]) -> Any:
-    """The object with some values replaced by arbitrary JSON, taken away, or put in twice."""
+    """The object with some values replaced by arbitrary JSON, removed, duplicated or wrapped in a list."""
     for _ in range(draw(st.integers(1, 4))):
         holder, place = draw(st.sampled_from(list(_places(body)) or [(body, "spec")]))
         match draw(st.sampled_from(["replace", "remove", "repeat"])):
@@ -243,7 +243,7 @@ def damaged(draw: st.DrawFn, body: dict[str, Any]) -> Any:
 
 
 def _places(value: Any) -> Any:
-    """Every holder and key or index in a JSON value."""
+    """Yield every (container, key or index) pair in a JSON value."""
     if isinstance(value, dict | list):
         for place in value if isinstance(value, dict) else range(len(value)):
             yield value, place

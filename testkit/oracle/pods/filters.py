@@ -1,4 +1,4 @@
-"""The filters of kube-scheduler's default profile, one Node after another: slow, and from manifests alone."""
+"""A slow reference implementation of kube-scheduler's default filters. It checks one Node at a time, from manifests."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -32,7 +32,7 @@ BETWEEN = {
 
 @dataclass(frozen=True)
 class Rejection:
-    """The first filter that rejects a Node, and its reason in Berth's vocabulary; `words`: in kube-scheduler's."""
+    """A filter's rejection of a Node. `reason` is Berth's reason, and `words` are kube-scheduler's messages."""
 
     plugin: str
     reason: str
@@ -40,12 +40,12 @@ class Rejection:
 
 
 def first_rejection(world: World, pod: Json, node: Json) -> Rejection | None:
-    """Give the rejection that kube-scheduler reports."""
+    """Return the rejection that kube-scheduler reports."""
     return next(rejections(world, pod, node), None)
 
 
 def rejections(world: World, pod: Json, node: Json) -> Iterator[Rejection]:
-    """Ask the filters in kube-scheduler's order."""
+    """Yield the rejections in kube-scheduler's filter order."""
     cordon = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}
     if node["spec"].get("unschedulable") and not tolerates(pod, cordon):
         yield Rejection("NodeUnschedulable", "NodeUnschedulable", ("node(s) were unschedulable",))
@@ -91,7 +91,7 @@ def ports_taken(world: World, pod: Json, node: Json) -> bool:
 
 
 def lacks(world: World, pod: Json, node: Json) -> list[str]:
-    """Return the resources that are short, in the order in which they are asked."""
+    """Return the insufficient resources, in the order in which they are checked."""
     there = world.on(node) + world.coming_to(node, pod)
     short = ["pods"] if len(there) + 1 > allocatable(node, "pods") else []
     for key in ("cpu", "memory", "ephemeral-storage", "example.com/gpu"):
@@ -102,18 +102,18 @@ def lacks(world: World, pod: Json, node: Json) -> list[str]:
 
 
 def said(resource: str) -> str:
-    """Say that a resource is short."""
+    """Return kube-scheduler's message for an insufficient resource."""
     return "Too many pods" if resource == "pods" else f"Insufficient {resource}"
 
 
 def constraints(pod: Json, action: str) -> list[Json]:
-    """Return the topology spread constraints of one action."""
+    """Return the topology spread constraints whose `whenUnsatisfiable` is `action`."""
     every = pod["spec"].get("topologySpreadConstraints", [])
     return [one for one in every if one["whenUnsatisfiable"] == action]
 
 
 def counted(pod: Json, one: Json, others: list[Json]) -> int:
-    """Count the Pods that a constraint counts."""
+    """Count the Pods in `others` that match the spread constraint `one`."""
     selector = one.get("labelSelector")
     keys = [key for key in one.get("matchLabelKeys", []) if key in labels(pod)]
     if selector is None:
@@ -128,14 +128,14 @@ def counted(pod: Json, one: Json, others: list[Json]) -> int:
 
 
 def included(pod: Json, one: Json, node: Json) -> bool:
-    """Whether a constraint looks at a Node."""
+    """Whether the node inclusion policies of the spread constraint `one` include a Node."""
     if one.get("nodeAffinityPolicy", "Honor") == "Honor" and not selected(pod, node):
         return False
     return one.get("nodeTaintsPolicy", "Ignore") == "Ignore" or not untolerated(pod, node)
 
 
 def spread_problem(world: World, pod: Json, node: Json) -> str:
-    """Return the reason of the first constraint that the Node breaks."""
+    """Return the reason for the first required spread constraint that the Node violates, or ""."""
     hard = constraints(pod, "DoNotSchedule")
     eligible = [each for each in world.nodes if all(one["topologyKey"] in labels(each) for one in hard)]
     for one in hard:
@@ -155,7 +155,7 @@ def spread_problem(world: World, pod: Json, node: Json) -> str:
 
 
 def affinity_problem(world: World, pod: Json, node: Json) -> str:
-    """Return the reason of the first rule between Pods that the Node breaks."""
+    """Return the reason for the first inter-Pod affinity or anti-affinity rule that the Node violates, or ""."""
     wanted = [term for _, term in terms(pod, "podAffinity", required=True)]
     if wanted:
         everybody = [(each, other) for each in world.nodes for other in world.on(each)]

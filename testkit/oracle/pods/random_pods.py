@@ -11,7 +11,7 @@ MIB = 2**20
 
 
 def tagged(image: str) -> str:
-    """Return the name by which a Node knows an image."""
+    """Return the image name as a Node lists it, with the tag defaulted to `latest`."""
     return image if ":" in image.rpartition("/")[2] else f"{image}:latest"
 
 
@@ -30,7 +30,7 @@ def pod(rng: Random, name: str, claims: Sequence[Json] = (), *, on: str = "") ->
     if rng.random() < 0.1:
         spec["overhead"] = {"cpu": "50m", "memory": "64Mi"}
     if rng.random() < 0.08:
-        # As much as any of these Pods' containers add up to, so that the API server takes it.
+        # At least the sum of any generated Pod's container requests, or the API server would reject the Pod.
         spec["resources"] = {"requests": {"cpu": "4"} if rng.random() < 0.5 else {"memory": "4Gi"}}
     if rng.random() < 0.5:
         spec["tolerations"] = [toleration(rng) for _ in range(rng.randint(1, 2))]
@@ -52,7 +52,7 @@ def pod(rng: Random, name: str, claims: Sequence[Json] = (), *, on: str = "") ->
 
 
 def _live(rng: Random, found: Json) -> None:
-    """Let a Pod that is on a Node be somewhere in its life."""
+    """Randomly make a bound Pod terminating, finished or in the middle of a resize."""
     stage = rng.random()
     if stage < 0.15:
         found["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z"
@@ -65,7 +65,7 @@ def _live(rng: Random, found: Json) -> None:
         containers = [{"name": name, "allocatedResources": had} | _running() for name in names]
         found["status"] = {"phase": "Running", "containerStatuses": containers}
         if rng.random() < 0.4:
-            # Then this is the whole of it, whatever the containers say.
+            # These Pod-level values override the container statuses.
             found["status"] |= {"allocatedResources": had, "resources": {"requests": {**had, "cpu": "500m"}}}
 
 
@@ -93,7 +93,7 @@ def _container(rng: Random, name: str) -> Json:
 
 
 def _take_ports(rng: Random, spec: Json) -> None:
-    """Let the Pod take host ports, each one once."""
+    """Randomly add host ports to the Pod, using each port at most once."""
     for port in (80, 81):
         if rng.random() < 0.15:
             container = rng.choice([*spec["containers"], *spec.get("initContainers", [])])

@@ -1,4 +1,4 @@
-"""Random rules of a Pod: which Nodes it selects and tolerates, near which Pods it wants to be, and how spread."""
+"""Random Pod constraints: node selectors and affinity, tolerations, inter-Pod affinity and topology spread."""
 
 from random import Random
 from typing import Any
@@ -51,7 +51,7 @@ def _node_term(rng: Random) -> Json:
 
 
 def pod_terms(rng: Random) -> Json:
-    """Return one side of a Pod's affinity to other Pods."""
+    """Return a random `podAffinity` or `podAntiAffinity`."""
     found: dict[str, Any] = {}
     if rng.random() < 0.5:
         found["requiredDuringSchedulingIgnoredDuringExecution"] = [_term(rng) for _ in range(rng.randint(1, 2))]
@@ -89,7 +89,7 @@ def _names(selector: Json, key: str) -> bool:
 
 
 def constraints(rng: Random) -> list[Json]:
-    """Return topology spread constraints, no two of one key and action."""
+    """Return topology spread constraints with distinct (`topologyKey`, `whenUnsatisfiable`) pairs."""
     found = [_constraint(rng) for _ in range(rng.randint(1, 2))]
     return list({(one["topologyKey"], one["whenUnsatisfiable"]): one for one in found}.values())
 

@@ -1,4 +1,4 @@
-"""What Pods ask for and Nodes have, by the rules of resource.PodRequests: exact, in fractions."""
+"""Pod requests, by the rules of resource.PodRequests, and Node allocatable, as exact fractions."""
 
 import math
 from fractions import Fraction
@@ -8,7 +8,7 @@ from testkit.oracle.pods.world import Json
 
 Amounts = dict[str, Fraction]
 ASSUMED = {"cpu": "100m", "memory": "200Mi"}
-"""What scores assume of a container that does not say."""
+"""The requests that scoring assumes for a container that does not set them."""
 SUFFIXES = {
     "": Fraction(1),
     "m": Fraction(1, 1000),
@@ -26,7 +26,7 @@ def amount(text: str) -> Fraction:
 
 
 def requests(pod: Json, default: dict[str, str] | None = None) -> Amounts:
-    """Sum up what the Pod asks for or still has; `default` stands for what a container does not name."""
+    """Return the larger of a Pod's requests and its allocation. `default` fills in missing container requests."""
     status = pod.get("status", {})
     if "allocatedResources" in status and "requests" in status.get("resources", {}):
         held = [read(status["allocatedResources"]), read(status["resources"]["requests"])]
@@ -47,7 +47,7 @@ def requests(pod: Json, default: dict[str, str] | None = None) -> Amounts:
 
 
 def of_containers(pod: Json, allocated: dict[str, dict[str, str]], default: dict[str, str]) -> Amounts:
-    """Sum up what containers ask for; `allocated`, by the container's name, takes the place of its requests."""
+    """Sum the containers' requests. An entry in `allocated`, keyed by container name, replaces that one's requests."""
 
     def of(container: Json) -> Amounts:
         wanted = container.get("resources", {}).get("requests", {})
@@ -68,12 +68,11 @@ def of_containers(pod: Json, allocated: dict[str, dict[str, str]], default: dict
 
 
 def read(found: dict[str, str]) -> Amounts:
-    """Read a list of quantities."""
+    """Parse a ResourceList."""
     return {key: amount(value) for key, value in found.items()}
 
 
 def plus(one: Amounts, other: Amounts) -> Amounts:
-    """Add up."""
     return {key: one.get(key, Fraction(0)) + other.get(key, Fraction(0)) for key in {*one, *other}}
 
 
@@ -83,28 +82,27 @@ def largest(*lists: Amounts) -> Amounts:
 
 
 def units(found: Amounts, key: str) -> int:
-    """Return an amount in whole units, cpu in milli."""
+    """Return an amount rounded up to whole units, or to millicores for cpu."""
     return math.ceil(found.get(key, Fraction(0)) * (1000 if key == "cpu" else 1))
 
 
 def asked(pod: Json, key: str) -> int:
-    """Return what the Pod asks for."""
+    """Return the Pod's request for one resource."""
     return units(requests(pod), key)
 
 
 def assumed(pod: Json, key: str) -> int:
-    """Return what a Pod that is to be placed is assumed to use: its containers, whatever it asks for as a whole."""
+    """Return the usage that scoring assumes for the incoming Pod. Pod-level requests are ignored."""
     overhead = read(pod["spec"].get("overhead", {}))
     return units(plus(of_containers(pod, {}, ASSUMED), overhead), key)
 
 
 def taken(pod: Json, key: str) -> int:
-    """Return what a Pod that is there is assumed to use: nothing is added to what a Pod with own resources asks for."""
+    """Return the usage that scoring assumes for a bound Pod. With Pod-level requests, only unset resources default."""
     found = requests(pod)
     own = any(each in ("cpu", "memory") for each in pod["spec"].get("resources", {}).get("requests", {}))
     return units(requests(pod, {each: value for each, value in ASSUMED.items() if not (own and each in found)}), key)
 
 
 def allocatable(node: Json, key: str) -> int:
-    """Return what the Node has."""
     return units({key: amount(node["status"]["allocatable"].get(key, "0"))}, key)

@@ -1,4 +1,4 @@
-"""The oracle's whole verdict on one Pod: which Nodes could take it, what is said of the others, and which are best."""
+"""The oracle's result for one Pod: the feasible Nodes, the rejections of the other Nodes, and the best Nodes."""
 
 from collections import Counter
 from dataclasses import dataclass
@@ -16,12 +16,12 @@ WEIGHTS = {
     "NodeResourcesBalancedAllocation": 1,
     "ImageLocality": 1,
 }
-"""Of kube-scheduler's default profile."""
+"""The score weights of kube-scheduler's default profile."""
 
 
 @dataclass(frozen=True)
 class Verdict:
-    """`rejections`: by Node. `scores`: of each feasible Node by plugin, normalized to 0..100."""
+    """`rejections` is keyed by Node. `scores` is keyed by feasible Node, then plugin, and normalized to 0..100."""
 
     rejections: dict[str, Rejection]
     scores: dict[str, dict[str, int]]
@@ -33,18 +33,18 @@ class Verdict:
 
     @property
     def words(self) -> Counter[str]:
-        """What kube-scheduler says of the other Nodes, and how often."""
+        """kube-scheduler's messages for the rejected Nodes, with counts."""
         return Counter(word for rejection in self.rejections.values() for word in rejection.words)
 
     @property
     def best(self) -> set[str]:
-        """The Nodes of the highest total."""
+        """The Nodes with the highest weighted total."""
         totals = {node: sum(WEIGHTS[plugin] * of[plugin] for plugin in of) for node, of in self.scores.items()}
         return {node for node, total in totals.items() if total == max(totals.values())}
 
 
 def judge(world: World, pod: Json) -> Verdict:
-    """Judge a Pod that is not on any Node."""
+    """Filter and score the Nodes for an unbound Pod."""
     rejections, feasible = {}, []
     for node in world.nodes:
         rejection = first_rejection(world, pod, node)

@@ -1,4 +1,4 @@
-"""The scores of kube-scheduler's default profile, normalized over the feasible Nodes: slow, from manifests alone."""
+"""A slow reference implementation of kube-scheduler's default scores, normalized over the feasible Nodes."""
 
 import math
 
@@ -24,13 +24,13 @@ def scores(world: World, pod: Json, feasible: list[Json]) -> dict[str, list[int]
 
 
 def proportional(raw: list[int]) -> list[int]:
-    """Return shares of the largest, in percent."""
+    """Return each value as a percentage of the largest."""
     most = max(raw)
     return [value * 100 // most if most else 0 for value in raw]
 
 
 def taint_scores(pod: Json, feasible: list[Json]) -> list[int]:
-    """Score taints of the milder effect."""
+    """Score Nodes by their untolerated PreferNoSchedule taints; fewer is better."""
     mild = "PreferNoSchedule"
     raw = [
         sum(taint["effect"] == mild and not tolerates(pod, taint, ("", mild)) for taint in taints(node))
@@ -40,7 +40,7 @@ def taint_scores(pod: Json, feasible: list[Json]) -> list[int]:
 
 
 def preference(pod: Json, node: Json) -> int:
-    """Sum up the weights of preferred node terms."""
+    """Sum the weights of the preferred node affinity terms that the Node matches."""
     every = node_affinity(pod).get("preferredDuringSchedulingIgnoredDuringExecution", [])
     return sum(one["weight"] for one in every if term_selects(one["preference"], node))
 
@@ -57,7 +57,7 @@ def least_allocated(world: World, pod: Json, node: Json) -> int:
 
 
 def balance(world: World, pod: Json, node: Json) -> int:
-    """Score what the Pod does to the balance of cpu and memory."""
+    """Score how the Pod would change the Node's balance of cpu and memory."""
     if not asked(pod, "cpu") and not asked(pod, "memory"):
         return 0
 
@@ -73,7 +73,7 @@ def balance(world: World, pod: Json, node: Json) -> int:
 
 
 def spread_scores(world: World, pod: Json, feasible: list[Json]) -> list[int]:
-    """Score the preferred constraints."""
+    """Score the ScheduleAnyway topology spread constraints."""
     soft = constraints(pod, "ScheduleAnyway")
     if not soft:
         return [0] * len(feasible)
@@ -105,7 +105,7 @@ def spread_scores(world: World, pod: Json, feasible: list[Json]) -> list[int]:
 
 
 def affinity_scores(world: World, pod: Json, feasible: list[Json]) -> list[int]:
-    """Score preferred terms of both sides."""
+    """Score the preferred inter-Pod terms of the incoming and existing Pods, and existing Pods' required affinity."""
     raw = []
     for node in feasible:
         total = 0
@@ -123,7 +123,7 @@ def affinity_scores(world: World, pod: Json, feasible: list[Json]) -> list[int]:
 
 
 def image_score(world: World, pod: Json, node: Json) -> int:
-    """Score images that are there."""
+    """Score the Pod's images that the Node already has."""
 
     def sizes(each: Json) -> dict[str, int]:
         return {key: one["sizeBytes"] for one in each["status"].get("images", []) for key in one["names"]}

@@ -1,4 +1,4 @@
-"""Terms of Pod affinity and anti-affinity: which there are, and which Pods they select."""
+"""Lists a Pod's affinity and anti-affinity terms, and matches them against other Pods."""
 
 from collections.abc import Iterator
 
@@ -6,7 +6,7 @@ from testkit.oracle.pods.world import Json, World, labels, selects
 
 
 def terms(pod: Json, side: str, *, required: bool) -> Iterator[tuple[int, Json]]:
-    """Yield weight and term of one side of a Pod's affinity."""
+    """Yield (weight, term) for `side`, which is `podAffinity` or `podAntiAffinity`."""
     found = pod["spec"].get("affinity", {}).get(side, {})
     if required:
         for term in found.get("requiredDuringSchedulingIgnoredDuringExecution", []):

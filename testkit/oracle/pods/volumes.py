@@ -1,4 +1,4 @@
-"""What bound claims decide of a Node: how many volumes it can attach, and where volumes can be used."""
+"""Node filters for bound claims: attach limits, volume node affinity and volume zones."""
 
 from testkit.oracle.pods.world import Json, World, labels, name, term_selects
 
@@ -21,7 +21,7 @@ def volumes_of(world: World, pod: Json) -> list[Json]:
 
 
 def volume_problem(world: World, pod: Json, node: Json) -> str:
-    """Return the reason of the first rule of volumes that the Node breaks."""
+    """Return the reason for the first volume rule that the Node violates, or ""."""
     mine = volumes_of(world, pod)
     if crowded(world, mine, node):
         return "TooManyVolumes"
@@ -37,7 +37,7 @@ def volume_problem(world: World, pod: Json, node: Json) -> str:
 
 
 def crowded(world: World, mine: list[Json], node: Json) -> bool:
-    """Whether the Node can't attach the volumes that are new to it beside those that it has."""
+    """Whether attaching the Pod's new volumes would exceed a CSI driver's limit on the Node."""
     there = {handle(volume) for other in world.on(node) for volume in volumes_of(world, other)}
     new = {handle(volume) for volume in mine} - there
     for one in world.csi_nodes:
@@ -50,5 +50,5 @@ def crowded(world: World, mine: list[Json], node: Json) -> bool:
 
 
 def handle(volume: Json) -> tuple[str, str]:
-    """Return what a volume is to its driver."""
+    """Return a volume's CSI driver and volume handle."""
     return volume["spec"]["csi"]["driver"], volume["spec"]["csi"]["volumeHandle"]

@@ -10,7 +10,7 @@ HOST = "kubernetes.io/hostname"
 
 @dataclass
 class World:
-    """Nodes, Pods on them, and what bears on Pods: labels of namespaces by name, claims, volumes and CSINodes."""
+    """Nodes, Pods and related objects: namespace labels by name, claims, volumes and CSINodes."""
 
     nodes: list[Json]
     pods: list[Json]
@@ -20,7 +20,7 @@ class World:
     csi_nodes: list[Json] = field(default_factory=list)
 
     def on(self, node: Json) -> list[Json]:
-        """Return the Pods of a Node that have not come to their end."""
+        """Return the Pods on a Node that have not succeeded or failed."""
         return [
             pod
             for pod in self.pods
@@ -29,7 +29,7 @@ class World:
         ]
 
     def coming_to(self, node: Json, pod: Json) -> list[Json]:
-        """Return the other Pods, no less important, for which room was made on a Node."""
+        """Return the other Pods of equal or higher priority that are nominated to a Node."""
         return [
             other
             for other in self.pods
@@ -41,12 +41,10 @@ class World:
 
 
 def labels(thing: Json) -> dict[str, str]:
-    """Return the labels of an object."""
     return thing["metadata"].get("labels") or {}
 
 
 def name(thing: Json) -> str:
-    """Return the name of an object."""
     found: str = thing["metadata"]["name"]
     return found
 
@@ -88,13 +86,12 @@ def term_selects(term: Json, node: Json) -> bool:
 
 
 def node_affinity(pod: Json) -> Json:
-    """Return the Pod's node affinity."""
     found: Json = pod["spec"].get("affinity", {}).get("nodeAffinity", {})
     return found
 
 
 def selected(pod: Json, node: Json) -> bool:
-    """Whether the Pod selects the Node."""
+    """Whether the Node matches the Pod's node selector and required node affinity."""
     if any(labels(node).get(key) != value for key, value in pod["spec"].get("nodeSelector", {}).items()):
         return False
     required = node_affinity(pod).get("requiredDuringSchedulingIgnoredDuringExecution")
@@ -102,7 +99,7 @@ def selected(pod: Json, node: Json) -> bool:
 
 
 def tolerates(pod: Json, taint: Json, effects: tuple[str, ...] | None = None) -> bool:
-    """Whether any toleration, of some effects alone, lets the Pod pass over a taint."""
+    """Whether the Pod tolerates a taint. If `effects` is given, only tolerations with those effects count."""
     for one in pod["spec"].get("tolerations", []):
         if effects is not None and one.get("effect", "") not in effects:
             continue
@@ -116,11 +113,10 @@ def tolerates(pod: Json, taint: Json, effects: tuple[str, ...] | None = None) ->
 
 
 def taints(node: Json) -> list[Json]:
-    """Return the taints of a Node."""
     found: list[Json] = node["spec"].get("taints", [])
     return found
 
 
 def untolerated(pod: Json, node: Json) -> bool:
-    """Whether a taint of the Node keeps the Pod off."""
+    """Whether the Node has a NoSchedule or NoExecute taint that the Pod does not tolerate."""
     return any(taint["effect"] in EFFECTS and not tolerates(pod, taint) for taint in taints(node))

@@ -1,6 +1,6 @@
-"""Random Nodes, Pods on them and Pods to place, with every rule of the default profile, small and full of ties.
+"""Small random clusters of Nodes and Pods that cover every rule of the default profile and produce many ties.
 
-An API server takes each of these objects. `deletionTimestamp` and `status` stand in them as it would show them.
+An API server accepts all of these objects. `deletionTimestamp` and `status` are set as it would return them.
 """
 
 from random import Random
@@ -28,7 +28,7 @@ def world(rng: Random) -> World:
 
 
 def nominate(rng: Random, there: World) -> None:
-    """Add Pods of another scheduler that room was made for, or was to be: they are nowhere yet."""
+    """Add unbound Pods of another scheduler, each nominated to a Node that may no longer exist."""
     for number in range(rng.randint(1, 3)):
         metadata = {"name": f"coming-{number}", "namespace": "a", "uid": f"uid-coming-{number}"}
         requests = {"cpu": rng.choice(("500m", "1", "2")), "memory": rng.choice(("256Mi", "1Gi"))}
@@ -78,7 +78,7 @@ def _node(rng: Random, number: int, *, is_roomy: bool) -> Json:
 
 
 def _add_volumes(rng: Random, there: World) -> None:
-    """Add bound claims, their volumes, and how many of them Nodes can attach."""
+    """Add bound claims, their volumes, and CSINodes with attach limits."""
     for number in range(rng.randint(1, 4)):
         there.volumes.append(_volume(rng, number))
         there.claims.append(_claim(rng.choice("abc"), number))
