@@ -1,4 +1,4 @@
-"""A tracer, and where its spans end up."""
+"""Fixtures for a tracer and its in-memory span exporter."""
 
 from collections.abc import Iterator
 
@@ -11,7 +11,6 @@ from berth_server.observability.tracing import OtelTracer
 
 @pytest.fixture
 def exporter() -> InMemorySpanExporter:
-    """Where spans end up."""
     return InMemorySpanExporter()
 
 

@@ -1,4 +1,4 @@
-"""From the lease to the first decision: the view must have caught up, whatever the watch says."""
+"""Taking over as leader: the view must catch up before the first decision, even if a watch is silently behind."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -22,12 +22,12 @@ from testkit.harness import Harness
 
 @pytest.fixture(autouse=True)
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A watch that is silent here will never say anything."""
+    """Shorten the wait for a lagging watch, because the watches in these tests never deliver events."""
     monkeypatch.setattr(leadership, "PATIENCE_SECONDS", 0.05)
 
 
 class Silent:
-    """A store whose watches tell nothing: they are open, and behind."""
+    """A store whose watches stay open but deliver no events."""
 
     def __init__(self, harness: Harness) -> None:
         self.harness = harness
@@ -60,7 +60,7 @@ class Silent:
 
 @asynccontextmanager
 async def candidate(harness: Harness, lease: FakeLease, store: Silent) -> AsyncIterator[tuple[Candidacy, list[bool]]]:
-    """Let a service take part in an election; what comes of it is told in a list."""
+    """Run the service as an election candidate. Yield the candidacy and a list that records when it starts leading."""
     service, clock = harness.service, harness.clock
     election = Election("me")
     elector = Elector(lease.way(clock.sleep), election, clock, NullLog(), sleep=clock.sleep)
@@ -81,7 +81,7 @@ async def candidate(harness: Harness, lease: FakeLease, store: Silent) -> AsyncI
 
 
 async def started() -> tuple[Harness, Silent]:
-    """Return a replica that waits, synced, whose watches went silent before a Run was assigned."""
+    """Return a synced standby replica whose watches went silent before a Run was assigned."""
     harness = Harness(pod(), run("a"), leader=False)
     store = Silent(harness)
     harness.service.ingest._store = store  # type: ignore[assignment]
@@ -92,7 +92,7 @@ async def started() -> tuple[Harness, Silent]:
 
 
 async def test_nothing_is_decided_on_a_view_that_is_behind() -> None:
-    """A watch that is silent is given up, and only what was listed anew is decided on."""
+    """The replica abandons the silent watches and relists before it starts leading."""
     harness, store = await started()
     async with candidate(harness, FakeLease(), store) as (_, led):
         await rest()
@@ -105,7 +105,7 @@ async def test_nothing_is_decided_on_a_view_that_is_behind() -> None:
 
 
 async def test_an_api_server_that_does_not_answer_is_waited_for() -> None:
-    """Without knowing how far it is nothing is decided."""
+    """The replica does not start leading until it has read the API server's latest resource version."""
     harness, store = await started()
     store.outages = 2
     async with candidate(harness, FakeLease(), store) as (_, led):
@@ -115,7 +115,7 @@ async def test_an_api_server_that_does_not_answer_is_waited_for() -> None:
 
 
 async def test_a_lease_that_is_lost_ends_it() -> None:
-    """Whoever takes it over: this replica decides nothing from then on."""
+    """The replica stops leading when another one takes over the Lease."""
     harness, store = await started()
     lease = FakeLease()
     async with candidate(harness, lease, store) as (candidacy, led):
@@ -129,7 +129,7 @@ async def test_a_lease_that_is_lost_ends_it() -> None:
 
 
 async def test_a_lease_is_kept_while_a_write_may_still_land() -> None:
-    """It then runs out, which takes longer than any write."""
+    """The Lease is left to expire instead, which takes longer than any write."""
     harness, store = await started()
     await harness.delete("Run", "a")
     harness.put(run("b"))
@@ -148,7 +148,7 @@ async def test_a_lease_is_kept_while_a_write_may_still_land() -> None:
 
 
 async def _until_led(harness: Harness, led: list[bool]) -> None:
-    """Wait for it in real time too, for the patience with a watch is the event loop's."""
+    """Wait until the replica leads. Real time must pass too, because the watch timeout uses the event loop's clock."""
     async with asyncio.timeout(30):
         while not led:
             await harness.clock.run_for(0.5)
@@ -157,14 +157,14 @@ async def _until_led(harness: Harness, led: list[bool]) -> None:
 
 @pytest.mark.parametrize("other", [pytest.param(True, id="another-leads"), pytest.param(False, id="nobody-does")])
 async def test_a_driver_that_leads_no_more_ends_without_a_fault(*, other: bool) -> None:
-    """Losing the lease is no bug of the driver."""
+    """Losing the Lease is not a driver error."""
     harness = await Harness(pod(), run("a"), leader=False).start()
     harness.service.reader.replica.elects, harness.service.reader.replica.other = True, other
     await drive(harness.driver)
 
 
 async def test_a_driver_that_fails_is_a_fault(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whatever else it raises ends the server."""
+    """Any other error from the driver propagates and stops the server."""
     harness = await Harness(pod(), run("a")).start()
 
     async def broken(**_: object) -> int:

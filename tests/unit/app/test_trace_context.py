@@ -1,4 +1,4 @@
-"""W3C Trace Context: from the metadata of a call, through the spans and the log lines of it, to our own requests."""
+"""W3C Trace Context propagation from call metadata to spans, log lines and API server requests."""
 
 import asyncio
 import logging
@@ -43,14 +43,13 @@ HEADERS: Final[Metadata] = (("traceparent", SAMPLED), ("tracestate", "vendor=1")
 
 @dataclass(frozen=True)
 class World:
-    """A service behind a real gRPC server. `sent`: what would go along with each write to the API server."""
+    """A service behind a real gRPC server. `sent` has the trace headers of each write to the API server."""
 
     harness: Harness
     stub: PlacementServiceStub
     sent: list[Mapping[str, str]]
 
     def item(self, name: str) -> resources_pb2.Item:
-        """Name a Run."""
         return resources_pb2.Item(run=resources_pb2.ObjectKey(namespace="ns", name=name, uid=f"ns/{name}"))
 
     async def plan(self, metadata: Metadata = (), *, attempt_id: str = "") -> str:
@@ -60,13 +59,12 @@ class World:
         return response.reserved.id
 
     async def bind(self, reservation: str, metadata: Metadata = (), *, attempt_id: str = "") -> None:
-        """Bind it."""
         await self.stub.Bind(pb.BindRequest(reservation_id=reservation, attempt_id=attempt_id), metadata=metadata)
 
 
 @asynccontextmanager
 async def world(folder: Path, tracer: OtelTracer) -> AsyncIterator[World]:
-    """Start one with two Runs, and a Pod that has room for both."""
+    """Start a server with two Runs and a Pod that has capacity for both."""
     harness = Harness(
         run("a"), run("b"), pod("p1", capacity={"runs": 2}), engine=TracedEngine(PROFILE, tracer), tracer=tracer
     )
@@ -102,19 +100,19 @@ def only(exporter: InMemorySpanExporter, name: str) -> ReadableSpan:
 
 
 def trace_of(span: ReadableSpan) -> str:
-    """Return the trace that a span belongs to, as W3C writes it."""
+    """Return a span's trace id in W3C format."""
     assert span.context is not None
     return f"{span.context.trace_id:032x}"
 
 
 def id_of(span: ReadableSpan) -> str:
-    """Return the id of a span, as W3C writes it."""
+    """Return a span's id in W3C format."""
     assert span.context is not None
     return f"{span.context.span_id:016x}"
 
 
 def parent_of(span: ReadableSpan) -> str:
-    """Return the id of its parent; empty: it begins a trace."""
+    """Return the id of a span's parent, or an empty string for a root span."""
     return "" if span.parent is None else f"{span.parent.span_id:016x}"
 
 
@@ -163,7 +161,7 @@ async def test_what_names_no_trace_begins_one(
     caplog: pytest.LogCaptureFixture,
     metadata: Metadata,
 ) -> None:
-    """As W3C has it; the call is answered all the same, and nothing that the caller put there is logged."""
+    """A missing or invalid traceparent starts a new trace, per W3C. The call succeeds and no warning is logged."""
     sent: list[tuple[str, Any]] = [(key, value.encode() if key.endswith("-bin") else value) for key, value in metadata]
     with caplog.at_level(logging.WARNING):
         async with world(tmp_path, tracer) as here:
@@ -186,7 +184,7 @@ async def test_what_names_no_trace_begins_one(
 async def test_the_state_goes_along(
     tmp_path: Path, tracer: OtelTracer, caplog: pytest.LogCaptureFixture, states: list[str], want: str | None
 ) -> None:
-    """What other vendors keep in a trace is passed on; a malformed one is dropped and nothing else is lost."""
+    """A valid tracestate is propagated. An invalid one is dropped, and the traceparent is kept."""
     metadata = [("traceparent", SAMPLED), *(("tracestate", state) for state in states)]
     with caplog.at_level(logging.WARNING):
         async with world(tmp_path, tracer) as here:
@@ -198,7 +196,7 @@ async def test_the_state_goes_along(
 
 
 class TestBind:
-    """Whose child a bind is, and what goes on to the API server."""
+    """The parent of the bind span, and the trace headers sent to the API server."""
 
     @pytest.mark.parametrize(
         ("attempted", "metadata", "want"),
@@ -218,7 +216,7 @@ class TestBind:
         metadata: Metadata,
         want: str,
     ) -> None:
-        """The caller of this Bind, if it named a span; else the cycle of the attempt, if there is one."""
+        """The parent is the span that the Bind's caller sent, or else the attempt's cycle span if there is one."""
         async with world(tmp_path, tracer) as here:
             popped = await here.harness.service.pop(max_items=1, wait=0) if attempted else ()
             attempt_id = popped[0].attempt_id if popped else ""
@@ -230,7 +228,7 @@ class TestBind:
         assert here.sent[0]["traceparent"].startswith(f"00-{trace_of(bind)}-{id_of(bind)}-")
 
     async def test_one_that_joins_a_write(self, exporter: InMemorySpanExporter, tracer: OtelTracer) -> None:
-        """There is one write, so one span, and it belongs to whoever began it."""
+        """Two Binds that share one write have one span, in the trace of the caller that started the write."""
         harness = await Harness(run("a"), pod("p1"), tracer=tracer, held=True).start()
         reservation = await harness.reserve("a")
         calls = []
@@ -245,7 +243,7 @@ class TestBind:
     async def test_one_that_is_not_sampled(
         self, tmp_path: Path, exporter: InMemorySpanExporter, tracer: OtelTracer
     ) -> None:
-        """What the caller decided holds: nothing is exported, and the API server is told so."""
+        """The caller's decision not to sample is honored: nothing is exported, and the flag goes to the API server."""
         async with world(tmp_path, tracer) as here:
             reservation = await here.plan([("traceparent", f"00-{TRACE}-{PARENT}-00")])
             await here.bind(reservation, [("traceparent", f"00-{TRACE}-{PARENT}-00")])
@@ -270,7 +268,7 @@ class TestBind:
         failure: Exception,
         want_lines: list[str],
     ) -> None:
-        """Its span has the type of the error, and no name; the log line has the rest, in the same trace."""
+        """The span records only the error's type, without object names. Any log line is in the same trace."""
         harness = await Harness(run("a"), pod("p1"), tracer=tracer).start()
         told: list[tuple[str, str]] = []
 
@@ -292,7 +290,7 @@ class TestBind:
 
 
 async def test_a_cycle_that_fails(exporter: InMemorySpanExporter, tracer: OtelTracer) -> None:
-    """An error that leaves a span marks it by its type alone."""
+    """A span that ends with an exception records only the exception's type."""
     harness = await Harness(run("a"), pod("p1"), tracer=tracer).start()
     await harness.reserve("a", owner="somebody")
     with pytest.raises(PlacementError):
@@ -302,7 +300,7 @@ async def test_a_cycle_that_fails(exporter: InMemorySpanExporter, tracer: OtelTr
 
 
 def test_nothing_goes_along_with_what_is_not_ours(tracer: OtelTracer) -> None:
-    """Outside of our spans no request names a trace, even inside of a call whose caller named one."""
+    """Requests outside Berth's own spans carry no trace headers, even during a call that has a trace context."""
     assert tracer.headers() == {}
     with tracer.join(HEADERS):
         assert (tracer.headers(), tracer.trace_id()) == ({}, TRACE)
@@ -310,7 +308,7 @@ def test_nothing_goes_along_with_what_is_not_ours(tracer: OtelTracer) -> None:
 
 
 class _Registry:
-    """Keeps the handlers that a guard wraps."""
+    """Captures the handlers that a CallGuard registers."""
 
     def add_generic_rpc_handlers(self, handlers: Sequence[grpc.GenericRpcHandler]) -> None:
         """See grpc.aio.Server."""
@@ -318,7 +316,7 @@ class _Registry:
 
 
 class _Call:
-    """A call that counts how often somebody looks at its metadata."""
+    """A fake call context that counts reads of its metadata."""
 
     looks = 0
 
@@ -338,7 +336,7 @@ class _Call:
 
 @pytest.mark.parametrize(("traced", "want"), [pytest.param(False, 0, id="off"), pytest.param(True, 1, id="on")])
 async def test_without_tracing_nobody_looks_at_the_metadata(tracer: OtelTracer, traced: bool, want: int) -> None:  # noqa: FBT001
-    """It costs time, so it is looked at by those who trace, once a call."""
+    """Reading metadata takes time, so it is read only with tracing on, and only once per call."""
     registry, call, deadlines = _Registry(), _Call(), Deadlines()
     server: Any = registry
     guard: Any = CallGuard(server, Admission(), new_metrics(), deadlines, tracer if traced else None)

@@ -31,7 +31,7 @@ def tree(exporter: InMemorySpanExporter) -> Tree:
 
 
 async def test_the_tree_of_a_cycle(exporter: InMemorySpanExporter, tracer: OtelTracer) -> None:
-    """One cycle of the driver, from the view to the write, is one tree; the bind belongs to it."""
+    """One driver cycle is one span tree, from the snapshot to the bind."""
     harness = await Harness(run("a"), pod("p1"), engine=TracedEngine(PROFILE, tracer), tracer=tracer).start()
     assert await harness.driver.step(wait=0) == 1
     await harness.driver.settle()
@@ -49,7 +49,7 @@ async def test_a_cycle_that_finds_nothing(exporter: InMemorySpanExporter, tracer
 
 
 async def test_decisions_are_the_same(tracer: OtelTracer) -> None:
-    """The traced way and the short way place alike."""
+    """The traced and untraced engines make the same placements."""
     world = [*(run(f"r{index}") for index in range(7)), *(pod(f"p{index}", capacity={"runs": 3}) for index in range(3))]
     plain = await Harness(*world).start()
     traced = await Harness(*world, engine=TracedEngine(PROFILE, tracer), tracer=tracer).start()
@@ -61,12 +61,11 @@ async def test_decisions_are_the_same(tracer: OtelTracer) -> None:
 
 
 def test_it_is_off_by_default() -> None:
-    """Nobody who does not ask for spans pays for them."""
     assert Settings().traces == "off"
 
 
 def test_it_says_what_is_missing(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without the extra the sentence has the fix."""
+    """If the `otel` extra is missing, the error says how to install it."""
     monkeypatch.setitem(sys.modules, "opentelemetry.sdk.trace.export", None)
     with pytest.raises(StartError, match=r"needs the extra otel: pip install 'berth-scheduler\[otel\]'"):
         build_parts(Settings(traces="otlp"), Config(), NullLog())

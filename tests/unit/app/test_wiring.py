@@ -1,4 +1,4 @@
-"""What is followed of groups, by the cluster and the configuration."""
+"""Which group APIs are watched, depending on the cluster source and the configuration."""
 
 import pytest
 
@@ -23,7 +23,7 @@ from berth_server.config.resolve import resolve
     ],
 )
 def test_groups(cluster: str, config: str, want: list[str]) -> None:
-    """A server needs no more than what it was told to follow."""
+    """A live cluster's group APIs are watched only if configured. For files they are on by default."""
     settings, _ = resolve({"cluster": cluster}, {})
     paths = [each.api.path() for each in groups_of(settings, parse_config(config))]
     assert [path.removeprefix("/apis/scheduling.k8s.io/") for path in paths] == want

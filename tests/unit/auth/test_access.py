@@ -1,4 +1,4 @@
-"""Who is let in, what they may do, for how long a verdict holds, and what happens when nobody can be asked."""
+"""Authentication, authorization, caching of reviews, and behavior while the API server is unavailable."""
 
 import asyncio
 from typing import Any
@@ -20,7 +20,7 @@ PLANNER = User("planner", groups=("team-a",))
 
 
 class Call:
-    """A call as gRPC shows it."""
+    """A fake gRPC call context."""
 
     def __init__(self, *metadata: tuple[str, str], peer: str = "ipv4:10.0.0.1:1", name: str = "") -> None:
         self._metadata = metadata
@@ -28,15 +28,12 @@ class Call:
         self._names = {"x509_common_name": [name.encode()]} if name else {}
 
     def peer(self) -> str:
-        """Where it comes from."""
         return self._peer
 
     def auth_context(self) -> Any:
-        """What TLS knows."""
         return self._names
 
     def invocation_metadata(self) -> Any:
-        """What the caller says."""
         return self._metadata
 
 
@@ -56,12 +53,12 @@ async def authenticate(access: AccessControl, call: Any) -> Caller:
 
 
 def reviewer_of(*rights: Right) -> FakeReviewer:
-    """Return one who knows the planner by the token `good`, with these rights."""
+    """Return a reviewer that maps the token `good` to the user planner, who has `rights`."""
     return FakeReviewer({"good": PLANNER}, {("planner", right) for right in rights})
 
 
 async def reason_of(work: Any) -> Reason | None:
-    """Return how it failed."""
+    """Await `work` and return the reason of its PlacementError, or None if it succeeds."""
     try:
         await work
     except PlacementError as error:
@@ -92,7 +89,7 @@ async def reason_of(work: Any) -> Reason | None:
     ],
 )
 async def test_who_is_let_in(call: Any, want: str | None) -> None:
-    """A caller is known by one way or not at all, and is never told why not."""
+    """One credential decides the identity, with no fallback. The error never reveals why authentication failed."""
     work = authenticate(access_of(reviewer_of()), call)
     if want is not None:
         assert (await work).identity == want
@@ -115,7 +112,7 @@ async def test_who_is_let_in(call: Any, want: str | None) -> None:
     ],
 )
 async def test_what_they_may_do(has: Right, asks: Right, want: bool) -> None:  # noqa: FBT001 -- a column of the table
-    """What the API server says, in kubectl's words."""
+    """The API server's review decides, and a denial uses kubectl's wording."""
     access = access_of(reviewer_of(has))
     await authenticate(access, bearer("good"))
     assert await access.authorizer.allows(asks) is want
@@ -134,7 +131,7 @@ async def test_what_they_may_do(has: Right, asks: Right, want: bool) -> None:  #
 
 
 async def test_a_socket_may_do_everything() -> None:
-    """Nobody is asked: its mode is the right."""
+    """Callers on a unix socket are not reviewed, because its file mode controls access."""
     reviewer = reviewer_of()
     access = access_of(reviewer)
     on_socket: Any = Call(peer="unix:/run/berth.sock")
@@ -144,7 +141,7 @@ async def test_a_socket_may_do_everything() -> None:
 
 
 async def test_whoever_was_not_admitted_may_do_nothing() -> None:
-    """A way in that forgets to ask who calls is a bug that opens no door."""
+    """If a code path skips authentication, authorization fails closed."""
 
     async def ask() -> None:
         await access_of(reviewer_of(READ)).authorizer.allows(READ)
@@ -154,7 +151,7 @@ async def test_whoever_was_not_admitted_may_do_nothing() -> None:
 
 
 async def test_verdicts_are_remembered_for_a_while() -> None:
-    """A token for a minute, a right for ten seconds, a refusal as long; the boundary included."""
+    """Token reviews are cached for 60 s and access reviews for 10 s. An entry expires exactly at its TTL."""
     reviewer, clock = reviewer_of(READ), FakeClock()
     access = access_of(reviewer, clock)
     for _ in range(3):
@@ -174,7 +171,7 @@ async def test_verdicts_are_remembered_for_a_while() -> None:
 
 
 async def test_many_calls_ask_once() -> None:
-    """Those who come while the API server is asked wait for the same answer, also when the first one goes away."""
+    """Concurrent calls share one token review, even if the first caller is cancelled."""
     reviewer = reviewer_of()
     access = access_of(reviewer)
     calls = [asyncio.create_task(authenticate(access, bearer("good"))) for _ in range(20)]
@@ -186,7 +183,7 @@ async def test_many_calls_ask_once() -> None:
 
 
 async def test_without_an_api_server_reads_go_on_and_writes_do_not() -> None:
-    """A right to read that was had before does for ten minutes; a token for its minute; nothing else for a moment."""
+    """Cached read permissions last ten minutes and tokens one minute. Other checks fail with ACCESS_UNKNOWN."""
     reviewer, clock, log = reviewer_of(READ, BIND), FakeClock(), NullLog()
     access = access_of(reviewer, clock, log)
     await authenticate(access, bearer("good"))
@@ -206,7 +203,7 @@ async def test_without_an_api_server_reads_go_on_and_writes_do_not() -> None:
 
 
 async def test_an_api_server_that_is_away_is_asked_once_a_second() -> None:
-    """However many calls come: each of them would wait for its time-out."""
+    """The failure is cached for a second, because otherwise every call would wait for a timeout."""
     reviewer, clock = reviewer_of(), FakeClock()
     access = access_of(reviewer, clock)
     reviewer.away = True
@@ -219,7 +216,7 @@ async def test_an_api_server_that_is_away_is_asked_once_a_second() -> None:
 
 
 async def test_what_is_remembered_is_bounded() -> None:
-    """Whoever tries a hundred thousand tokens takes no memory for it, and none is kept as it is."""
+    """Guessing many tokens cannot grow the cache beyond its limit, and tokens are not stored in plain text."""
     reviewer = reviewer_of()
     access = access_of(reviewer)
     for number in range(5000):

@@ -1,4 +1,4 @@
-"""One line for each write from outside, whatever became of it, and none for a read."""
+"""The audit log has one line for each external write, whatever its outcome, and none for reads."""
 
 import asyncio
 from typing import Any
@@ -39,7 +39,7 @@ PLAN = PlanRequest(ITEM, ME)
 
 
 def audited() -> tuple[FakeService, NullLog, AuditedService]:
-    """Return a service, its log, and the service in front of it."""
+    """Return a fake service, the audit log, and the AuditedService that wraps the fake."""
     service, log = FakeService(reservations={RESERVED.id: RESERVED}), NullLog()
     return service, log, AuditedService(service, log)
 
@@ -93,7 +93,7 @@ def audited() -> tuple[FakeService, NullLog, AuditedService]:
     ],
 )
 async def test_a_write_leaves_one_line(method: str, question: Any, want: dict[str, str]) -> None:
-    """Who, what, on what, and what came of it, or the reason why nothing did."""
+    """The line has the caller, the verb, the object, and the outcome or the error reason."""
     service, log, front = audited()
     service.result = Unschedulable()
     await getattr(front, method)(question)
@@ -119,7 +119,7 @@ async def test_reads_leave_none() -> None:
 
 
 async def test_each_plan_of_a_batch_has_its_line() -> None:
-    """What could not be decoded asked for nothing."""
+    """Dry runs and plans that failed to decode are not audited."""
     service, log, front = audited()
     service.result = Reserved(RESERVED)
     wrong = Failure(Reason.INVALID_FIELD, "", {})
@@ -129,7 +129,7 @@ async def test_each_plan_of_a_batch_has_its_line() -> None:
 
 
 async def test_a_write_that_is_cut_off_has_its_line() -> None:
-    """Its caller went away, and it may have landed all the same."""
+    """A write whose caller cancelled is audited, because it may still have been applied."""
     service, log, front = audited()
     service.gate = asyncio.Event()
     task = asyncio.create_task(front.bind(BindRequest(RESERVED.id, ME)))

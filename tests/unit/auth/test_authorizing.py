@@ -1,4 +1,4 @@
-"""Every RPC over a real server: which right it asks for, in which namespace, and what it tells without another one."""
+"""Authorization of every RPC on a real server: the required permission, its namespace, and redaction."""
 
 import importlib
 import pkgutil
@@ -76,14 +76,14 @@ CALLS: tuple[tuple[str, str, dict[str, Any], Right | None], ...] = (
     ("WatchDecisions", "everywhere", {"once": True}, Right("watch", "decisions")),
     ("Dump", "", {}, Right("get", "dumps")),
 )
-"""An RPC, which of its forms, the request, and the one right that it takes."""
+"""Each entry is an RPC, the name of the case, the request, and the permission that it requires."""
 DRIVE = "Drive"
-"""Carries calls of others, each of which takes its own right."""
+"""The RPC that carries other calls, each of which requires its own permission."""
 
 
 @dataclass
 class Guarded:
-    """A server that asks who calls."""
+    """A server with authentication and authorization enabled."""
 
     rig: Rig
     reviewer: FakeReviewer
@@ -104,13 +104,13 @@ class Guarded:
         message = ParseDict(request, method.input_type._concrete_class())
         said = iter([message]) if method.client_streaming else message
         call = getattr(stubs[method.containing_service.name], rpc)(said, metadata=metadata, timeout=10)
-        # A stream goes on until somebody ends it: its first answer shows that it was let in.
+        # A stream does not end by itself. Its first response shows that it was authorized.
         return await (call.read() if method.server_streaming else call)
 
 
 @asynccontextmanager
 async def guarded(**options: Any) -> AsyncIterator[Guarded]:
-    """Run one, on loopback without TLS, which takes tokens."""
+    """Run a server with token authentication, by default on loopback without TLS."""
     reviewer = FakeReviewer({"me": User("me")})
     access = access_control(reviewer, _Forgetful(), NullLog())
     async with serving(options.pop("address", ANY_PORT), access=access, **options) as rig:
@@ -119,7 +119,7 @@ async def guarded(**options: Any) -> AsyncIterator[Guarded]:
 
 
 class _Forgetful(FakeClock):
-    """A clock that goes so fast that nothing is remembered."""
+    """A clock that advances an hour on every read, so cached reviews always expire."""
 
     def monotonic(self) -> float:
         """See Clock."""
@@ -144,7 +144,7 @@ def method_of(rpc: str) -> Any:
 
 
 def test_every_rpc_says_which_right_it_takes() -> None:
-    """Whoever adds an RPC must add its row to rpc/method_rights.py, and a call of it above."""
+    """A new RPC needs a row in rpc/method_rights.py and an entry in CALLS."""
     assert set(RIGHTS) == set(methods())
     assert {path.rpartition("/")[2] for path in RIGHTS} == {DRIVE, *(rpc for rpc, *_ in CALLS)}
 
@@ -155,7 +155,7 @@ def test_every_rpc_says_which_right_it_takes() -> None:
 async def test_a_call_takes_its_right_and_no_other(
     rpc: str, form: str, request_: dict[str, Any], right: Right | None
 ) -> None:
-    """With the one right it is answered; with all the others, or that one elsewhere, nothing is asked of placement."""
+    """The one permission is enough. With all others, or that one in another namespace, the service is not called."""
     all_rights = {each.within("a") for _, _, _, each in CALLS if each is not None}
     async with guarded() as server:
         if right is not None:
@@ -182,7 +182,7 @@ async def test_a_call_takes_its_right_and_no_other(
 async def test_a_call_on_a_stream_takes_the_same_right(
     rpc: str, form: str, request_: dict[str, Any], right: Right
 ) -> None:
-    """Without it the call is answered with what the RPC says, nothing is asked, and the stream goes on to the next."""
+    """Without the permission the call fails as the RPC would, the service is not called, and the stream stays open."""
     asked = {"calls": [{"id": "7", VERBS[rpc]: request_}]}
     async with guarded() as server:
         server.may(*({each.within("a") for *_, each in CALLS if each is not None} - {right.within("a")}))
@@ -202,7 +202,7 @@ async def test_a_call_on_a_stream_takes_the_same_right(
 
 @pytest.mark.parametrize("rpc", sorted({DRIVE, *(rpc for rpc, *_ in CALLS)}))
 async def test_strangers_are_told_nothing(rpc: str) -> None:
-    """Without a token, or with a bad one, no RPC answers, and not even a request that is wrong is looked at."""
+    """With a missing or bad token every RPC fails with UNAUTHENTICATED, before the request is validated."""
     async with guarded() as server:
         for metadata in ((), (("authorization", "Bearer bad"),)):
             with pytest.raises(grpc.aio.AioRpcError) as caught:
@@ -212,7 +212,7 @@ async def test_strangers_are_told_nothing(rpc: str) -> None:
 
 
 async def test_a_batch_is_refused_as_a_whole() -> None:
-    """One Run of a namespace that is not the caller's, and none is planned."""
+    """If one Run is in a namespace that the caller may not use, no Run is planned."""
     other = {"run": {"namespace": "b", "name": "x", "uid": "u"}}
     async with guarded() as server:
         server.may(RESERVE)
@@ -223,7 +223,7 @@ async def test_a_batch_is_refused_as_a_whole() -> None:
 
 
 async def test_names_are_told_to_those_who_may_list_them() -> None:
-    """Counts to everybody else: no row, no nearest miss, no detail."""
+    """Other callers get only counts, without rows, nearest misses or details."""
     listing = Right("list", "candidates", "default")  # where the fake's candidates are
     async with guarded() as server:
         for rights, want in (((READ,), False), ((READ, listing), True)):
@@ -239,7 +239,7 @@ async def test_names_are_told_to_those_who_may_list_them() -> None:
             assert bool(filtered.rows) is bool(filtered.next_page_token) is want
             assert bool(scored.rows) is bool(scored.unknown_candidates) is scored.HasField("chosen") is want
             assert bool(planned.best) is want
-            # What was decided for the caller is the caller's to know.
+            # The caller may always see the candidate that was chosen for its own item.
             assert planned.fits.candidate.name == "py-1"
             (result,) = (await server.call("Simulate", {"steps": [{"item": ITEM}]})).results
             assert bool(result.placements) is bool(result.diagnosis.reasons[0].nearest_miss) is want
@@ -265,7 +265,7 @@ async def test_names_are_told_to_those_who_may_list_them() -> None:
     ],
 )
 async def test_a_simulation_takes_a_right_for_all_that_it_names(more: dict[str, Any], right: Right) -> None:
-    """A tenant can't probe what another one runs by removing it."""
+    """A tenant cannot probe another tenant's workloads by removing them in a simulation."""
     request = {"steps": [{"item": ITEM}], **more}
     async with guarded() as server:
         server.may(READ, Right("list", "candidates", "a"))
@@ -276,7 +276,7 @@ async def test_a_simulation_takes_a_right_for_all_that_it_names(more: dict[str, 
 
 
 async def test_domains_are_told_to_those_who_may_list_candidates() -> None:
-    """Where the members would go to everybody who may ask; which other domains there are to nobody else."""
+    """Every authorized caller sees where members would go. Other domains need permission to list candidates."""
     listing = Right("list", "candidates", "default")
     async with guarded() as server:
         for rights, want in (((READ,), False), ((READ, listing), True)):
@@ -293,7 +293,7 @@ async def test_domains_are_told_to_those_who_may_list_candidates() -> None:
 
 
 async def test_the_group_of_another_owner_is_released_with_the_right_to_delete() -> None:
-    """Without it placement releases the caller's own hold only."""
+    """Without that permission, the service releases only the caller's own reservations."""
     async with guarded() as server:
         for rights, want in (((RESERVE,), False), ((RESERVE, DELETE), True)):
             server.may(*rights)
@@ -304,7 +304,7 @@ async def test_the_group_of_another_owner_is_released_with_the_right_to_delete()
 
 
 async def test_what_a_caller_reserves_is_its_own() -> None:
-    """The owner is the user, whom nobody can be by a name or a token of their choice."""
+    """The owner is the authenticated user. A crafted user name or owner token cannot impersonate another owner."""
     async with guarded() as server:
         server.may(RESERVE)
         await server.call("Plan", {"item": ITEM})
@@ -317,7 +317,7 @@ async def test_what_a_caller_reserves_is_its_own() -> None:
 
 
 async def test_a_release_for_another_says_so() -> None:
-    """Placement releases it whoever made it."""
+    """`of_others` is set for another owner's reservation, so that the service releases it."""
     async with guarded() as server:
         server.may(DELETE)
         await server.call("Release", {"reservationId": "own"})
@@ -326,18 +326,18 @@ async def test_a_release_for_another_says_so() -> None:
 
 
 async def test_a_socket_needs_no_token(tmp_path: Path) -> None:
-    """Nobody is asked about whoever may open it."""
+    """Callers on a unix socket are not reviewed."""
     async with guarded(address=socket_in(tmp_path)) as server:
         await server.call("Bind", {"reservationId": "own"}, ())
         assert not server.reviewer.asked
 
 
 async def test_reflection_and_health_are_guarded() -> None:
-    """Reflection always; health where probes have a port of their own, and else it stays open for them."""
+    """Reflection always needs authentication. Health needs it only if probes have their own port."""
     for probes, want in ((None, "SERVING"), (ANY_PORT, grpc.StatusCode.UNAUTHENTICATED)):
         async with guarded(health_address=probes) as server:
             stub = reflection_pb2_grpc.ServerReflectionStub(server.rig.channel)
-            # Nothing is sent: the answer may come before it is, and then the client's own failure hides the code.
+            # Send nothing: the rejection may arrive first, and the failed write would then hide the status code.
             asking = stub.ServerReflectionInfo()
             assert await asking.code() is grpc.StatusCode.UNAUTHENTICATED
             assert await _health(server.rig) == want

@@ -1,4 +1,4 @@
-"""Callers with certificates, over TLS: users by the configuration, and by a token if they send one."""
+"""Callers with client certificates are mapped to users by the configuration, unless they send a token."""
 
 from pathlib import Path
 
@@ -25,7 +25,7 @@ from tests.unit.rpc.test_tls import EVERYWHERE, Files
     ],
 )
 async def test_who_a_certificate_is(tmp_path: Path, certificate: str, token: str, want: str | None) -> None:
-    """Judged by what Kubernetes gives to that user; on any address, because everybody is asked."""
+    """The caller is authorized as the mapped user. Any address is allowed, because every caller is authenticated."""
     files = Files(tmp_path)
     files.write()
     everybody = {(name, Right("list", "items")) for name in ("planner", "account")}
@@ -51,7 +51,7 @@ async def test_who_a_certificate_is(tmp_path: Path, certificate: str, token: str
 
 
 async def test_tokens_alone_open_any_address(tmp_path: Path) -> None:
-    """With TLS the callers need no certificates of their own, because each of them is asked for a token."""
+    """With TLS and token authentication, any address is allowed without client certificates."""
     files = Files(tmp_path)
     files.write()
     access = access_control(FakeReviewer(), FakeClock(), NullLog())

@@ -1,4 +1,4 @@
-"""One caller can't use up what all callers share: calls in progress, streams, and time on the loop."""
+"""One caller cannot exhaust shared resources: concurrent calls, streams and event loop time."""
 
 import asyncio
 from typing import Any
@@ -17,7 +17,7 @@ OTHER = (("authorization", "Bearer other"),)
 
 
 def two_callers(server: Guarded) -> None:
-    """Let both read."""
+    """Give the users `me` and `other` read permission."""
     server.reviewer.users["other"] = User("other")
     server.reviewer.rights = {("me", READ), ("other", READ)}
 
@@ -33,7 +33,7 @@ def two_callers(server: Guarded) -> None:
     ],
 )
 async def test_calls_that_hang_leave_room_for_others(rpc: str, request_: dict[str, Any], want_running: int) -> None:
-    """A caller gets three of four places, and its long calls run one at a time."""
+    """One caller gets at most three of the four call slots, and its expensive calls run one at a time."""
     async with guarded(call_limit=4, deadlines=Deadlines(clock=FakeClock())) as server:
         two_callers(server)
         service = server.rig.service
@@ -53,7 +53,7 @@ async def test_calls_that_hang_leave_room_for_others(rpc: str, request_: dict[st
 
 
 async def test_open_streams_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Opening a Drive stream takes no right, and each one takes memory."""
+    """Opening a Drive stream needs no permission, and each stream uses memory."""
     monkeypatch.setattr(guard, "MAX_STREAMS", 1)
     async with guarded() as server:
         first: Any = server.rig.queue.Drive(metadata=TOKEN, timeout=10)
@@ -66,7 +66,7 @@ async def test_open_streams_are_limited(monkeypatch: pytest.MonkeyPatch) -> None
 
 @pytest.mark.parametrize("rpc", ["Score", "Drive"])
 async def test_a_large_request_counts_as_many_calls(rpc: str) -> None:
-    """Decoding takes time in proportion to size, and comes before the check of rights."""
+    """Decoding takes time proportional to the request size, and happens before authorization."""
     score = {"item": {"manifest": {"kind": "Run", "metadata": {"namespace": "a"}, "padding": "x" * 3 * 2**20}}}
     clock = FakeClock()
     async with guarded(deadlines=Deadlines(clock=clock)) as server:

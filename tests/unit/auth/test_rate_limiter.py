@@ -1,4 +1,4 @@
-"""How many calls one caller may make."""
+"""The per-caller rate limiter."""
 
 import pytest
 
@@ -18,7 +18,7 @@ def taken(pace: RateLimiter, identity: str, tries: int = 100) -> int:
 
 
 def test_a_burst_and_then_the_rate() -> None:
-    """Twenty at once, ten a second after that, and never more than twenty however long the pause was."""
+    """A caller gets a burst of 20 and then 10 calls a second. Idle time never raises the burst above 20."""
     clock = FakeClock()
     pace = RateLimiter(clock, rate=10.0, burst=20.0)
     assert taken(pace, "a") == 20
@@ -29,7 +29,7 @@ def test_a_burst_and_then_the_rate() -> None:
 
 
 def test_one_caller_costs_the_others_nothing() -> None:
-    """Each has a rate of its own, and what was refused is not counted."""
+    """Each caller has its own bucket, and rejected calls use no tokens."""
     clock = FakeClock()
     pace = RateLimiter(clock, rate=10.0, burst=20.0)
     for _ in range(1000):
@@ -40,7 +40,7 @@ def test_one_caller_costs_the_others_nothing() -> None:
 
 
 def test_the_refusal_says_when_to_come_again() -> None:
-    """And coming then is enough."""
+    """A retry after that delay succeeds."""
     clock = FakeClock()
     pace = RateLimiter(clock, rate=10.0, burst=1.0)
     pace.take("a")
@@ -53,7 +53,7 @@ def test_the_refusal_says_when_to_come_again() -> None:
 
 
 def test_what_is_remembered_is_bounded() -> None:
-    """However many callers there are."""
+    """The number of buckets is capped, however many callers there are."""
     pace = RateLimiter(FakeClock())
     for number in range(10_000):
         pace.take(str(number))

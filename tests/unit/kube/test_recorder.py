@@ -1,4 +1,4 @@
-"""Events: what repeats is one, what is too much is dropped, and nothing ever waits."""
+"""The Event recorder merges repeated Events into a series, drops Events on overload, and never blocks."""
 
 import asyncio
 import json
@@ -19,7 +19,7 @@ WHOLE_SECOND = datetime(2026, 1, 1, tzinfo=UTC)
 
 
 class FakeConnection:
-    """Keeps what is sent; answers with `codes`, then 201; 0 is a lost connection."""
+    """Records requests and responds with `codes`, then with 201. Code 0 simulates a lost connection."""
 
     def __init__(self) -> None:
         self.sent: list[tuple[str, str, dict[str, Any]]] = []
@@ -54,11 +54,11 @@ class Bench:
         )
 
     def waits(self, name: str = "a", note: str = "0/1 runtime pods: 1 InsufficientCapacity") -> None:
-        """Tell that a Run waits."""
+        """Record a FailedScheduling Event for a Run."""
         self.recorder.record(ObjectRef("Run", "ns", name, f"ns/{name}"), "FailedScheduling", note)
 
     async def send(self) -> None:
-        """Let everything be sent that is queued."""
+        """Send all queued Events."""
         task = asyncio.create_task(self.recorder.run())
         for _ in range(5 * MAX_QUEUED):
             await asyncio.sleep(0)
@@ -66,7 +66,7 @@ class Bench:
         await asyncio.gather(task, return_exceptions=True)
 
     def count(self, result: str) -> float:
-        """Return how many Events had that fate."""
+        """Return the value of `berth_events_total` for `result`."""
         return self.registry.get_sample_value("berth_events_total", {"result": result}) or 0.0
 
 
@@ -78,7 +78,7 @@ def bench(monkeypatch: pytest.MonkeyPatch) -> Bench:
 
 
 async def test_an_event(bench: Bench) -> None:
-    """It has what the API demands, and names the object by UID."""
+    """An Event has the fields that the API requires, and refers to the object by UID."""
     bench.waits()
     await bench.send()
     ((method, path, body),) = bench.connection.sent
@@ -97,7 +97,7 @@ async def test_an_event(bench: Bench) -> None:
 
 
 async def test_what_repeats_is_a_series(bench: Bench) -> None:
-    """Nothing for a minute, then one patch with the count; after a long silence a new Event."""
+    """Repeats are batched for a minute and sent as one patch with the count. After a long gap a new Event is made."""
     bench.waits()
     await bench.send()
     for seconds in (1, 58):
@@ -119,7 +119,7 @@ async def test_what_repeats_is_a_series(bench: Bench) -> None:
 
 
 async def test_an_event_that_the_server_forgot(bench: Bench) -> None:
-    """A series whose Event is gone begins anew."""
+    """If the Event no longer exists, the series restarts with a new Event."""
     bench.waits()
     await bench.send()
     bench.connection.codes = [404]
@@ -133,7 +133,7 @@ async def test_an_event_that_the_server_forgot(bench: Bench) -> None:
 
 @pytest.mark.parametrize("code", [0, 403, 500])
 async def test_a_failure_is_not_tried_again(bench: Bench, code: int) -> None:
-    """It is counted, and the next Event goes out."""
+    """The failure is counted, and the next Event is sent."""
     bench.connection.codes = [code]
     bench.waits("a")
     bench.waits("b")
@@ -153,7 +153,7 @@ async def test_a_failure_is_not_tried_again(bench: Bench, code: int) -> None:
     ],
 )
 async def test_one_that_was_not_created_is_tried_again_with_the_next(bench: Bench, code: int, want: list[str]) -> None:
-    """Under the same name, so that it can't be there twice; from then on it is a series like any other."""
+    """The retry uses the same name, so it cannot create a duplicate. Later repeats join the series as usual."""
     bench.connection.codes = [code]
     for seconds, note in ((0, "first"), (1, "second"), (1, "third")):
         bench.now += seconds
@@ -165,7 +165,7 @@ async def test_one_that_was_not_created_is_tried_again_with_the_next(bench: Benc
 
 
 async def test_too_many_are_dropped(bench: Bench) -> None:
-    """The queue is bounded; nobody waits, and what was dropped is counted."""
+    """The queue is bounded. Recording never blocks, and dropped Events are counted."""
     for number in range(MAX_QUEUED + 3):
         bench.waits(f"r{number}")
     assert bench.count("dropped") == 3
@@ -174,7 +174,7 @@ async def test_too_many_are_dropped(bench: Bench) -> None:
 
 
 async def test_what_is_remembered_is_bounded(bench: Bench) -> None:
-    """The oldest series goes first."""
+    """At most MAX_SERIES series are kept."""
     for number in range(MAX_SERIES + 10):
         bench.waits(f"r{number}")
         await bench.send() if bench.recorder._queue.full() else None
@@ -182,7 +182,7 @@ async def test_what_is_remembered_is_bounded(bench: Bench) -> None:
 
 
 async def test_a_series_that_is_over_is_forgotten(bench: Bench) -> None:
-    """Memory follows the recent Events, not the age of the process."""
+    """Memory use depends on recent Events, not on the uptime of the process."""
     for name in "abc":
         bench.now += 0.6 * SERIES_SECONDS
         bench.waits(name)
@@ -190,14 +190,14 @@ async def test_a_series_that_is_over_is_forgotten(bench: Bench) -> None:
 
 
 async def test_a_long_note_is_cut(bench: Bench) -> None:
-    """The API takes a kilobyte."""
+    """The API limits a note to 1024 bytes."""
     bench.waits(note="ü" * 2000)
     await bench.send()
     assert len(bench.connection.sent[0][2]["note"].encode()) <= 1024
 
 
 async def test_a_burst_of_writes_comes_first(bench: Bench) -> None:
-    """While many assignments are on their way no Event goes out; what then finds no room is dropped and counted."""
+    """No Event is sent while many binds are in flight. Events that overflow the queue are dropped and counted."""
     bench.busy = True
     for number in range(MAX_QUEUED + 2):
         bench.waits(f"r{number}")
@@ -206,12 +206,12 @@ async def test_a_burst_of_writes_comes_first(bench: Bench) -> None:
     assert bench.count("dropped") == 2
     bench.busy = False
     await bench.send()
-    # The one that waited for the end of the burst went with the task that held it.
+    # The first sender task had dequeued one Event, which was lost when the task was cancelled.
     assert len(bench.connection.sent) == MAX_QUEUED - 1
 
 
 async def test_an_event_names_its_decision(bench: Bench) -> None:
-    """In an annotation, so that the note stays the text that people search for."""
+    """The decision id is in an annotation, so the note stays the text that users search for."""
     bench.recorder.record(ObjectRef("Run", "ns", "a", "ns/a"), "Scheduled", "assigned to p1", decision_id="x-7")
     await bench.send()
     assert bench.connection.sent[0][2]["metadata"]["annotations"] == {"berth.dev/decision-id": "x-7"}

@@ -1,4 +1,4 @@
-"""Kinds: one name for one API."""
+"""The scheme gives each kind of each API group a unique store name."""
 
 from typing import Any
 
@@ -30,11 +30,11 @@ from testkit.builders import SCHEME
     ],
 )
 def test_store_name(raw: dict[str, Any], want: str) -> None:
-    """Objects of two APIs never share a name, and those of two versions of one API do."""
+    """Kinds of different API groups have different names, and versions of one group share a name."""
     assert SCHEME.store_name(raw) == want
 
 
 def test_an_unknown_kind_is_kept_whole() -> None:
-    """Nothing says that its status is a subresource, so nothing is taken from it."""
+    """An unknown kind is assumed to have no status subresource, so its status is not stripped."""
     kind = SCHEME.api("Deployment.apps")
     assert (kind.namespaced, kind.has_status) == (True, False)

@@ -1,4 +1,4 @@
-"""The writer: one write an item at a time, on top of the last one, and nothing kept longer than it is needed."""
+"""StatusWriter serializes the writes of an item, bases each on the previous one, and then drops its state."""
 
 import asyncio
 import json
@@ -25,7 +25,7 @@ ASSIGNMENT = writes.assignment(candidate("p1", uid="uid-p1"))
 
 
 class Desk:
-    """A writer, the API behind it, and the Run that it writes."""
+    """A writer, its store, and the Run that it writes."""
 
     def __init__(self, *, held: bool = False, conditions: list[dict[str, Any]] | None = None) -> None:
         self.api = EmbeddedStore(SCHEME, now=lambda: NOW)
@@ -41,14 +41,14 @@ class Desk:
         return status
 
     async def begin(self, call: Any) -> Any:
-        """Begin a write, up to where it waits."""
+        """Start a write and run it until it blocks."""
         task = asyncio.create_task(call)
         for _ in range(5):
             await asyncio.sleep(0)
         return task
 
     async def answer(self) -> None:
-        """Let the one write that is out end."""
+        """Complete the one write that is in flight."""
         (write,) = self.store.writes
         await self.store.answer(write)
         for _ in range(5):
@@ -56,7 +56,7 @@ class Desk:
 
 
 async def test_assign() -> None:
-    """Phase, candidate, condition Scheduled; the message goes, foreign conditions stay as they were."""
+    """Sets the phase, the candidate and the Scheduled condition, clears the message, and keeps other conditions."""
     desk = Desk()
     assert await desk.writer.write(desk.item, ASSIGNMENT) == 2
     scheduled = {"type": "Scheduled", "status": "True", "reason": "Assigned", "message": "assigned to p1"}
@@ -88,7 +88,7 @@ async def test_a_message_never_undoes_a_decision(decision: StatusPatch, *, is_an
 
 
 async def test_finish() -> None:
-    """Phase, message, completionTime, Running=False and Completed=False with the reason."""
+    """Sets the phase, the message and completionTime, and Running=False and Completed=False with the reason."""
     desk = Desk()
     await desk.writer.write(desk.item, writes.end("InvalidResources", "gpu: -1 is negative"))
     status = desk.status
@@ -99,7 +99,7 @@ async def test_finish() -> None:
 
 
 async def test_note() -> None:
-    """The message alone, cut to its bound at a character; conditions are not in the patch."""
+    """The message is truncated at a character boundary, and the conditions are unchanged."""
     desk = Desk()
     await desk.writer.note(desk.item, writes.waiting("é" * MAX_MESSAGE_BYTES))
     assert desk.status["message"] == "é" * (MAX_MESSAGE_BYTES // 2)
@@ -107,7 +107,7 @@ async def test_note() -> None:
 
 
 async def test_next_write_stands_on_the_last() -> None:
-    """While the view lags, a write carries the version and the conditions that the last one made."""
+    """While the view lags, a write uses the resource version and conditions that the previous write returned."""
     desk = Desk()
     await desk.writer.note(desk.item, writes.waiting("waits"))
     await desk.writer.write(desk.item, ASSIGNMENT)
@@ -116,7 +116,7 @@ async def test_next_write_stands_on_the_last() -> None:
 
 
 async def test_view_ahead_of_the_last_write() -> None:
-    """What the view has seen since is newer than what the last write returned."""
+    """If the view is newer than the result of the last write, the next write is based on the view."""
     desk = Desk()
     await desk.writer.note(desk.item, writes.waiting("waits"))
     await desk.api.patch_status(REF, {"conditions": []}, version=2)
@@ -126,7 +126,7 @@ async def test_view_ahead_of_the_last_write() -> None:
 
 
 async def test_a_store_that_was_restored() -> None:
-    """What the last write made is no longer there: the next one stands on the view."""
+    """After a restore the last write's version no longer exists, so the next write is based on the view."""
     desk = Desk(held=True)
     writing = await desk.begin(desk.writer.note(desk.item, writes.waiting("waits")))
     await desk.answer()
@@ -138,7 +138,7 @@ async def test_a_store_that_was_restored() -> None:
 
 
 async def test_somebody_else_wrote() -> None:
-    """The version that it carries is old: ConflictError, and nothing is written."""
+    """A write with a stale resource version fails with ConflictError and changes nothing."""
     desk = Desk()
     await desk.api.patch_status(REF, {"conditions": []}, version=1)
     with pytest.raises(ConflictError):
@@ -154,7 +154,7 @@ async def test_recreated() -> None:
 
 
 async def test_one_at_a_time() -> None:
-    """Writes of one Run queue; a message that waits gives way to any other, one that is out does not."""
+    """Writes of one Run are serialized. A later write supersedes a queued message, but not one in flight."""
     desk = Desk(held=True)
     first = await desk.begin(desk.writer.note(desk.item, writes.waiting("first")))
     waiting = await desk.begin(desk.writer.note(desk.item, writes.waiting("second")))
@@ -179,7 +179,7 @@ async def test_items_do_not_wait_for_each_other() -> None:
 
 @pytest.mark.parametrize("failure", [OutcomeUnknownError("timed out"), TypeError("bug")])
 async def test_unknown_says_what_it_carried(failure: Exception) -> None:
-    """Whatever goes wrong once a write is on its way leaves its outcome open, at the version that it carried."""
+    """A timeout or bug after sending raises OutcomeUnknownError with the resource version that the write used."""
     desk = Desk()
     await desk.writer.note(desk.item, writes.waiting("waits"))
     desk.store.failures = [failure]
@@ -189,7 +189,7 @@ async def test_unknown_says_what_it_carried(failure: Exception) -> None:
 
 
 async def test_bug_before_anything_was_sent() -> None:
-    """Conditions that are no conditions: the exception is no outcome, and nothing was written."""
+    """Malformed conditions raise the original exception, not OutcomeUnknownError, and nothing is written."""
     desk = Desk()
     with pytest.raises(AttributeError):
         await desk.writer.write(Outgoing(REF, 1, b"[1]"), ASSIGNMENT)
@@ -198,12 +198,12 @@ async def test_bug_before_anything_was_sent() -> None:
 
 
 class TestNothingIsKept:
-    """What is remembered of an item goes when the view has caught up, in whatever order things happen."""
+    """The writer drops an item's state once the view has caught up, in any order of events."""
 
     @pytest.mark.parametrize("seen", [2, FOREVER])
     @pytest.mark.parametrize("early", [True, False])
     async def test_after_a_write(self, seen: int, early: bool) -> None:  # noqa: FBT001
-        """The echo, or the deletion, may come before the answer or after it."""
+        """The watch event for the write, or for a deletion, may arrive before or after the response."""
         desk = Desk(held=True)
         task = await desk.begin(desk.writer.write(desk.item, ASSIGNMENT))
         if early:
@@ -224,7 +224,7 @@ class TestNothingIsKept:
         assert not desk.writer._slots
 
     async def test_between_writes(self) -> None:
-        """The view catches up with the first while the second waits for its turn: a third keeps to the same line."""
+        """The view catches up with the first write while the second is queued. A third still queues behind both."""
         desk = Desk(held=True)
         first = await desk.begin(desk.writer.note(desk.item, writes.waiting("waits")))
         second = await desk.begin(desk.writer.write(desk.item, ASSIGNMENT))

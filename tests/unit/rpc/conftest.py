@@ -1,4 +1,4 @@
-"""One server and its fake service for a test."""
+"""Fixture for a gRPC server backed by a fake service."""
 
 from collections.abc import AsyncIterator
 from pathlib import Path

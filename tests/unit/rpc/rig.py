@@ -1,4 +1,4 @@
-"""A real grpc.aio server in this process, over a fake service, and a channel to it."""
+"""An in-process grpc.aio server backed by a fake service, and a channel to it."""
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
@@ -26,7 +26,7 @@ ANY_PORT = TcpAddress("127.0.0.1", 0)
 
 @dataclass(frozen=True, slots=True)
 class Rig:
-    """What a test needs of a server that runs."""
+    """A running server with its fake service, its metrics registry and a client channel."""
 
     service: FakeService
     server: RpcServer
@@ -66,8 +66,8 @@ class Rig:
         return self.registry.get_sample_value("grpc_server_handled_total", labels)
 
     async def counted(self, method: str, code: str, service: str = "berth.v1.PlacementService") -> float:
-        """Wait until a call is counted that did not end by an answer of ours, and return how often it was."""
-        while (count := self.handled(method, code, service)) is None:  # noqa: ASYNC110 - the metric wakes nobody
+        """Wait until the metric counts a call that ended without a response from Berth, and return the count."""
+        while (count := self.handled(method, code, service)) is None:  # noqa: ASYNC110 - no event to await
             await asyncio.sleep(0)
         return count
 
@@ -92,7 +92,7 @@ async def serving(address: ListenAddress = ANY_PORT, **options: Any) -> AsyncIte
 
 
 def socket_in(directory: Path) -> UnixAddress:
-    """Name a socket in a test's directory."""
+    """Return the address of a unix socket in `directory`."""
     return UnixAddress(directory / "berth.sock")
 
 

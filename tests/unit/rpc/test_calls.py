@@ -1,4 +1,4 @@
-"""What every call passes through: deadline, limit, draining, metrics, owner."""
+"""Behavior common to all calls: deadlines, the concurrency limit, draining, metrics and the owner."""
 
 import asyncio
 from pathlib import Path
@@ -24,7 +24,6 @@ RESERVE = pb.ReserveRequest(item=ITEM, candidate=resources_pb2.CandidateRef(name
 
 
 async def test_every_method_reaches_the_service(rig: Rig) -> None:
-    """Each RPC asks its own question and gets its own answer."""
     assert (await rig.placement.Filter(pb.FilterRequest(item=ITEM))).next_page_token == "more"  # noqa: S105
     assert (await rig.placement.Score(SCORE)).chosen.name == "py-1"
     assert (await rig.placement.Plan(pb.PlanRequest(item=ITEM))).fits.candidate.name == "py-1"
@@ -47,7 +46,7 @@ async def test_every_method_reaches_the_service(rig: Rig) -> None:
 
 
 async def test_a_call_without_deadline_gets_the_servers(tmp_path: Path) -> None:
-    """The service is told until when it may wait, and the caller is told that the server set it."""
+    """The service receives the default deadline, and a trailer tells the caller that the server set it."""
     async with serving(socket_in(tmp_path), deadlines=Deadlines(30.0, FakeClock())) as rig:
         call = rig.placement.Score(SCORE)
         await call
@@ -66,16 +65,16 @@ async def test_a_write_may_wait_as_long_as_a_read(tmp_path: Path) -> None:
 
 
 async def test_a_callers_deadline_is_passed_on(tmp_path: Path) -> None:
-    """A deadline that the client set is the one that counts."""
+    """The client's deadline overrides the server's default."""
     async with serving(socket_in(tmp_path), deadlines=Deadlines(30.0, FakeClock())) as rig:
         call = rig.placement.Plan(pb.PlanRequest(item=ITEM), timeout=500)
         await call
-        assert rig.service.asked[0].read.deadline == pytest.approx(1500, abs=60)  # gRPC rounds it on the way
+        assert rig.service.asked[0].read.deadline == pytest.approx(1500, abs=60)  # gRPC rounds it in transit
         assert not dict(await call.trailing_metadata())
 
 
 async def test_the_servers_deadline_ends_a_call(tmp_path: Path) -> None:
-    """Nothing waits for ever; the answer says that the limit was the server's."""
+    """The call fails with DEADLINE_EXCEEDED, and the message says that the server's default deadline applied."""
     async with serving(socket_in(tmp_path), deadlines=Deadlines(0.05)) as rig:
         rig.service.gate = asyncio.Event()
         error = await _failure(rig)
@@ -86,13 +85,13 @@ async def test_the_servers_deadline_ends_a_call(tmp_path: Path) -> None:
 
 
 async def test_a_time_out_of_the_service_is_no_deadline(rig: Rig) -> None:
-    """TimeoutError from below is a bug, not the caller's deadline."""
+    """A TimeoutError raised by the service is a bug, so it maps to INTERNAL and not to DEADLINE_EXCEEDED."""
     rig.service.failure = TimeoutError()
     assert (await _failure(rig)).code() is grpc.StatusCode.INTERNAL
 
 
 async def test_a_call_over_the_limit_is_refused_with_when_to_try_again(tmp_path: Path) -> None:
-    """A full server says so at once, and goes on when a call has ended. Probes are not counted."""
+    """The call is rejected at once, and calls are accepted again when one ends. Health checks do not count."""
     async with serving(socket_in(tmp_path), call_limit=1) as rig:
         rig.service.gate = asyncio.Event()
         first = asyncio.ensure_future(_score(rig))
@@ -111,7 +110,7 @@ async def test_a_call_over_the_limit_is_refused_with_when_to_try_again(tmp_path:
 
 
 async def test_a_failed_call_gives_its_place_back(tmp_path: Path) -> None:
-    """Every way out of a call ends it: an error, a bug, a wrong request, and a caller that goes away."""
+    """A call frees its concurrency slot after an exception, an invalid request or a cancellation."""
     async with serving(socket_in(tmp_path), call_limit=1) as rig:
         rig.service.failure = ValueError("bug")
         await _failure(rig)
@@ -144,7 +143,7 @@ async def test_counts_and_times_calls_by_code(rig: Rig) -> None:
 
 
 async def test_unknown_methods_make_no_series(rig: Rig) -> None:
-    """A client can't grow the metrics by making names up."""
+    """A client cannot increase metric cardinality by calling unknown methods."""
     for method in ("/berth.v1.PlacementService/Nope", "/no.such.Service/Score", "/a/b/c", "x"):
         call: Any = rig.channel.unary_unary(method)
         with pytest.raises(grpc.aio.AioRpcError) as caught:
@@ -157,7 +156,7 @@ async def test_unknown_methods_make_no_series(rig: Rig) -> None:
 
 
 async def test_the_owner_is_the_kind_of_socket(rig: Rig) -> None:
-    """Without authentication all that is known of a caller is where it came in."""
+    """Without authentication, the caller's identity is the type of listener: `unix` or `local`."""
     await rig.placement.Plan(pb.PlanRequest(item=ITEM, owner_token="driver"))  # noqa: S106
     assert rig.service.asked[0].owner == "unix/driver"
     async with serving() as by_port:
@@ -166,7 +165,7 @@ async def test_the_owner_is_the_kind_of_socket(rig: Rig) -> None:
 
 
 async def test_draining_finishes_calls_refuses_new_ones_and_ends_streams(rig: Rig) -> None:
-    """Health says NOT_SERVING first, then streams end; a call in progress gets its answer."""
+    """Health reports NOT_SERVING first, and then streams end. A call in progress still gets its response."""
     await rig.server.set_synced(synced=True)
     health = health_pb2_grpc.HealthStub(rig.channel)
     watch = health.Watch(health_pb2.HealthCheckRequest(service="berth.v1.PlacementService"))
@@ -196,7 +195,7 @@ async def test_a_call_that_arrives_while_draining_is_told_to_go_elsewhere(rig: R
 
 
 async def test_draining_goes_on_while_calls_come(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each is refused by us; gRPC would cancel those that come just as it stops. It ends when none has come."""
+    """Draining rejects calls with SHUTTING_DOWN until they stop coming, because gRPC would cancel them at stop."""
     monkeypatch.setattr("berth_server.rpc.server.DRAIN_LIMIT", 60)
     monkeypatch.setattr("berth_server.rpc.server.DRAIN_QUIET", 0.5)
     draining = asyncio.ensure_future(rig.server.drain())
@@ -209,14 +208,14 @@ async def test_draining_goes_on_while_calls_come(rig: Rig, monkeypatch: pytest.M
 
 
 async def test_draining_has_a_limit(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A caller that never gives up does not hold the process."""
+    """Draining ends at DRAIN_LIMIT, so a caller that keeps retrying cannot block shutdown."""
     monkeypatch.setattr("berth_server.rpc.server.DRAIN_LIMIT", 0.01)
     monkeypatch.setattr("berth_server.rpc.server.DRAIN_QUIET", 3600)
     await asyncio.wait_for(rig.server.drain(), 30)
 
 
 async def test_a_grace_that_ends_cancels_what_is_left(rig: Rig) -> None:
-    """A call that never ends does not hold the process."""
+    """A call that never ends cannot block shutdown."""
     rig.service.gate = asyncio.Event()
     stuck = asyncio.ensure_future(_score(rig))
     await rig.service.entered.wait()

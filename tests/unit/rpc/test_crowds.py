@@ -1,4 +1,4 @@
-"""Callers who take without giving: idle connections, slow senders, and more connections than there may be."""
+"""Clients that tie up the server: idle connections, slow senders and connections over the limit."""
 
 import asyncio
 from contextlib import suppress
@@ -19,14 +19,14 @@ REQUEST.item.run.name = "train"
 
 
 def port_of(rig: Rig) -> int:
-    """Return where it listens."""
+    """Return the server's TCP port."""
     address = rig.server.addresses[0]
     assert isinstance(address, TcpAddress)
     return address.port
 
 
 async def test_a_crowd_costs_others_nothing() -> None:
-    """Others are answered as ever, none of the slow ones takes a place among the calls in progress."""
+    """Other clients are still served, and slow senders do not count against the concurrency limit."""
     with many_files(2 * (IDLE + SLOW) + 500):
         async with serving(call_limit=8) as rig:
             idle = [await connected(port_of(rig), greeting()) for _ in range(IDLE)]
@@ -38,19 +38,19 @@ async def test_a_crowd_costs_others_nothing() -> None:
                     writer.write(continued_call(bytes([byte]), last=False))
                 await asyncio.gather(*(rig.placement.Filter(REQUEST, timeout=20) for _ in range(8)))
             assert len(rig.service.asked) == 8 * (len(message) - 1)
-            # The slow calls were alive all along: each is served when its last byte comes.
+            # The slow calls are still open: each is served when its last byte arrives.
             async with asyncio.timeout(60):
                 for writer in slow:
                     rig.service.asked.clear()
                     writer.write(continued_call(message[-1:], last=True))
-                    while not rig.service.asked:  # noqa: ASYNC110 -- the fake has nothing to wait on
+                    while not rig.service.asked:  # noqa: ASYNC110 -- the fake has no event to await
                         await asyncio.sleep(0.001)
             await _closed([*idle, *slow])
             assert await rig.health("") == "SERVING"
 
 
 async def test_there_are_not_more_connections_than_may_be(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One too many is closed at once, those that are open go on, and there is room when one of them ends."""
+    """A connection over the limit is closed, open ones keep working, and a new one is accepted after others close."""
     name = "grpc.max_allowed_incoming_connections"
     options = [(key, 4 if key == name else value) for key, value in rpc_server.OPTIONS]
     monkeypatch.setattr(rpc_server, "OPTIONS", options)

@@ -1,4 +1,4 @@
-"""Every error, provoked over the wire on a real service: code, reason, details, one sentence, one line in the CLI."""
+"""Triggers every error on a real service over gRPC, and checks its code, reason, details, message and CLI output."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -39,7 +39,7 @@ A_LONG_WAY = 3600.0
 
 @dataclass(frozen=True)
 class Wire:
-    """A server over a harness, and a stub without retries."""
+    """A server backed by a harness, and a stub without retries."""
 
     harness: Harness
     server: RpcServer
@@ -53,26 +53,24 @@ class Wire:
     async def reserve(
         self, name: str = "a", pod: str = "p1", *, uid: str = "", by: str = ""
     ) -> resources_pb.Reservation:
-        """Reserve."""
         candidate = resources_pb.CandidateRef(name=pod, uid=uid or f"ns/{pod}")
         request = pb.ReserveRequest(item=self.item(name), candidate=candidate, owner_token=by)
         return (await self.stub.Reserve(request)).reservation
 
     async def bind(self, reservation_id: str) -> pb.BindResponse:
-        """Bind."""
         return await self.stub.Bind(pb.BindRequest(reservation_id=reservation_id))
 
     async def binding(self) -> "asyncio.Task[pb.BindResponse]":
-        """Reserve a on p1 and bind it, up to the write, which waits for the test."""
+        """Reserve Run a on p1 and start binding it. The write blocks until the test releases it."""
         self.harness.store.held = True
         reservation = await self.reserve()
         task = asyncio.create_task(self.bind(reservation.id))
-        while not self.harness.store.writes:  # noqa: ASYNC110 - the store wakes nobody
+        while not self.harness.store.writes:  # noqa: ASYNC110 - no event to await
             await asyncio.sleep(0)
         return task
 
     async def let_go(self, task: "asyncio.Task[pb.BindResponse]") -> None:
-        """Let the write that waits end."""
+        """Release the blocked write and wait for the bind."""
         await self.harness.store.answer(self.harness.store.writes[0])
         await task
 
@@ -81,7 +79,7 @@ class Wire:
 async def wire(
     directory: Path, *, synced: bool = True, call_limit: int = 8, reviewer: FakeReviewer | None = None
 ) -> AsyncIterator[Wire]:
-    """Serve a small world on a unix socket; with a `reviewer` on a port, where callers need a token."""
+    """Serve a small cluster on a unix socket or, with a `reviewer`, on a port that requires a token."""
     harness = Harness(*WORLD)
     if synced:
         await harness.start()
@@ -126,7 +124,7 @@ async def uid_required(w: Wire) -> object:
 
 
 async def not_leader(w: Wire) -> object:
-    """Reserve on a replica that only reads."""
+    """Reserve on a read-only replica."""
     w.harness.service.reader.replica.leader = False
     return await w.reserve()
 
@@ -154,7 +152,7 @@ async def unknown_candidate(w: Wire) -> object:
 
 
 async def unknown_reservation(w: Wire) -> object:
-    """Bind what has expired."""
+    """Bind an expired reservation."""
     reservation = await w.reserve()
     await w.harness.advance(31.0)
     return await w.bind(reservation.id)
@@ -167,7 +165,7 @@ async def reservation_conflict(w: Wire) -> object:
 
 
 async def held_elsewhere(w: Wire) -> object:
-    """Reserve another candidate than the one held."""
+    """Reserve a second candidate for a Run that already has a reservation."""
     await w.reserve("a", "p1")
     return await w.reserve("a", "p2")
 
@@ -181,24 +179,24 @@ async def conflict_at_bind(w: Wire) -> object:
 
 
 async def stale_target(w: Wire) -> object:
-    """Name a Pod by a UID that it had before."""
+    """Name a Pod by a stale UID."""
     return await w.reserve(uid="before")
 
 
 async def recreated_item(w: Wire) -> object:
-    """Name a Run by a UID that it had before."""
+    """Name a Run by a stale UID."""
     return await w.stub.Plan(pb.PlanRequest(item=w.item(uid="before")))
 
 
 async def changed_item(w: Wire) -> object:
-    """Bind a Run that somebody else has written meanwhile."""
+    """Bind a Run that another client has modified since it was reserved."""
     reservation = await w.reserve()
     await w.harness.label("Run", "a", touched="yes")
     return await w.bind(reservation.id)
 
 
 async def stale_epoch(w: Wire) -> object:
-    """Ask for a page of rows of which one has gone."""
+    """Request the next page after a candidate was deleted."""
     first = await w.stub.Filter(pb.FilterRequest(item=w.item(), page_size=1))
     await w.harness.delete("Pod", "p2")
     w.harness.pump()
@@ -206,7 +204,7 @@ async def stale_epoch(w: Wire) -> object:
 
 
 async def not_eligible(w: Wire) -> object:
-    """Reserve for a Run that is over."""
+    """Reserve for a Run that has finished."""
     return await w.reserve("done")
 
 
@@ -223,19 +221,19 @@ async def member_of_group(w: Wire) -> object:
 
 
 async def reserved_by_other(w: Wire) -> object:
-    """Plan what another owner holds."""
+    """Plan a Run that another owner has reserved."""
     await w.reserve(by="somebody")
     return await w.stub.Plan(pb.PlanRequest(item=w.item()))
 
 
 async def release_of_others(w: Wire) -> object:
-    """Release what another owner holds."""
+    """Release another owner's reservation."""
     reservation = await w.reserve(by="somebody")
     return await w.stub.Release(pb.ReleaseRequest(reservation_id=reservation.id))
 
 
 async def release_while_binding(w: Wire) -> object:
-    """Release while the write is out."""
+    """Release while the bind's write is in flight."""
     task = await w.binding()
     try:
         (held,) = w.harness.reservations
@@ -245,7 +243,7 @@ async def release_while_binding(w: Wire) -> object:
 
 
 async def reserve_while_binding(w: Wire) -> object:
-    """Renew while the write is out."""
+    """Renew while the bind's write is in flight."""
     task = await w.binding()
     try:
         return await w.reserve()
@@ -261,13 +259,13 @@ async def outcome_unknown(w: Wire) -> object:
 
 
 async def bind_refused(w: Wire) -> object:
-    """Bind without the right to write."""
+    """Bind without RBAC permission to write."""
     w.harness.store.failures = [RefusedError("runs.kruntimes.io is forbidden", code=403, reason="Forbidden")]
     return await w.bind((await w.reserve()).id)
 
 
 async def bind_throttled(w: Wire) -> object:
-    """Bind while the API has had enough."""
+    """Bind while the API server is throttling requests."""
     w.harness.store.failures = [ThrottledError("too many requests", retry_after=7.0)]
     return await w.bind((await w.reserve()).id)
 
@@ -280,7 +278,7 @@ async def attempt_over(w: Wire) -> object:
 
 
 async def late_bind(w: Wire) -> object:
-    """Bind for an attempt whose lease has ended, and its reservation with it."""
+    """Bind for an attempt whose lease has expired, which also released its reservation."""
     popped = (await w.harness.service.pop(max_items=1, wait=0))[0]
     planned = await w.stub.Plan(pb.PlanRequest(item=w.item(popped.item.name), attempt_id=popped.attempt_id))
     await w.harness.advance(61.0)
@@ -289,7 +287,7 @@ async def late_bind(w: Wire) -> object:
 
 
 async def view_too_old(w: Wire) -> object:
-    """Ask for a younger view than there is."""
+    """Set `max_view_age` below the age of the view."""
     w.harness.store.seconds_old = 20.0
     request = pb.FilterRequest(item=w.item())
     request.read.max_view_age.seconds = 5
@@ -300,7 +298,7 @@ async def view_behind(w: Wire) -> object:
     """Ask for a version that the view does not reach in time."""
     task = asyncio.ensure_future(w.stub.Plan(pb.PlanRequest(item=w.item(version="999")), timeout=A_LONG_WAY))
     moved = w.harness.service.ingest._moved
-    while not moved._waiters:  # noqa: ASYNC110 - the event wakes nobody for being waited for
+    while not moved._waiters:  # noqa: ASYNC110 - no event signals a new waiter
         await asyncio.sleep(0)
     w.harness.clock.advance(2 * A_LONG_WAY)  # gRPC rounds long times
     await w.harness.label("Pod", "p1", anything="new")
@@ -309,11 +307,11 @@ async def view_behind(w: Wire) -> object:
 
 
 async def shutting_down(w: Wire) -> object:
-    """Call while the last bind ends."""
+    """Call while the server is draining its last bind."""
     task = await w.binding()
     draining = asyncio.create_task(w.server.drain())
     try:
-        while not w.server._guard._draining:  # noqa: ASYNC110 - the server wakes nobody
+        while not w.server._guard._draining:  # noqa: ASYNC110 - no event to await
             await asyncio.sleep(0)
         return await w.stub.Plan(pb.PlanRequest(item=w.item("b")))
     finally:
@@ -380,7 +378,7 @@ async def test_error(
     want_detail: str,
     want_metadata: dict[str, str],
 ) -> None:
-    """The caller hears one reason with the code of the table, the values of the sentence, and what to do next."""
+    """The error has the reason, code, metadata and detail type of its row in the table."""
     async with wire(tmp_path) as running:
         with pytest.raises(grpc.aio.AioRpcError) as caught:
             await provoke(running)
@@ -388,7 +386,7 @@ async def test_error(
 
 
 async def test_not_synced(tmp_path: Path) -> None:
-    """Before the cluster was read whole, nothing is answered."""
+    """Calls fail with NOT_SYNCED until the initial sync completes."""
     async with wire(tmp_path, synced=False) as running:
         with pytest.raises(grpc.aio.AioRpcError) as caught:
             await running.stub.Filter(pb.FilterRequest(item=running.item()))
@@ -396,7 +394,7 @@ async def test_not_synced(tmp_path: Path) -> None:
 
 
 async def test_over_limit(tmp_path: Path) -> None:
-    """While as many calls are in progress as may be, the next one hears so and changes nothing."""
+    """At the concurrency limit, the next call fails with OVER_LIMIT and reserves nothing."""
     async with wire(tmp_path, call_limit=1) as running:
         task = await running.binding()
         with pytest.raises(grpc.aio.AioRpcError) as caught:
@@ -421,7 +419,7 @@ OF_CALLERS = (
 async def test_error_about_the_caller(
     tmp_path: Path, want_reason: Reason, token: str, want_code: grpc.StatusCode, want_detail: str
 ) -> None:
-    """The tenant holds half of the pool already."""
+    """Authentication, authorization and quota errors. The tenant already holds half of the pool."""
     users = {name: User(name) for name in ("guest", "tenant")}
     reviewer = FakeReviewer(users, {("tenant", rights.RESERVE)}, away=want_reason is Reason.ACCESS_UNKNOWN)
     async with wire(tmp_path, reviewer=reviewer) as running:
@@ -442,7 +440,7 @@ def test_every_reason_is_provoked() -> None:
 async def check(
     error: grpc.aio.AioRpcError, reason: Reason, code: grpc.StatusCode, detail: str, metadata: dict[str, str]
 ) -> None:
-    """Compare an error with its row, then give the same status to the CLI, which cannot cause all of them itself."""
+    """Compare an error with its row, then replay its status to the CLI, which cannot trigger every error itself."""
     details = details_of(error)
     info = details.pop("ErrorInfo")
     assert (info.reason, error.code(), info.domain) == (reason.value, code, "berth.dev")

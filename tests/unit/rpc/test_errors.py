@@ -1,4 +1,4 @@
-"""The table from reasons to what a client sees, over the wire."""
+"""Mapping of error reasons to gRPC status codes and details, as a client receives them."""
 
 import grpc
 import grpc.aio
@@ -78,7 +78,7 @@ async def test_maps_every_reason(rig: Rig, reason: Reason) -> None:
 async def test_names_what_was_not_found(
     rig: Rig, reason: Reason, metadata: dict[str, str], want: tuple[str, str]
 ) -> None:
-    """ResourceInfo says which kind of thing, and its name."""
+    """ResourceInfo has the type and name of the missing resource."""
     rig.service.failure = PlacementError(reason, "Not there.", metadata=metadata)
     info = details_of(await _failure(rig))["ResourceInfo"]
     assert (info.resource_type, info.resource_name, info.description) == (*want, "Not there.")
@@ -94,20 +94,20 @@ async def test_names_what_was_not_found(
     ],
 )
 async def test_says_when_to_try_again(rig: Rig, reason: Reason, retry_after: float | None, want: float) -> None:
-    """RetryInfo carries what the error says, else the table's value."""
+    """RetryInfo has the error's `retry_after`, or the default for its reason."""
     rig.service.failure = PlacementError(reason, "Later.", retry_after=retry_after)
     assert details_of(await _failure(rig))["RetryInfo"].retry_delay.ToNanoseconds() == want * 1e9
 
 
 async def test_passes_violations_of_the_service_on(rig: Rig) -> None:
-    """What only the service can find wrong looks the same as what the decoder finds."""
+    """Violations from the service are reported in the same way as those from the decoder."""
     violations = [FieldViolation("item.manifest.spec", "must be an object")]
     rig.service.failure = PlacementError(Reason.INVALID_FIELD, "Wrong.", violations=violations)
     assert violations_of(await _failure(rig)) == [("item.manifest.spec", "must be an object")]
 
 
 async def test_a_bug_tells_the_caller_an_id_and_the_log_the_rest(rig: Rig) -> None:
-    """The text of an exception may hold what the caller must not see."""
+    """An exception's text may contain secrets, so it is only logged."""
     rig.service.failure = ValueError("the password is swordfish")
     with structlog.testing.capture_logs() as lines:
         error = await _failure(rig)
@@ -123,7 +123,7 @@ async def test_a_bug_tells_the_caller_an_id_and_the_log_the_rest(rig: Rig) -> No
 
 @pytest.mark.parametrize("character", ["x", "\u00e9", "\u20ac", "\U0001f600"])
 async def test_long_texts_are_cut_to_what_trailers_carry(rig: Rig, character: str) -> None:
-    """However long message, metadata and violations are, the client gets our error with readable details."""
+    """Long messages, metadata and violations are truncated, so the client still gets Berth's error and details."""
     text = character * 5000
     violations = [FieldViolation(text, text)] * 100
     metadata = {"a": text, "b": text}

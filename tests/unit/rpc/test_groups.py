@@ -1,4 +1,4 @@
-"""Groups over a channel to the real service: the SDK's methods, and the driver outside."""
+"""Group calls to the real service over gRPC: the SDK's methods and the external driver."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -27,7 +27,7 @@ CALLER = "controller-1"
 
 @asynccontextmanager
 async def connected(harness: Harness, channel: type[berth.Client] = berth.Client) -> AsyncIterator[berth.Client]:
-    """Serve a world on a port, and connect to it."""
+    """Serve the harness on a port and yield a connected client."""
     server = build_server([ANY_PORT], harness.service, harness.inspector, new_metrics(), audit=harness.log)
     await server.start()
     try:
@@ -45,7 +45,7 @@ def driver_on(harness: Harness, client: berth.Client) -> Driver:
 @CHANNELS
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.kind)
 async def test_a_driver_outside_places_what_the_one_inside_does(kind: Members, channel: type[berth.Client]) -> None:
-    """A composite goes at once; a gang waits with nothing, and goes whole when room comes."""
+    """A composite is placed at once. A gang waits without reservations, and is placed whole when capacity is added."""
     groups = [composite("c", 1, age=90), pod_group("g", 2, parent="c", key=RACK), pod_group("h", 3)]
     members = [*(kind.member(f"g{n}") for n in range(2)), *(kind.member(f"h{n}", "h") for n in range(3))]
     things = [*groups, *members, *kind.place("p", 1, rack="a"), *kind.place("q", 3, rack="b")]
@@ -63,7 +63,7 @@ async def test_a_driver_outside_places_what_the_one_inside_does(kind: Members, c
 
 
 async def test_a_driver_outside_waits_for_slow_binds(monkeypatch: pytest.MonkeyPatch) -> None:
-    """When its call runs out of time it asks again. Done would give back the members that are not yet written."""
+    """The driver retries BindGroup after a deadline error, because Done would release the members not yet written."""
     size = AT_ONCE + 1
     harness = await stage(pod_group(minimum=size), *gang(size), room(size), held=True)
     async with connected(harness) as client:
@@ -89,7 +89,7 @@ async def test_a_driver_outside_waits_for_slow_binds(monkeypatch: pytest.MonkeyP
 
 
 async def test_list_reserve_release_bind() -> None:
-    """A row of the list, a member and a popped key each name the tree; a failed write comes back as a value."""
+    """A list row, a member or a popped key can identify the tree. A failed write is returned, not raised."""
     harness = await stage(composite("c", 1), pod_group(parent="c"), *gang(2), room(2))
     async with connected(harness) as client:
         root, leaf = [each async for each in listing.groups(client)]
@@ -112,7 +112,7 @@ async def test_list_reserve_release_bind() -> None:
 
 @pytest.mark.parametrize("method", ["reserve_group", "bind_group", "release_group"])
 async def test_a_write_names_one_incarnation_of_a_group(method: str) -> None:
-    """Without a uid, with an old one, or with manifests nothing happens."""
+    """A write is rejected if the UID is missing or stale, or if the group is given as manifests."""
     async with connected(await stage(pod_group(), *gang(2), room(2))) as client:
         for group, want in (
             ("ns/g", "UID_REQUIRED"),

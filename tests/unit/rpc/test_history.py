@@ -38,7 +38,7 @@ async def test_each_message_can_be_resumed_from(monkeypatch: pytest.MonkeyPatch,
 
 
 async def test_watches_are_limited(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """One that has ended does not count."""
+    """A watch that has ended does not count against the limit."""
     monkeypatch.setattr(inspection_servicer, "MAX_WATCHES", 1)
     async with wire(tmp_path) as running, berth.Client(str(running.server.addresses[0])) as client:
         assert [each.type async for each in client.watch_decisions(once=True)] == [pb.WATCH_EVENT_TYPE_HEARTBEAT]
@@ -49,7 +49,7 @@ async def test_watches_are_limited(monkeypatch: pytest.MonkeyPatch, tmp_path: Pa
 
 
 async def test_dumps_are_audited() -> None:
-    """Refused ones too."""
+    """Denied Dump calls are audited too."""
     audit = NullLog()
     async with guarded(audit=audit) as server:
         server.may(Right("get", "dumps", "a"))

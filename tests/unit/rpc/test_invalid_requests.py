@@ -1,4 +1,4 @@
-"""Every wrong field, as a client sees it."""
+"""Validation errors for each request field, as a client receives them."""
 
 from typing import Any
 
@@ -286,7 +286,7 @@ def _bind(**target: Any) -> pb.BindRequest:
     ],
 )
 async def test_names_the_wrong_field(rig: Rig, request_message: Message, want_field: str, want_text: str) -> None:
-    """One wrong field is INVALID_FIELD with its path and the fix, in the sentence as well, and nobody was asked."""
+    """The error is INVALID_FIELD with the path and the fix in its message and details. The service is not called."""
     error = await _refusal(rig, request_message)
     assert error.code() is grpc.StatusCode.INVALID_ARGUMENT
     assert error.details() == f"{want_field}: {want_text}."
@@ -297,7 +297,7 @@ async def test_names_the_wrong_field(rig: Rig, request_message: Message, want_fi
 
 
 async def test_names_every_wrong_field_at_once(rig: Rig) -> None:
-    """Faults do not hide each other, the missing uid among them."""
+    """All violations are reported in one error, including the missing UID."""
     request = _plan(
         item={"run": {"namespace": "x" * 64, "min_resource_version": "a"}},
         read={"consistency": 9, "max_view_age": Duration(seconds=-1)},
@@ -332,19 +332,19 @@ async def test_names_every_wrong_field_at_once(rig: Rig) -> None:
     ],
 )
 async def test_requires_a_uid_where_something_changes(rig: Rig, request_message: Message, want: list[str]) -> None:
-    """A call that changes something must say which incarnation it means, of the Run and of the candidate."""
+    """A mutating call must give the UIDs of the Run and of the candidate."""
     error = await _refusal(rig, request_message)
     assert details_of(error)["ErrorInfo"].reason == "UID_REQUIRED"
     assert [field for field, _ in violations_of(error)] == want
 
 
 async def test_requires_no_uid_of_a_dry_run(rig: Rig) -> None:
-    """A read of what has this name now is a fair question."""
+    """A dry run may refer to whichever Run currently has the name."""
     await rig.placement.Plan(pb.PlanRequest(item=RUN, dry_run=True))
 
 
 async def test_takes_a_hypothetical_run_for_dry_runs_only(rig: Rig) -> None:
-    """What does not exist can't be reserved for."""
+    """Plan, Reserve and Bind reject a manifest, because a Run must exist to be reserved."""
     for request in (_plan(item=_manifest()), _reserve(item=_manifest()), _bind(item=_manifest())):
         error = await _refusal(rig, request)
         assert error.code() is grpc.StatusCode.INVALID_ARGUMENT
@@ -354,7 +354,7 @@ async def test_takes_a_hypothetical_run_for_dry_runs_only(rig: Rig) -> None:
 
 
 async def test_more_faults_than_trailers_can_carry_are_counted(rig: Rig) -> None:
-    """A thousand violations must reach the client as our error, not as a transport's error about header sizes."""
+    """A thousand violations must reach the client as Berth's error, not as a transport error about header size."""
     error = await _refusal(rig, _score(candidates=[""] * 1000))
     assert error.code() is grpc.StatusCode.INVALID_ARGUMENT
     *shown, (field, description) = violations_of(error)

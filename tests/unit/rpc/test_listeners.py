@@ -1,4 +1,4 @@
-"""Ports and sockets: opened, shared by nobody, and refused in one sentence."""
+"""TCP and unix listeners: opening them, exclusive use, and one-sentence startup errors."""
 
 import contextlib
 import os
@@ -18,7 +18,7 @@ NOBODY = 65534
 
 
 async def test_listens_on_a_port_and_a_socket_at_once(tmp_path: Path) -> None:
-    """All addresses serve, and the one with port 0 says which port it got."""
+    """All addresses serve, and an address with port 0 reports the port that it was given."""
     server = build([ANY_PORT, socket_in(tmp_path)])
     await server.start()
     try:
@@ -33,13 +33,13 @@ async def test_listens_on_a_port_and_a_socket_at_once(tmp_path: Path) -> None:
 
 
 async def test_only_owner_and_group_may_use_the_socket(tmp_path: Path) -> None:
-    """The mode of the file is what guards a server without authentication."""
+    """Without authentication, the socket's file mode is the only access control."""
     async with serving(socket_in(tmp_path)):
         assert stat.S_IMODE((tmp_path / "berth.sock").stat().st_mode) == 0o660
 
 
 async def test_a_port_in_use_is_refused() -> None:
-    """A second server on one port is an error, not a quiet sharing of calls."""
+    """A second server on the same port fails, instead of silently sharing the calls."""
     async with serving() as rig:
         address = rig.server.addresses[0]
         with pytest.raises(ListenError) as caught:
@@ -57,7 +57,7 @@ async def test_a_live_socket_is_refused_and_left_alone(tmp_path: Path) -> None:
 
 
 async def test_a_dead_socket_file_is_replaced(tmp_path: Path) -> None:
-    """What a killed server left behind is in nobody's way."""
+    """A socket file left by a killed server does not block startup."""
     _leave_dead_socket(tmp_path / "berth.sock")
     async with serving(socket_in(tmp_path)) as rig:
         assert await rig.health("") == "SERVING"
@@ -81,7 +81,7 @@ async def test_nothing_is_opened_when_one_address_is_refused(tmp_path: Path) -> 
     ],
 )
 def test_only_loopback_without_authentication(address: TcpAddress) -> None:
-    """Nobody can be let in from the network before it is known who they are."""
+    """An unauthenticated server must not be reachable from the network."""
     with pytest.raises(ListenError) as caught:
         check_addresses([address])
     assert str(caught.value) == (
@@ -91,7 +91,7 @@ def test_only_loopback_without_authentication(address: TcpAddress) -> None:
 
 
 def test_any_address_with_authentication() -> None:
-    """The rule is about authentication, not about addresses."""
+    """With authentication, the loopback restriction does not apply."""
     check_addresses([TcpAddress("0.0.0.0", 0)], authenticated=True)  # noqa: S104 - tried and closed at once
 
 
@@ -105,14 +105,14 @@ def test_any_address_with_authentication() -> None:
     ],
 )
 def test_an_impossible_address_is_one_sentence(address: ListenAddress, want: str) -> None:
-    """The operator reads which address, and what the system says of it."""
+    """The error has the address and the operating system's reason."""
     with pytest.raises(ListenError) as caught:
         check_addresses([address], authenticated=True)
     assert str(caught.value) == f"cannot listen on {address}: {want}"
 
 
 def test_a_file_that_is_no_socket_stays(tmp_path: Path) -> None:
-    """Somebody's file is never removed."""
+    """A regular file at the socket path is never removed."""
     path = tmp_path / "notes.txt"
     path.write_text("keep")
     with pytest.raises(ListenError, match="the path exists and is not a socket"):
@@ -122,7 +122,7 @@ def test_a_file_that_is_no_socket_stays(tmp_path: Path) -> None:
 
 @pytest.mark.usefixtures("unprivileged")
 def test_a_port_without_permission_is_refused() -> None:
-    """Low ports are for root, where the system says so."""
+    """Ports below `ip_unprivileged_port_start` require root."""
     first_free = int(Path("/proc/sys/net/ipv4/ip_unprivileged_port_start").read_text())
     if first_free <= 1:
         pytest.skip("this system gives low ports to everybody")
@@ -132,7 +132,7 @@ def test_a_port_without_permission_is_refused() -> None:
 
 @pytest.mark.usefixtures("unprivileged")
 def test_a_directory_without_permission_is_refused() -> None:
-    """A socket needs a directory that may be written."""
+    """A socket needs a writable directory."""
     with pytest.raises(ListenError) as caught:
         check_addresses([socket_in(Path("/"))])
     assert str(caught.value) == "cannot listen on unix:///berth.sock: permission denied"
@@ -140,7 +140,7 @@ def test_a_directory_without_permission_is_refused() -> None:
 
 @pytest.mark.parametrize("family", [socket.AF_INET, socket.AF_INET6], ids=["v4", "v6"])
 def test_a_name_is_refused_when_one_of_its_addresses_is_taken(family: socket.AddressFamily) -> None:
-    """Listening on the other address alone, as gRPC does, would send half of the callers to somebody else."""
+    """By default gRPC would listen on the free address only, and some callers would reach the other process."""
     with contextlib.ExitStack() as stack:
         taken = stack.enter_context(socket.socket(family, socket.SOCK_STREAM))
         try:
@@ -155,7 +155,7 @@ def test_a_name_is_refused_when_one_of_its_addresses_is_taken(family: socket.Add
 
 @pytest.fixture
 def unprivileged() -> Iterator[None]:
-    """The rights of nobody, for as long as the test runs, if it runs as root."""
+    """Run the test as the user `nobody` if the process is root."""
     if os.geteuid() != 0:
         yield
         return

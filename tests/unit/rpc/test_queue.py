@@ -1,4 +1,4 @@
-"""QueueService over a real server: what is asked, what is handed out, what a wrong request hears."""
+"""QueueService on a real server: arguments, responses and validation errors."""
 
 from datetime import timedelta
 from typing import Any
@@ -34,7 +34,7 @@ async def test_pop_passes_everything_on(rig: Rig, request_: dict[str, Any], want
 
 
 async def test_pop_never_waits_past_its_deadline(rig: Rig) -> None:
-    """What would be taken for a caller that is gone would wait for the end of its lease."""
+    """An item popped after the caller's deadline would be stuck until its lease expired."""
     await rig.queue.Pop(pb.PopRequest(wait=Duration(seconds=60)), timeout=5)
     (_, wait, _) = rig.service.asked[0]
     assert 0 < wait < 5
@@ -42,7 +42,7 @@ async def test_pop_never_waits_past_its_deadline(rig: Rig) -> None:
 
 @pytest.mark.parametrize("kind", ["Run", "Pod"])
 async def test_pop_names_what_it_hands_out(kind: str) -> None:
-    """With uid, attempt and the instant at which the lease ends."""
+    """A popped item has its UID, its attempt and the time at which its lease expires."""
     clock = FakeClock(wall=NOW)
     async with serving(deadlines=Deadlines(clock=clock)) as rig:
         item = ExistingItem(kind, "ns", "train", "u")
@@ -65,7 +65,7 @@ async def test_pop_names_what_it_hands_out(kind: str) -> None:
     ],
 )
 async def test_a_wrong_request_names_the_field(rig: Rig, rpc: str, request_: Any, want: tuple[str, str]) -> None:
-    """And nothing is taken or ended."""
+    """The service is not called."""
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await getattr(rig.queue, rpc)(request_)
     ((field, description),) = violations_of(caught.value)
@@ -75,13 +75,12 @@ async def test_a_wrong_request_names_the_field(rig: Rig, rpc: str, request_: Any
 
 
 async def test_done_ends_its_attempt(rig: Rig) -> None:
-    """By its id."""
     await rig.queue.Done(pb.DoneRequest(attempt_id="attempt"))
     assert rig.service.asked == ["attempt"]
 
 
 async def test_stats_are_told_when_they_change(rig: Rig) -> None:
-    """At once, and again; the fake's counts change with each look."""
+    """Stats are sent at once and after each change. The fake's counts change on every read."""
     watch = rig.queue.WatchQueueStats(pb.WatchQueueStatsRequest(interval=Duration(nanos=1)))
     answers: list[Any] = [await watch.read() for _ in range(3)]
     watch.cancel()
@@ -90,7 +89,7 @@ async def test_stats_are_told_when_they_change(rig: Rig) -> None:
 
 
 async def test_a_wrong_interval_ends_the_stream_with_the_field(rig: Rig) -> None:
-    """As a unary call would."""
+    """The stream fails with the same field violation that a unary call would return."""
     watch = rig.queue.WatchQueueStats(pb.WatchQueueStatsRequest(interval=Duration(seconds=61)))
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await watch.read()

@@ -1,4 +1,4 @@
-"""Reads take turns on the event loop, and are sent away while it is late."""
+"""ReadThrottle yields to the event loop between reads, and rejects reads while the loop is lagging."""
 
 import asyncio
 
@@ -10,19 +10,19 @@ from testkit.fakes.clock import FakeClock
 
 
 async def read(turns: ReadThrottle, name: str, said: list[str]) -> None:
-    """Read something, which takes no time."""
+    """Pass the throttle and record `name`."""
     await turns.take()
     said.append(name)
 
 
 async def turned(times: int = 8) -> None:
-    """Let the loop turn."""
+    """Run the event loop for `times` iterations."""
     for _ in range(times):
         await asyncio.sleep(0)
 
 
 async def test_reads_that_come_together_let_others_in_between() -> None:
-    """Whatever is due on the loop gets its turn after each read."""
+    """Other ready tasks run after each read."""
     turns, said = ReadThrottle(FakeClock()), list[str]()
 
     async def other() -> None:
@@ -37,7 +37,7 @@ async def test_reads_that_come_together_let_others_in_between() -> None:
 
 
 async def test_one_alone_waits_for_nobody() -> None:
-    """An idle server answers at once, one read after another."""
+    """Sequential reads on an idle server are not delayed."""
     turns, said = ReadThrottle(FakeClock()), list[str]()
     for name in "abc":
         await read(turns, name, said)
@@ -45,7 +45,7 @@ async def test_one_alone_waits_for_nobody() -> None:
 
 
 async def test_a_read_that_waits_itself_keeps_nobody_waiting() -> None:
-    """As one does that asks for a version which is not there yet."""
+    """A read that blocks, for example on a resource version, does not delay other reads."""
     turns, said, there = ReadThrottle(FakeClock()), list[str](), asyncio.Event()
 
     async def patient() -> None:
@@ -62,7 +62,7 @@ async def test_a_read_that_waits_itself_keeps_nobody_waiting() -> None:
 
 
 async def test_reads_are_sent_away_while_turns_are_long() -> None:
-    """Who waits already is let in; who comes to wait is told when to come again; later all are let in again."""
+    """Queued reads still run, new reads are rejected with a retry delay, and reads are accepted again later."""
     clock, said = FakeClock(), list[str]()
     turns = ReadThrottle(clock, late=0.05)
     waiting = asyncio.create_task(read(turns, "waits", said))
@@ -79,7 +79,7 @@ async def test_reads_are_sent_away_while_turns_are_long() -> None:
 
 
 async def test_the_queue_is_bounded() -> None:
-    """One too many is sent away, and costs nobody their place."""
+    """Reads over the queue limit are rejected, and queued reads keep their position."""
     turns, said = ReadThrottle(FakeClock(), most=2), list[str]()
     results = await asyncio.gather(*(read(turns, name, said) for name in "abcde"), return_exceptions=True)
     assert [type(each) for each in results] == [type(None)] * 3 + [PlacementError] * 2
@@ -88,7 +88,7 @@ async def test_the_queue_is_bounded() -> None:
 
 @pytest.mark.parametrize("turns_before", range(4))
 async def test_one_that_is_cancelled_blocks_nobody(turns_before: int) -> None:
-    """Whether it still waits, or its turn has come in the same moment."""
+    """The read is cancelled either while it is queued or just as it is admitted."""
     turns, said = ReadThrottle(FakeClock()), list[str]()
     tasks = [asyncio.create_task(read(turns, name, said)) for name in ("first", "leaver", "stayer")]
     await turned(turns_before)

@@ -1,4 +1,4 @@
-"""A driver over a channel places what one in the process places, and several of them share one queue."""
+"""A remote driver makes the same placements as an in-process one, and several drivers can share the queue."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -31,7 +31,7 @@ DEAD = "dead"
 
 @asynccontextmanager
 async def served(*objects: Json, **options: Any) -> AsyncIterator[tuple[Harness, RpcServer]]:
-    """Serve a world on a port."""
+    """Serve a cluster of `objects` on a port."""
     harness = await Harness(*objects, **options).start()
     service = harness.service
     server = build_server([ANY_PORT], service, harness.inspector, Metrics(CollectorRegistry()))
@@ -53,7 +53,7 @@ async def remote(
 
 
 async def drive(harness: Harness, *drivers: Driver) -> None:
-    """Let drivers take turns, telling the view everything in between, until the queue is quiet."""
+    """Step the drivers in turn, delivering watch events after each round, until the queue is idle."""
     while True:
         taken = 0
         for driver in drivers:
@@ -65,7 +65,7 @@ async def drive(harness: Harness, *drivers: Driver) -> None:
 
 
 def nothing_open(harness: Harness) -> bool:
-    """Whether no attempt, no reservation and no key is left."""
+    """Return whether no attempts, reservations or queue entries remain."""
     service = harness.service
     return not (len(service.attempts) or len(service.reservations) or len(service.queue))
 
@@ -75,7 +75,7 @@ CHANNELS = pytest.mark.parametrize("channel", [berth.Client, berth.StreamClient]
 
 @CHANNELS
 async def test_places_what_waits(channel: type[berth.Client]) -> None:
-    """All of it that fits; the rest waits with its reason."""
+    """The four Runs that fit are placed, and no attempt is left open."""
     objects = [*(run(f"r{number}") for number in range(6)), pod("p1", capacity={"runs": 2}), pod("p2")]
     async with served(*objects) as (harness, server), remote(harness, server, channel=channel) as driver:
         await drive(harness, driver)
@@ -86,7 +86,7 @@ async def test_places_what_waits(channel: type[berth.Client]) -> None:
 
 @CHANNELS
 async def test_two_share_one_queue(channel: type[berth.Client]) -> None:
-    """At the same time: nobody is placed twice, and nothing is left over."""
+    """Two concurrent drivers place each Run exactly once and leave nothing open."""
     objects = [*(run(f"r{number:02}") for number in range(40)), pod("p1", capacity={"runs": 60})]
     async with (
         served(*objects) as (harness, server),
@@ -104,7 +104,7 @@ async def test_two_share_one_queue(channel: type[berth.Client]) -> None:
 
 @pytest.mark.parametrize("after", ["pop", "plan", "bind"])
 async def test_the_end_of_a_stream_ends_its_leases(after: str) -> None:
-    """A driver on a stream dies after that call: another one has the Run at once, without any lease having to end."""
+    """A streaming driver dies after the call `after`. Another gets the Run without waiting for the lease to expire."""
     async with served(run("a"), pod("p1", capacity={"runs": 1})) as (harness, server):
         async with berth.StreamClient(str(server.addresses[0])) as client:
             (popped,) = await client.pop(lease=300)
@@ -113,9 +113,9 @@ async def test_the_end_of_a_stream_ends_its_leases(after: str) -> None:
                 if after == "bind":
                     await client.bind(answer.reserved.id, attempt_id=popped.attempt_id, owner_token=DEAD)
         async with asyncio.timeout(10):
-            while len(harness.service.attempts):  # noqa: ASYNC110 -- the server hears of the end when gRPC tells it
+            while len(harness.service.attempts):  # noqa: ASYNC110 -- gRPC reports the closed stream asynchronously
                 await asyncio.sleep(0)
-        await harness.advance(1.0)  # the backoff of an attempt that nobody ended
+        await harness.advance(1.0)  # the backoff of an abandoned attempt
         harness.pump()
         async with remote(harness, server) as driver:
             await drive(harness, driver)
@@ -126,7 +126,7 @@ async def test_the_end_of_a_stream_ends_its_leases(after: str) -> None:
 
 @pytest.mark.parametrize("after", ["pop", "plan", "bind"])
 async def test_what_a_driver_left_is_taken_over(after: str) -> None:
-    """It dies after that call: once its lease is over another one places the Run; its own late calls change nothing."""
+    """A driver dies after the call `after`. When its lease expires another places the Run, and a late Done fails."""
     async with served(run("a"), pod("p1", capacity={"runs": 1})) as (harness, server):
         async with berth.Client(str(server.addresses[0])) as client:
             (popped,) = await client.pop(lease=LEASE)
@@ -134,7 +134,7 @@ async def test_what_a_driver_left_is_taken_over(after: str) -> None:
                 answer = await client.plan(popped.item, attempt_id=popped.attempt_id, owner_token=DEAD)
                 if after == "bind":
                     await client.bind(answer.reserved.id, attempt_id=popped.attempt_id, owner_token=DEAD)
-        await harness.advance(LEASE + 1.0)  # and the backoff of an attempt that nobody ended
+        await harness.advance(LEASE + 1.0)  # plus the backoff of an abandoned attempt
         harness.pump()
         async with remote(harness, server) as driver:
             await drive(harness, driver)
@@ -148,7 +148,7 @@ async def test_what_a_driver_left_is_taken_over(after: str) -> None:
 
 
 async def test_a_server_that_is_away_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One warning, and on it goes when the server is there."""
+    """The driver logs one warning, and retries with backoff until the server is available."""
     pauses: list[float] = []
 
     async def sleep(seconds: float) -> None:
@@ -175,7 +175,7 @@ async def test_a_server_that_is_away_is_waited_for(monkeypatch: pytest.MonkeyPat
 
 
 async def by_hand(harness: Harness) -> None:
-    """Do what a driver does with calls of one's own: Score, Reserve, Bind of what it chose."""
+    """Act as a driver with explicit calls: Pop, Score, Bind to the chosen candidate, and Done."""
     while popped := await harness.service.pop(max_items=1, wait=0):
         (one,) = popped
         try:
@@ -183,7 +183,7 @@ async def by_hand(harness: Harness) -> None:
             if answer.chosen is not None:
                 await harness.service.bind(BindRequest((one.item, answer.chosen), "client", one.attempt_id))
             else:
-                # What nobody planned is an error to the queue: let it know the verdict.
+                # The queue treats an attempt without a Plan as an error, so Plan to record the result.
                 await harness.plan(one.item.name, namespace=one.item.namespace, attempt_id=one.attempt_id)
         except PlacementError as error:
             assert error.reason in {Reason.NOT_ELIGIBLE, Reason.MEMBER_OF_GROUP}  # noqa: PT017
@@ -194,7 +194,7 @@ async def by_hand(harness: Harness) -> None:
 
 @pytest.mark.parametrize("number", range(12))
 async def test_a_client_comes_to_the_same_placements(seed: int, number: int) -> None:
-    """Filter, Score, Reserve and Bind by hand, in the order of the queue, place what the driver places."""
+    """Explicit Score and Bind calls in queue order make the same placements as the driver."""
     world = random_world(Random(f"{seed}/{number}").randrange(2**31))
     found = []
     for by in ("driver", "hand"):
@@ -222,7 +222,7 @@ async def test_a_pipelined_driver_comes_to_the_same_placements(seed: int, number
 
 
 async def test_a_slow_plan_is_not_overtaken() -> None:
-    """The first plan of a driver waits for the view, the second comes in a later message; the first gets the slot."""
+    """The first plan waits for the view, and the second arrives in a later message. The first still gets the slot."""
     world = served(run("a"), run("b"), pod("p1", capacity={"runs": 1}))
     async with world as (harness, server), berth.StreamClient(str(server.addresses[0])) as client:
         a, b = await client.pop(max_items=2)

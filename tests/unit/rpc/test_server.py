@@ -1,4 +1,4 @@
-"""Health, reflection and the limits of messages."""
+"""Health checks, reflection and message size limits."""
 
 from pathlib import Path
 from typing import Any
@@ -22,7 +22,7 @@ ITEM = resources_pb2.Item(run=resources_pb2.ObjectKey(name="train", uid="u"))
 
 
 async def test_health_follows_sync_and_leadership(rig: Rig) -> None:
-    """The process is alive from the start, the services serve when synced, the writer when it leads."""
+    """The process is SERVING from the start, the services once synced, and the writer while it leads."""
 
     async def states() -> list[str]:
         return [await rig.health(name) for name in ("", PLACEMENT, INSPECTION, WRITER)]
@@ -57,7 +57,7 @@ async def test_health_can_be_watched(rig: Rig) -> None:
 
 @pytest.mark.parametrize("version", ["v1alpha", "v1"])
 async def test_reflection_lists_the_services(rig: Rig, version: str) -> None:
-    """Both names of the protocol answer the same; v1, an alias, is not listed."""
+    """Reflection v1 and v1alpha return the same list. v1 is an alias and is not listed."""
     response = await _reflect(rig, version, reflection_pb2.ServerReflectionRequest(list_services=""))
     names = [service.name for service in response.list_services_response.service]
     assert names == [
@@ -82,7 +82,7 @@ async def test_reflection_lists_the_services(rig: Rig, version: str) -> None:
     ],
 )
 async def test_reflection_describes_every_symbol(rig: Rig, version: str, symbol: str) -> None:
-    """A client without proto files can learn services and messages by any name in them."""
+    """A client without proto files can look up the descriptors by any symbol in them."""
     request = reflection_pb2.ServerReflectionRequest(file_containing_symbol=symbol)
     response = await _reflect(rig, version, request)
     assert any(b"PlacementService" in each for each in response.file_descriptor_response.file_descriptor_proto)
@@ -90,7 +90,7 @@ async def test_reflection_describes_every_symbol(rig: Rig, version: str, symbol:
 
 @pytest.mark.parametrize("symbol", ["berth.v1.PlacementService.Nope", "nope"])
 async def test_reflection_says_what_it_does_not_know(rig: Rig, symbol: str) -> None:
-    """As an answer, so that the stream goes on."""
+    """NOT_FOUND is sent as an error response, so the stream stays open."""
     request = reflection_pb2.ServerReflectionRequest(file_containing_symbol=symbol)
     response = await _reflect(rig, "v1", request)
     assert response.error_response.error_code == grpc.StatusCode.NOT_FOUND.value[0]
@@ -98,15 +98,15 @@ async def test_reflection_says_what_it_does_not_know(rig: Rig, symbol: str) -> N
 
 @pytest.mark.parametrize("version", ["v1alpha", "v1"])
 async def test_reflection_can_be_switched_off(tmp_path: Path, version: str) -> None:
-    """Without reflection neither name exists."""
+    """With reflection disabled, both v1 and v1alpha are UNIMPLEMENTED."""
     async with serving(socket_in(tmp_path), reflection_enabled=False) as rig:
-        # Nothing is sent: whether a message or the refusal comes first is the client library's race.
+        # Send nothing, because a write would race with the rejection in the client library.
         stream: Any = rig.channel.stream_stream(_reflection_method(version))()
         assert await stream.code() is grpc.StatusCode.UNIMPLEMENTED
 
 
 async def test_a_request_over_4_mib_is_refused(rig: Rig) -> None:
-    """The limit on requests is the server's, not the library's."""
+    """The server sets its own request size limit instead of relying on gRPC's default."""
     just_below = pb.PlanRequest(item=ITEM, owner_token="x" * (4 * 2**20 - 100))
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await rig.placement.Plan(just_below)
@@ -118,7 +118,7 @@ async def test_a_request_over_4_mib_is_refused(rig: Rig) -> None:
 
 
 async def test_an_answer_may_have_more_than_4_mib(rig: Rig) -> None:
-    """Answers are larger than requests; a client that wants them says so."""
+    """A client that raises its receive limit can get a response above the 4 MiB request limit."""
     rig.service.result = results.Fits(make_pod(1), group="g" * (5 * 2**20))
     options = [("grpc.max_receive_message_length", 16 * 2**20)]
     async with grpc.aio.insecure_channel(str(rig.server.addresses[0]), options=options) as channel:

@@ -1,4 +1,4 @@
-"""Calls as messages on one stream: answers by id, order within an item, flow control, failures that end no stream."""
+"""The Drive stream: answers matched by id, per-item ordering, flow control, and failures of single calls."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -30,22 +30,22 @@ Stream = grpc.aio.StreamStreamCall[pb.DriveRequest, pb.DriveResponse]
 
 
 def item(name: str = "train") -> resources_pb2.Item:
-    """Name a Run; its uid is its name."""
+    """Build a reference to a Run whose UID equals its name."""
     return resources_pb2.Item(run=resources_pb2.ObjectKey(namespace="default", name=name, uid=name))
 
 
 def plan(number: int, name: str = "train", **more: Any) -> pb.DriveCall:
-    """Ask for a plan."""
+    """Build a Plan call."""
     return pb.DriveCall(id=number, plan=placement_pb.PlanRequest(item=item(name), **more))
 
 
 def done(number: int, attempt_id: str) -> pb.DriveCall:
-    """End an attempt."""
+    """Build a Done call."""
     return pb.DriveCall(id=number, done=pb.DoneRequest(attempt_id=attempt_id))
 
 
 async def read(stream: Stream, count: int) -> list[pb.DriveAnswer]:
-    """Read that many answers."""
+    """Read at least `count` answers."""
     answers: list[pb.DriveAnswer] = []
     async with asyncio.timeout(10):
         while len(answers) < count:
@@ -57,7 +57,7 @@ async def read(stream: Stream, count: int) -> list[pb.DriveAnswer]:
 
 @pytest.fixture
 async def stream(rig: Rig) -> AsyncIterator[Stream]:
-    """Open one, and end it."""
+    """A Drive stream that is cancelled after the test."""
     call: Any = rig.queue.Drive()
     yield call
     call.cancel()
@@ -78,14 +78,14 @@ EVERY_CALL = [
 
 
 def test_every_call_is_looked_at() -> None:
-    """Whoever adds a call must add it above."""
+    """A new call type must be added to EVERY_CALL."""
     (oneof,) = pb.DriveCall.DESCRIPTOR.oneofs
     assert [each.WhichOneof("call") for each in EVERY_CALL] == [field.name for field in oneof.fields]
 
 
 @pytest.mark.parametrize("call", [pytest.param(each, id=str(each.WhichOneof("call"))) for each in EVERY_CALL])
 async def test_a_call_is_answered_and_counted_as_its_rpc(rig: Rig, stream: Any, call: pb.DriveCall) -> None:
-    """The same question reaches the service, the same answer comes back, and the same series counts it."""
+    """A call on the stream has the same response, owner and metric series as the unary RPC."""
     verb = str(call.WhichOneof("call"))
     service = "berth.v1.QueueService" if verb in {"pop", "done"} else "berth.v1.PlacementService"
     stub: Any = rig.queue if verb in {"pop", "done"} else rig.placement
@@ -112,7 +112,7 @@ async def test_a_call_is_answered_and_counted_as_its_rpc(rig: Rig, stream: Any, 
 async def test_a_wrong_call_is_answered_and_the_stream_goes_on(
     rig: Rig, stream: Any, call: pb.DriveCall, want: tuple[str, str]
 ) -> None:
-    """With what the RPC would have said; the next call of the same message is answered too."""
+    """The call fails as the unary RPC would, and the next call in the same message still succeeds."""
     call.id = 1
     await stream.write(pb.DriveRequest(calls=[call, plan(2)]))
     first, second = sorted(await read(stream, 2), key=lambda each: each.id)
@@ -123,7 +123,7 @@ async def test_a_wrong_call_is_answered_and_the_stream_goes_on(
 
 
 async def test_a_failure_has_all_that_the_rpc_says(rig: Rig, stream: Any) -> None:
-    """Code, reason, metadata, and the details in binary; a bug has an id and no more."""
+    """A failure has the code, message and binary details of the unary error. A bug does not leak its text."""
     failures = [PlacementError(Reason.RESERVATION_CONFLICT, "lost", metadata={"name": "train"}), RuntimeError("secret")]
     for rig.service.failure in failures:
         await stream.write(pb.DriveRequest(calls=[plan(1)]))
@@ -140,7 +140,7 @@ async def test_a_failure_has_all_that_the_rpc_says(rig: Rig, stream: Any) -> Non
 
 
 async def test_a_call_that_is_out_of_time_is_told_so(rig: Rig, stream: Any) -> None:
-    """By its own timeout, and without any by the server's; what comes after it on the same item is then asked."""
+    """A call that exceeds its own timeout fails with DEADLINE_EXCEEDED."""
     rig.service.gate = asyncio.Event()
     late = pb.DriveCall(id=1, bind=placement_pb.BindRequest(reservation_id="r"), timeout=Duration(nanos=1_000_000))
     await stream.write(pb.DriveRequest(calls=[late]))
@@ -150,7 +150,7 @@ async def test_a_call_that_is_out_of_time_is_told_so(rig: Rig, stream: Any) -> N
 
 
 async def test_calls_of_one_item_go_one_after_another_and_no_other_waits(rig: Rig, stream: Any) -> None:
-    """Plan, bind by reservation and done of an item that was popped here; another item overtakes them."""
+    """Plan, Bind by reservation and Done of a popped item run in order. Another item's plan does not wait for them."""
     rig.service.popped = [PoppedItem("attempt", ExistingItem("Run", "default", "train", "train"), 1, 10**9)]
     rig.service.reservations = {"r": make_reservation(id="r", uid="train")}
     await stream.write(pb.DriveRequest(calls=[pb.DriveCall(id=1, pop=pb.PopRequest())]))
@@ -159,7 +159,7 @@ async def test_calls_of_one_item_go_one_after_another_and_no_other_waits(rig: Ri
     bind = pb.DriveCall(id=3, bind=placement_pb.BindRequest(reservation_id="r"))
     by_attempt = plan(2, "train", attempt_id="attempt")
     await stream.write(pb.DriveRequest(calls=[by_attempt, bind, done(4, "attempt"), plan(5, "other")]))
-    while len(rig.service.asked) < 3:  # noqa: ASYNC110 -- the fake wakes nobody
+    while len(rig.service.asked) < 3:  # noqa: ASYNC110 -- no event to await
         await asyncio.sleep(0)
     assert [getattr(getattr(each, "item", None), "name", None) for each in rig.service.asked[1:]] == ["train", "other"]
     rig.service.gate.set()
@@ -169,12 +169,12 @@ async def test_calls_of_one_item_go_one_after_another_and_no_other_waits(rig: Ri
 
 
 async def test_nothing_more_is_read_while_too_much_is_in_progress(rig: Rig, stream: Any) -> None:
-    """As many calls as are let in reach the service; the others when there is room."""
+    """At most MAX_CALLS calls reach the service at once. The rest are read as earlier ones finish."""
     rig.service.gate = asyncio.Event()
     more = 40
     for number in range(MAX_CALLS + more):
         await stream.write(pb.DriveRequest(calls=[plan(number, f"r{number}")]))
-    while len(rig.service.asked) < MAX_CALLS:  # noqa: ASYNC110 -- the fake wakes nobody
+    while len(rig.service.asked) < MAX_CALLS:  # noqa: ASYNC110 -- no event to await
         await asyncio.sleep(0)
     for _ in range(200):
         await asyncio.sleep(0)
@@ -185,7 +185,7 @@ async def test_nothing_more_is_read_while_too_much_is_in_progress(rig: Rig, stre
 
 
 async def test_a_message_with_too_many_calls_asks_nothing(rig: Rig, stream: Any) -> None:
-    """Each of them hears why, and the next message is answered."""
+    """Every call in the message fails with a violation on `calls`, and the next message is still served."""
     await stream.write(pb.DriveRequest(calls=[plan(number) for number in range(MAX_CALLS + 1)]))
     answers = await read(stream, MAX_CALLS + 1)
     assert {each.failure.metadata["field"] for each in answers} == {"calls"}
@@ -196,7 +196,7 @@ async def test_a_message_with_too_many_calls_asks_nothing(rig: Rig, stream: Any)
 
 @pytest.mark.parametrize("count", [MAX_REFUSED + 1, 2_000_000])
 async def test_a_message_with_far_too_many_calls_ends_the_stream(rig: Rig, count: int) -> None:
-    """Earlier calls are answered first. An empty call has two bytes, and its refusal hundreds."""
+    """Earlier calls are answered first. An empty call takes two bytes, but rejecting it would take hundreds."""
     drive: Any = rig.channel.stream_stream("/berth.v1.QueueService/Drive")
     first, empty = (pb.DriveRequest(calls=[each]).SerializeToString() for each in (plan(1), pb.DriveCall()))
     call = drive(iter([first, empty * count]))
@@ -207,7 +207,7 @@ async def test_a_message_with_far_too_many_calls_ends_the_stream(rig: Rig, count
 
 
 async def test_what_is_in_progress_is_answered_after_the_last_call(rig: Rig, stream: Any) -> None:
-    """A caller that says no more hears all of it, and then the end."""
+    """After a half-close the client gets all pending answers and then EOF. Its open attempt is abandoned."""
     rig.service.popped = [PoppedItem("attempt", ExistingItem("Run", "default", "train", "train"), 1, 10**9)]
     await stream.write(pb.DriveRequest(calls=[pb.DriveCall(id=1, pop=pb.PopRequest()), plan(2, "a")]))
     await stream.done_writing()
@@ -217,7 +217,7 @@ async def test_what_is_in_progress_is_answered_after_the_last_call(rig: Rig, str
 
 
 async def test_a_bug_in_reading_ends_the_stream(rig: Rig, stream: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nobody waits for the answers to calls that were never begun."""
+    """Otherwise the client would wait for answers to calls that were never started."""
     monkeypatch.setattr(rig.service, "reservations", None)
     await stream.write(pb.DriveRequest(calls=[pb.DriveCall(release=placement_pb.ReleaseRequest(reservation_id="r"))]))
     with pytest.raises(grpc.aio.AioRpcError) as caught:
@@ -226,7 +226,7 @@ async def test_a_bug_in_reading_ends_the_stream(rig: Rig, stream: Any, monkeypat
 
 
 async def test_what_is_no_message_ends_the_stream(rig: Rig) -> None:
-    """There is no id to answer it by."""
+    """An undecodable message has no call id to which a failure could be sent."""
     drive: Any = rig.channel.stream_stream("/berth.v1.QueueService/Drive")
     call = drive(iter([b"\xff"]))
     with pytest.raises(grpc.aio.AioRpcError) as caught:
@@ -235,7 +235,7 @@ async def test_what_is_no_message_ends_the_stream(rig: Rig) -> None:
 
 
 async def test_a_quota_slows_a_stream_down(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Where calls by themselves would be refused: none fails, and what is too much waits for its second."""
+    """Calls over the rate limit are delayed on a stream, whereas unary calls would be rejected."""
     clock, slept, sleep = FakeClock(), [], asyncio.sleep
 
     async def asleep(seconds: float) -> None:
@@ -259,7 +259,7 @@ async def test_a_quota_slows_a_stream_down(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 async def test_drain_refuses_new_calls_and_ends_the_stream(rig: Rig, stream: Any) -> None:
-    """As it refuses and ends all others."""
+    """Draining ends a Drive stream with UNAVAILABLE, like any other stream."""
     await stream.write(pb.DriveRequest(calls=[plan(1)]))
     await read(stream, 1)
     await rig.server.drain()
@@ -272,7 +272,7 @@ async def test_drain_refuses_new_calls_and_ends_the_stream(rig: Rig, stream: Any
 
 
 async def test_calls_that_are_asked_together_share_messages(rig: Rig) -> None:
-    """And each caller gets its own answer."""
+    """Concurrent calls use one stream, reach the service in order, and are all answered."""
     async with berth.StreamClient(str(rig.server.addresses[0])) as client:
         answers = await asyncio.gather(*(client.plan(item(f"r{number}")) for number in range(100)))
     assert len(answers) == 100
@@ -281,7 +281,7 @@ async def test_calls_that_are_asked_together_share_messages(rig: Rig) -> None:
 
 
 async def test_a_failure_on_the_stream_is_that_of_the_unary_client(rig: Rig) -> None:
-    """Reason, metadata, violations and when to try again."""
+    """Both clients report the same code, reason, message, metadata, violations and retry delay."""
     address = str(rig.server.addresses[0])
     seen: list[Any] = []
     rig.service.failure = PlacementError(Reason.OVER_LIMIT, "slow down", metadata={"subject": "x"}, retry_after=2.5)
@@ -299,7 +299,7 @@ async def test_a_failure_on_the_stream_is_that_of_the_unary_client(rig: Rig) -> 
 
 
 async def test_a_stream_that_ended_is_opened_again() -> None:
-    """Calls on it end with BerthError; the next one is answered."""
+    """Calls in progress fail with BerthError. The next call opens a new stream and gets the server's response."""
     async with serving(deadlines=Deadlines(clock=FakeClock())) as first:
         first.service.gate = asyncio.Event()
         async with berth.StreamClient(str(first.server.addresses[0]), options=[("grpc.enable_retries", 0)]) as client:
@@ -315,7 +315,7 @@ async def test_a_stream_that_ended_is_opened_again() -> None:
 
 
 async def test_a_client_that_is_closed_ends_its_calls(rig: Rig) -> None:
-    """With BerthError, as the unary one."""
+    """Calls in progress fail with BerthError, as in the unary client."""
     rig.service.gate = asyncio.Event()
     client = berth.StreamClient(str(rig.server.addresses[0]))
     async with client:

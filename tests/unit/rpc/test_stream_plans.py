@@ -38,7 +38,7 @@ LATE = "DEADLINE_EXCEEDED"
 async def test_each_plan_ends_by_itself(
     rig: Rig, monkeypatch: pytest.MonkeyPatch, asked: list[tuple[str, int]], want_codes: list[str]
 ) -> None:
-    """Plans are (what the service does, timeout in ms or 0); the answers come in their order, and are counted."""
+    """Each plan is (service behavior, timeout in ms or 0). Answers arrive in order and are counted in the metrics."""
     answer = rig.service.plan
 
     async def by_name(question: Any) -> PlanResult:
@@ -75,7 +75,7 @@ BY_NAME = Item(run=ObjectKey(name="train"))
     ],
 )
 async def test_nothing_overtakes_the_plan_of_its_item(rig: Rig, later: pb.DriveCall) -> None:
-    """Also if it names the item in another way, and the plan waits behind that of another item."""
+    """This holds even if the later call names the item differently and the plan is queued behind another item's."""
     rig.service.gate = asyncio.Event()
     calls = [plan(1, "other"), plan(2, "train", attempt_id="popped elsewhere"), later]
     stream: Any = rig.queue.Drive(iter([pb.DriveRequest(calls=calls)]))
@@ -88,7 +88,7 @@ async def test_nothing_overtakes_the_plan_of_its_item(rig: Rig, later: pb.DriveC
 
 
 async def test_slow_plans_let_the_loop_run(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A message of plans that never wait still takes many turns."""
+    """A message of plans that never block still yields to the event loop regularly."""
     clock, this_turn, counts = FakeClock(), [], []
     async with serving(deadlines=Deadlines(clock=clock)) as rig:
         answer = rig.service.plan

@@ -1,4 +1,4 @@
-"""TLS on the ports: who is let in, by what name, and what happens when the files change."""
+"""TLS listeners: client authentication, caller identity and certificate rotation."""
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -26,7 +26,7 @@ EVERYWHERE = TcpAddress("0.0.0.0", 0)  # noqa: S104 -- what is tested
 
 @dataclass
 class Files:
-    """The files of one server, and the authorities behind them."""
+    """A server's TLS files, and the CAs that issue server and client certificates."""
 
     folder: Path
     servers: trustme.CA = field(default_factory=trustme.CA)
@@ -41,18 +41,18 @@ class Files:
         self.put("ca.crt", self.callers.cert_pem.bytes())
 
     def put(self, name: str, content: bytes) -> None:
-        """Write one file, as a new one in its place."""
+        """Replace a file atomically."""
         fresh = self.folder / f"{name}.new"
         fresh.write_bytes(content)
         fresh.rename(self.folder / name)
 
     def certificates(self, *, mutual: bool) -> Certificates:
-        """Read them."""
+        """Load the files, including the client CA if `mutual`."""
         ca = self.folder / "ca.crt" if mutual else None
         return Certificates(TlsFiles(self.folder / "tls.crt", self.folder / "tls.key", ca), self.log)
 
     def caller(self, name: str = "", *, of: trustme.CA | None = None) -> grpc.ChannelCredentials:
-        """Return what a caller has: trust in the servers' authority, and a certificate if it has a name."""
+        """Return client credentials that trust the server CA, with a client certificate if `name` is given."""
         trusted = self.servers.cert_pem.bytes()
         if not name:
             return grpc.ssl_channel_credentials(trusted)
@@ -62,7 +62,7 @@ class Files:
 
 @pytest.fixture
 def files(tmp_path: Path) -> Files:
-    """Files that fit together."""
+    """A valid certificate, key and client CA."""
     found = Files(tmp_path)
     found.write()
     return found
@@ -72,7 +72,7 @@ def files(tmp_path: Path) -> Files:
 async def serving(
     files: Files, *, mutual: bool, **options: object
 ) -> AsyncIterator[tuple[RpcServer, FakeService, str]]:
-    """Serve with TLS, and give the port as a caller names it."""
+    """Serve with TLS, and yield the server, its fake service and the target to dial."""
     service = FakeService()
     server = build([ANY_PORT], service, certificates=files.certificates(mutual=mutual), **options)
     await server.start()
@@ -85,7 +85,7 @@ async def serving(
 
 
 async def reserve(target: str, credentials: grpc.ChannelCredentials | None) -> None:
-    """Make a call that changes something."""
+    """Make a mutating call."""
     async with berth.Client(
         target, credentials=credentials, deadline=5.0, options=[("grpc.enable_retries", 0)]
     ) as client:
@@ -93,7 +93,7 @@ async def reserve(target: str, credentials: grpc.ChannelCredentials | None) -> N
 
 
 async def test_a_caller_is_known_by_the_name_in_its_certificate(files: Files) -> None:
-    """The owner of what it reserves is that name."""
+    """The certificate's common name becomes the owner of the reservation."""
     async with serving(files, mutual=True) as (_, service, target):
         await reserve(target, files.caller("controller"))
     assert service.asked[0].owner == "cert:controller"
@@ -112,7 +112,7 @@ async def test_a_caller_is_known_by_the_name_in_its_certificate(files: Files) ->
 async def test_nobody_else_is_let_in(
     files: Files, credentials: Callable[[Files], grpc.ChannelCredentials | None]
 ) -> None:
-    """The call fails on the way; nothing reaches the service."""
+    """The connection fails, and no call reaches the service."""
     async with serving(files, mutual=True) as (_, service, target):
         with pytest.raises(berth.BerthError) as caught:
             await reserve(target, credentials(files))
@@ -121,14 +121,14 @@ async def test_nobody_else_is_let_in(
 
 
 async def test_tls_alone_needs_no_certificate_of_the_caller(files: Files) -> None:
-    """It is encrypted, and the caller is anybody."""
+    """The connection is encrypted, and the caller is anonymous."""
     async with serving(files, mutual=False) as (_, service, target):
         await reserve(target, files.caller())
     assert service.asked[0].owner == "local"
 
 
 async def test_certificates_are_rotated_under_load(files: Files) -> None:
-    """Both sides change authorities; who still has the old ones fails, no other call does."""
+    """After both CAs are rotated, only new connections with the old credentials fail."""
     async with serving(files, mutual=True) as (_, service, target):
         async with berth.Client(target, credentials=files.caller("old"), deadline=5.0) as before:
             await before.score("train")
@@ -156,7 +156,7 @@ async def test_certificates_are_rotated_under_load(files: Files) -> None:
     ],
 )
 async def test_what_can_not_be_used_changes_nothing(files: Files, harm: Callable[[Files], object]) -> None:
-    """The old certificate stays in force, the log says so once, and the next good one is taken."""
+    """The old certificate stays in use, the error is logged once, and the next valid certificate is loaded."""
     async with serving(files, mutual=True) as (_, _, target):
         harm(files)
         for _ in range(3):
@@ -176,7 +176,7 @@ async def test_what_can_not_be_used_changes_nothing(files: Files, harm: Callable
     ],
 )
 def test_a_start_with_files_that_can_not_be_used_is_refused(files: Files, name: str, content: bytes | None) -> None:
-    """One sentence names the file."""
+    """The error names the file."""
     if content is None:
         (files.folder / name).unlink()
     else:
@@ -186,7 +186,7 @@ def test_a_start_with_files_that_can_not_be_used_is_refused(files: Files, name: 
 
 
 async def test_where_callers_have_certificates_every_address_may_be_listened_on(files: Files) -> None:
-    """TLS alone lets everybody in, so it is not enough."""
+    """Mutual TLS allows any address. Server-only TLS does not, because it authenticates no caller."""
     server = build([EVERYWHERE], certificates=files.certificates(mutual=True))
     await server.start()
     await server.stop(0)
@@ -195,7 +195,7 @@ async def test_where_callers_have_certificates_every_address_may_be_listened_on(
 
 
 async def test_a_socket_is_guarded_by_its_mode_alone(files: Files, tmp_path: Path) -> None:
-    """It speaks no TLS, whatever the ports do."""
+    """A unix socket does not use TLS, even if the TCP listeners do."""
     server = build([socket_in(tmp_path)], certificates=files.certificates(mutual=True))
     await server.start()
     try:
@@ -205,7 +205,7 @@ async def test_a_socket_is_guarded_by_its_mode_alone(files: Files, tmp_path: Pat
 
 
 async def test_health_alone_is_told_without_tls(files: Files) -> None:
-    """On a port of its own, as kubelet asks; nothing else is there."""
+    """A separate plaintext port serves health checks for the kubelet's probes, and no other service."""
     async with serving(files, mutual=True, health_address=ANY_PORT) as (server, service, _):
         target = str(server.health_address)
         async with grpc.aio.insecure_channel(target) as channel:
@@ -220,7 +220,7 @@ async def test_health_alone_is_told_without_tls(files: Files) -> None:
 
 
 async def test_a_leader_shows_the_certificate_of_the_name_that_was_called(files: Files) -> None:
-    """Replicas share one, for the name of the Service, whatever the leader's address is. Another name is refused."""
+    """The client verifies the leader against the Service name that it dialed, whatever the leader's address is."""
     issued = files.servers.issue_cert("localhost")
     files.put("tls.crt", issued.cert_chain_pems[0].bytes())
     files.put("tls.key", issued.private_key_pem.bytes())

@@ -1,4 +1,4 @@
-"""What a person reads at a terminal, on the quickstart cluster."""
+"""The demo console's terminal output, mostly for the quickstart cluster."""
 
 import asyncio
 import json
@@ -42,7 +42,7 @@ async def placed() -> AsyncIterator[Parts]:
 
 
 async def picture(parts: Parts, *addresses: TcpAddress | UnixAddress, driven: bool = True) -> list[str]:
-    """Return the lines that are printed for a cluster that stands still."""
+    """Return the lines that the console prints for a static cluster."""
     said: list[str] = []
     await asyncio.wait_for(
         Console(parts.service, parts.inspector, parts.origin, addresses or (PORT,), said.append).run(driven=driven), 30
@@ -51,13 +51,13 @@ async def picture(parts: Parts, *addresses: TcpAddress | UnixAddress, driven: bo
 
 
 def command_in(lines: list[str]) -> list[str]:
-    """Return the words of the command to paste, as a shell reads them."""
+    """Return the printed grpcurl command, split as a shell would split it."""
     start = next(number for number, line in enumerate(lines) if "grpcurl" in line and line.endswith("\\"))
     return shlex.split(lines[start].removesuffix("\\") + lines[start + 1])
 
 
 async def test_it_tells_where_everything_is_and_why_the_rest_waits() -> None:
-    """Every Pod, every Run that waits, every one that Berth had to fail; no line is too wide."""
+    """The output lists Pods, waiting Runs and Runs that Berth failed, and no line exceeds WIDTH."""
     async with placed() as parts:
         lines = await picture(parts)
     text = "\n".join(lines)
@@ -71,7 +71,7 @@ async def test_it_tells_where_everything_is_and_why_the_rest_waits() -> None:
 
 
 async def test_the_gang_waits_and_then_starts_whole(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What `make run` shows, with the Run that is in the gang's way ending when the picture is printed."""
+    """The `make run` scenario: the Run that blocks the gang is deleted after the overview is printed."""
     monkeypatch.setattr("berth_server.app.demo.console.TICK_SECONDS", 0.05)
     said = asyncio.Queue[str]()
 
@@ -96,7 +96,7 @@ async def test_the_gang_waits_and_then_starts_whole(monkeypatch: pytest.MonkeyPa
 
 
 async def test_it_tells_what_is_wrong_with_a_node(tmp_path: Path) -> None:
-    """A Node that is cordoned, and one that others filled beyond what it has; memory is rounded, counts are not."""
+    """Cordoned and overcommitted Nodes are marked. Memory is rounded, and counts are not."""
     whole, cordoned = node_json("n1", cpu="3920m"), node_json("n2", unschedulable=True)
     whole["status"]["allocatable"] |= {"memory": "16237532Ki", "zz/tokens": "123456789"}
     manifests = {"kind": "List", "items": [whole, cordoned, pod_json("big", on="n1", cpu="5")]}
@@ -129,7 +129,7 @@ async def test_long_names_fit_the_width(tmp_path: Path) -> None:
 
 
 async def test_without_a_driver_each_run_is_told_where_it_would_go() -> None:
-    """Nothing is placed by asking."""
+    """Printing the overview places nothing."""
     parts = build_parts(Settings(cluster=str(QUICKSTART), metrics_listen=None), Config(), NullLog())
     await parts.service.start()
     lines = await picture(parts, driven=False)
@@ -159,7 +159,7 @@ async def test_a_long_list_ends_with_what_was_left_out(monkeypatch: pytest.Monke
     ],
 )
 async def test_the_command_can_be_pasted(addresses: list[TcpAddress | UnixAddress], want_target: list[str]) -> None:
-    """It names the server that prints it, and a Run that waits."""
+    """The command targets this server and names a waiting Run."""
     async with placed() as parts:
         words = command_in(await picture(parts, *addresses))
     assert words[1:3] == ["-plaintext", "-d"]
@@ -168,7 +168,7 @@ async def test_the_command_can_be_pasted(addresses: list[TcpAddress | UnixAddres
 
 
 async def test_it_names_the_grpcurl_that_is_there(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The environment's own before that of the PATH, and a hint where there is none."""
+    """The virtual environment's grpcurl is preferred to the one on PATH. If there is none, a hint is printed."""
     monkeypatch.setattr(sys, "executable", str(tmp_path / "bin" / "python"))
     monkeypatch.setenv("PATH", str(tmp_path / "path"))
     hint = "  (grpcurl is not installed; in a checkout, `make grpcurl` puts it into .venv/bin)"
@@ -240,12 +240,12 @@ def run(name: str, phase: str, pod: str = "") -> ItemSummary:
     ],
 )
 def test_news(before: list[ItemSummary], after: list[ItemSummary], want_lines: list[str]) -> None:
-    """Lines for a change, none without."""
+    """Lines are printed only if something changed."""
     assert list(news(before, after, "12:00:00")) == want_lines
 
 
 def test_much_news_is_three_lines() -> None:
-    """Counted where it does not fit."""
+    """Names that do not fit on a line are replaced by a count."""
     before = [run(f"etl-{number}", "Pending") for number in range(40)]
     placed_ones = [replace(each, phase="Scheduled", assigned=CandidateRef("python-1")) for each in before[:20]]
     lines = list(news(before, [*placed_ones, *(replace(each, phase="Cancelled") for each in before[20:])], "12:00:00"))

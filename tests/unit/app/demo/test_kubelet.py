@@ -1,4 +1,4 @@
-"""Kubelets on an embedded store, second by second on a virtual clock."""
+"""The simulated kubelet, on an embedded store with a fake clock."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -18,7 +18,7 @@ from testkit.pods import pod_json
 
 
 class Playing:
-    """Kubelets on a store."""
+    """A simulated kubelet with its store and clock."""
 
     def __init__(self) -> None:
         kinds = Kinds([PodKind(Ownership())])
@@ -27,11 +27,9 @@ class Playing:
         self.kubelet = Kubelet(self.store, self.time, duration=20, sleep=self.time.sleep)
 
     def status(self, name: str = "a") -> Any:
-        """Return the status of a Pod."""
         return self.store.get(ObjectRef("Pod", "ns", name))["status"]
 
     async def bind(self, name: str = "a") -> None:
-        """Bind a Pod."""
         raw = self.store.get(ObjectRef("Pod", "ns", name))
         await self.store.bind(ObjectRef("Pod", "ns", name), "n1", version=int(raw["metadata"]["resourceVersion"]))
         await rest()
@@ -39,7 +37,7 @@ class Playing:
 
 @pytest.fixture
 async def playing() -> AsyncIterator[Playing]:
-    """Play on a store that has a Pod which ends and one that does not."""
+    """A running kubelet with two Pods: `a` terminates and `b` does not."""
     playing = Playing()
     playing.store.load([pod_json("a", restartPolicy="Never"), pod_json("b")])
     task = asyncio.create_task(playing.kubelet.run())
@@ -50,7 +48,7 @@ async def playing() -> AsyncIterator[Playing]:
 
 
 async def test_a_bound_pod_runs_and_ends(playing: Playing) -> None:
-    """It is Running after a second, and over when its time is; what waits is left alone."""
+    """A bound Pod is Running after 1 s and Succeeded after its duration. An unbound Pod stays Pending."""
     await playing.time.run_for(10)
     assert playing.status()["phase"] == "Pending"
     await playing.bind()
@@ -65,14 +63,14 @@ async def test_a_bound_pod_runs_and_ends(playing: Playing) -> None:
 
 
 async def test_a_pod_of_a_service_runs_on(playing: Playing) -> None:
-    """Without a restart policy nothing ends."""
+    """A Pod with the default restart policy never terminates."""
     await playing.bind("b")
     await playing.time.run_for(100)
     assert playing.status("b")["phase"] == "Running"
 
 
 async def test_a_pod_that_is_deleted_ends_nothing_else(playing: Playing) -> None:
-    """Its life is over; the others go on."""
+    """The other Pods still start."""
     await playing.bind("a")
     await playing.bind("b")
     await playing.store.delete(ObjectRef("Pod", "ns", "a"))

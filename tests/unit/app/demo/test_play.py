@@ -1,4 +1,4 @@
-"""Play: heartbeats and the lives of Runs, second by second on a virtual clock."""
+"""Simulation of heartbeats and Run lifecycles by `--play`, on a fake clock."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -16,7 +16,7 @@ from tests.contract.store_contract import following
 
 READY = "kruntimes.io/RuntimedReady"
 BEAT = "2026-01-01T00:00:05Z"
-"""The last heartbeat that is given within the first 7 s."""
+"""The time of the last heartbeat within the first 7 s."""
 FOREIGN = {"type": "Foreign", "status": "True", "theirs": [1]}
 
 
@@ -50,14 +50,14 @@ def store() -> EmbeddedStore:
 
 @pytest.fixture
 async def playing(store: EmbeddedStore, time: FakeClock) -> AsyncIterator["Playing"]:
-    """Play on the store once `load` is called."""
+    """A simulation that starts when `load` is called."""
     playing = Playing(store, time)
     yield playing
     await playing.stop()
 
 
 class Playing:
-    """Play on a store, and what a test asks of it."""
+    """Runs Play on a store, with accessors for tests."""
 
     def __init__(self, store: EmbeddedStore, time: FakeClock) -> None:
         self.store = store
@@ -65,7 +65,7 @@ class Playing:
         self._task: asyncio.Task[None] | None = None
 
     def load(self, *objects: dict[str, Any]) -> None:
-        """Load the objects and begin."""
+        """Load the objects and start the simulation."""
         self.store.load(objects)
         self._task = asyncio.create_task(self.play.run())
 
@@ -82,14 +82,14 @@ class Playing:
         return status
 
     def heartbeat(self, name: str) -> str | None:
-        """Return the stamp of a Pod."""
+        """Return the `lastProbeTime` of a Pod's heartbeat."""
         (condition,) = (one for one in self.status(name, "Pod")["conditions"] if one["type"] == READY)
         stamp: str | None = condition["lastProbeTime"]
         return stamp
 
 
 def conditions(status: dict[str, Any]) -> dict[str, tuple[str, str]]:
-    """Our conditions: status and transition time by type."""
+    """Return the status and transition time of each condition except FOREIGN, by type."""
     ours = (one for one in status["conditions"] if one != FOREIGN)
     return {one["type"]: (one["status"], one["lastTransitionTime"]) for one in ours}
 
@@ -125,7 +125,7 @@ async def test_a_scheduled_run_runs_and_succeeds(playing: Playing, time: FakeClo
     ],
 )
 async def test_the_annotation_says_how_long(playing: Playing, time: FakeClock, lasts: str | None, want: float) -> None:
-    """A Go duration; what is none is the default."""
+    """The annotation is a Go duration. If it is missing, invalid or negative, the default applies."""
     playing.load(run("a", "Scheduled", lasts=lasts))
     await time.run_for(1 + want - 0.5)
     assert playing.status("a")["phase"] != "Succeeded"
@@ -134,7 +134,7 @@ async def test_the_annotation_says_how_long(playing: Playing, time: FakeClock, l
 
 
 async def test_a_running_run_is_played_to_its_end(playing: Playing, time: FakeClock) -> None:
-    """One that was Running in the input has its whole duration before it."""
+    """A Run that is already Running in the input runs for its full duration."""
     playing.load(run("a", "Running", lasts="3s"))
     await time.run_for(3)
     assert playing.status("a")["phase"] == "Succeeded"
@@ -142,14 +142,14 @@ async def test_a_running_run_is_played_to_its_end(playing: Playing, time: FakeCl
 
 @pytest.mark.parametrize("phase", ["Pending", "Ready", "Succeeded", "Failed", "Unheard"])
 async def test_other_phases_are_left_alone(playing: Playing, time: FakeClock, phase: str) -> None:
-    """Nothing is written to a Run that waits, serves, is over or is unknown."""
+    """Runs that are Pending, Ready, finished or in an unknown phase are not modified."""
     playing.load(run("a", phase))
     await time.run_for(100)
     assert playing.status("a") == run("a", phase)["status"]
 
 
 async def test_a_run_scheduled_later_is_played(playing: Playing, time: FakeClock) -> None:
-    """The store's events are followed, and each Run has its own time."""
+    """Play watches the store, and each Run has its own timer."""
     playing.load(run("a", "Pending"), run("b", "Scheduled", lasts="2s"))
     await time.run_for(2)
     raw = playing.store.get(ObjectRef("Run", "n", "a"))
@@ -163,7 +163,7 @@ async def test_a_run_scheduled_later_is_played(playing: Playing, time: FakeClock
 
 
 async def test_an_assignment_that_is_taken_back_is_not_claimed(playing: Playing, time: FakeClock) -> None:
-    """A Run that was preempted within the second is Pending, and has a second again when it is assigned anew."""
+    """A Run preempted before it starts stays Pending. Each new assignment restarts the 1 s delay."""
     playing.load(run("a", "Scheduled"))
     await time.run_for(0.5)
     await rewrite(playing, "a", phase="Pending", assignedPod=None, assignedPodUID=None)
@@ -179,7 +179,7 @@ async def test_an_assignment_that_is_taken_back_is_not_claimed(playing: Playing,
 
 
 async def test_a_run_is_read_again_before_it_is_written(store: EmbeddedStore, time: FakeClock) -> None:
-    """One that ended, or was assigned anew, in the very turn of the loop is left alone."""
+    """A Run that finished or was reassigned just before the write is not modified."""
     store.load([run("a", "Failed"), run("b", "Scheduled", attempt=2)])
     play = Play(store, time)
     for name in ("a", "b"):
@@ -191,7 +191,7 @@ async def test_a_run_is_read_again_before_it_is_written(store: EmbeddedStore, ti
 
 
 async def test_nothing_is_kept_of_a_run_that_is_over(store: EmbeddedStore, time: FakeClock) -> None:
-    """Neither of one that succeeded nor of one that was deleted on its way."""
+    """Play drops its state for a Run that succeeded or was deleted while running."""
     playing = Playing(store, time)
     playing.load(run("a", "Scheduled", lasts="1s"), run("b", "Scheduled", lasts="1s"))
     await time.run_for(1)
@@ -202,7 +202,7 @@ async def test_nothing_is_kept_of_a_run_that_is_over(store: EmbeddedStore, time:
 
 
 async def test_a_deleted_run_is_forgotten(playing: Playing, time: FakeClock) -> None:
-    """A new Run of the name is another one: the old one's time is not its own."""
+    """A recreated Run with the same name does not inherit the old Run's timer."""
     playing.load(run("a", "Scheduled"))
     await time.run_for(0.9)
     await playing.store.delete(ObjectRef("Run", "n", "a"))
@@ -214,7 +214,7 @@ async def test_a_deleted_run_is_forgotten(playing: Playing, time: FakeClock) -> 
 
 
 async def test_a_write_of_somebody_else_in_between_is_kept(playing: Playing, time: FakeClock) -> None:
-    """A message written while the Run is on its way does not stop it and is not lost."""
+    """A message that another client writes before the Run starts is kept, and does not delay the start."""
     playing.load(run("a", "Scheduled"))
     await time.run_for(0.5)
     await rewrite(playing, "a", message="theirs")
@@ -223,7 +223,7 @@ async def test_a_write_of_somebody_else_in_between_is_kept(playing: Playing, tim
 
 
 async def test_history_too_short_to_follow() -> None:
-    """Play that misses events lists again and misses no Run."""
+    """If its watch falls behind the history, Play relists and misses no Run."""
     time, store = FakeClock(), EmbeddedStore(SCHEME, history=4)
     playing = Playing(store, time)
     playing.load()
@@ -248,14 +248,14 @@ async def test_history_too_short_to_follow() -> None:
 async def test_only_fresh_pods_have_heartbeats(
     playing: Playing, time: FakeClock, stamp: str | None, want: str | None
 ) -> None:
-    """What was stale at the start stays as it was."""
+    """A heartbeat that was stale or invalid at the start is not updated."""
     playing.load(pod("p", stamp))
     await time.run_for(7)
     assert playing.heartbeat("p") == want
 
 
 async def test_a_heartbeat_every_5_s(playing: Playing, time: FakeClock) -> None:
-    """The first at once, so that a heartbeat of 14 s does not run out; nothing but the stamp changes."""
+    """The first is sent at once, so a 14 s old heartbeat does not go stale. Only the timestamp changes."""
     playing.load(pod("p", "2025-12-31T23:59:46Z", ready="False"))
     async with following(playing.store, "Pod", playing.store.version) as follower:
         await time.run_for(11)
@@ -265,7 +265,7 @@ async def test_a_heartbeat_every_5_s(playing: Playing, time: FakeClock) -> None:
 
 
 async def test_a_pod_that_goes_takes_its_heartbeat_with_it(playing: Playing, time: FakeClock) -> None:
-    """One of the same name is another Pod; the others go on."""
+    """A recreated Pod with the same name gets no heartbeats, and the other Pods still do."""
     playing.load(pod("p", "2026-01-01T00:00:00Z"), pod("q", "2026-01-01T00:00:00Z"))
     await time.run_for(1)
     await playing.store.delete(ObjectRef("Pod", "n", "p"))
@@ -275,7 +275,7 @@ async def test_a_pod_that_goes_takes_its_heartbeat_with_it(playing: Playing, tim
 
 
 async def rewrite(playing: Playing, name: str, **status: Any) -> None:
-    """Patch the status of a Run as somebody else would."""
+    """Patch the status of a Run as another client would."""
     ref = ObjectRef("Run", "n", name)
     version = int(playing.store.get(ref)["metadata"]["resourceVersion"])
     await playing.store.patch_status(ref, status, version=version)

@@ -1,4 +1,4 @@
-"""A whole server inside another program: what it serves, what it leaves behind, what it refuses."""
+"""The embedded server: placement, cleanup, isolation and startup errors."""
 
 import asyncio
 import logging
@@ -23,14 +23,14 @@ async def _phases(target: str) -> list[str]:
 
 @pytest.mark.parametrize(("driver", "want"), [(False, "Pending"), (True, "Scheduled")])
 async def test_places_what_it_can_if_told_to(tmp_path: Path, driver: bool, want: str) -> None:  # noqa: FBT001 - a case
-    """Before the block begins; without a driver nothing moves."""
+    """With a driver, Runs are placed before the `async with` body starts. Without one they stay Pending."""
     cluster = Cluster(tmp_path, pod("p1"), run("a"), run("b"))
     async with serving(str(cluster.path), driver=driver) as target:
         assert await _phases(target) == [want, want]
 
 
 async def test_leaves_nothing(tmp_path: Path) -> None:
-    """No task and no socket."""
+    """No task or socket remains after the server stops."""
     before = asyncio.all_tasks()
     async with serving(str(Cluster(tmp_path, pod("p1")).path), driver=True) as target:
         folder = Path(target.removeprefix("unix://")).parent
@@ -41,7 +41,7 @@ async def test_leaves_nothing(tmp_path: Path) -> None:
 
 
 async def test_several_know_nothing_of_each_other(tmp_path: Path) -> None:
-    """Each has a cluster of its own, also of the same file."""
+    """Each server has its own cluster, even when both load the same file."""
     path = str(Cluster(tmp_path, pod("p1"), run("a")).path)
     async with serving(path) as first, serving(path, driver=True) as second:
         assert (await _phases(first), await _phases(second)) == (["Pending"], ["Scheduled"])
@@ -50,7 +50,7 @@ async def test_several_know_nothing_of_each_other(tmp_path: Path) -> None:
 async def test_says_nothing(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Neither on standard output, where a command prints its answer, nor as a warning."""
+    """The server logs no warnings and prints nothing, because stdout belongs to the command that embeds it."""
     with caplog.at_level(logging.WARNING):
         async with serving(str(Cluster(tmp_path, pod("p1"), run("a")).path)) as target, berth.Client(target) as client:
             await client.plan(berth.run("a", namespace="ns", uid="ns/a"))
@@ -67,7 +67,6 @@ async def test_says_nothing(
     ],
 )
 async def test_refuses_what_is_no_cluster(cluster: str, want: str) -> None:
-    """One sentence."""
     with pytest.raises(EmbeddedError) as caught:
         async with serving(cluster):
             pass

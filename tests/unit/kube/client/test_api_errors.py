@@ -1,4 +1,4 @@
-"""What answers of the API server mean, code by code."""
+"""Mapping of the API server's status codes to exceptions."""
 
 import json
 from typing import Any
@@ -38,7 +38,7 @@ def body(**fields: Any) -> bytes:
     ],
 )
 def test_a_write_that_failed(code: int, want: type[KubeError]) -> None:
-    """Only the closed list says that nothing was written; whatever else comes may have landed."""
+    """Only a fixed list of codes proves that nothing was written. After any other code the outcome is unknown."""
     failure = write_failure(code, body(code=code, reason="Why", message="because"))
     assert type(failure) is want
     assert "because" in str(failure)
@@ -54,7 +54,7 @@ def test_a_write_that_failed(code: int, want: type[KubeError]) -> None:
     ],
 )
 def test_a_read_that_failed(code: int, want: type[KubeError]) -> None:
-    """A read may be tried again, but for what its answer says about the object or the version."""
+    """A failed read is retryable, unless it was refused, the object was not found or the version has expired."""
     assert type(read_failure(code, body(code=code))) is want
 
 
@@ -72,7 +72,7 @@ def test_a_read_that_failed(code: int, want: type[KubeError]) -> None:
     ],
 )
 def test_how_long_to_wait(header: str | None, details: dict[str, int] | None, want: float) -> None:
-    """Header and body may both ask; neither is believed beyond a minute."""
+    """The delay is the longer of Retry-After and `retryAfterSeconds`, capped at a minute."""
     failure = write_failure(429, body(code=429, details=details), header)
     assert isinstance(failure, ThrottledError)
     assert failure.retry_after == want
@@ -80,6 +80,6 @@ def test_how_long_to_wait(header: str | None, details: dict[str, int] | None, wa
 
 @pytest.mark.parametrize("data", [b"", b"upstream timed out", b"[]", b'{"code": "x"}', b"{" * 9999])
 def test_a_body_that_is_no_status(data: bytes) -> None:
-    """A proxy answers what it likes; the code counts."""
+    """A proxy may send any body, so the HTTP status code decides."""
     assert status_of(data).code is None
     assert isinstance(write_failure(504, data), OutcomeUnknownError)

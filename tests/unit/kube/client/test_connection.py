@@ -1,4 +1,4 @@
-"""What goes along with a request to the API server."""
+"""Requests to the API server: headers, socket options, write fencing and connection pools."""
 
 import asyncio
 import socket
@@ -21,7 +21,7 @@ TRACEPARENT = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 
 @asynccontextmanager
 async def answering(seen: list[Mapping[str, str]], folder: Path, binds_done=None) -> AsyncIterator[Source]:
-    """Answer every request, keep its headers, and give the way there. Binds wait for the event `binds_done`."""
+    """Run a server that records headers in `seen`, and yield its Source. Binds block until `binds_done` is set."""
 
     async def answer(request: web.BaseRequest) -> web.Response:
         seen.append(request.headers)
@@ -55,7 +55,7 @@ def _kubeconfig(port: int, folder: Path) -> Path:
 
 
 async def test_the_trace_is_asked_for_each_request(tmp_path: Path) -> None:
-    """Each request and each watch names the trace in which it is sent, beside everything else that it says."""
+    """Each request and watch carries the current trace context, which cannot override the other headers."""
     seen: list[Mapping[str, str]] = []
     trace: dict[str, str] = {}
     async with answering(seen, tmp_path) as source, Connection(source, "berth-tests", lambda: trace) as connection:
@@ -70,7 +70,6 @@ async def test_the_trace_is_asked_for_each_request(tmp_path: Path) -> None:
 
 
 async def test_nothing_is_traced_by_default(tmp_path: Path) -> None:
-    """Whoever gives no trace sends none."""
     seen: list[Mapping[str, str]] = []
     async with answering(seen, tmp_path) as source, Connection(source, "berth-tests") as connection:
         await connection.request("GET", "/")
@@ -78,7 +77,7 @@ async def test_nothing_is_traced_by_default(tmp_path: Path) -> None:
 
 
 async def test_what_is_not_acknowledged_is_given_up_by_the_system(tmp_path: Path) -> None:
-    """In milliseconds, RFC 5482: else a write of an old leader would be sent again for a quarter of an hour."""
+    """TCP_USER_TIMEOUT (RFC 5482, in ms) keeps the kernel from resending a former leader's write for 15 minutes."""
     gone = asyncio.Event()
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -107,7 +106,7 @@ async def test_what_is_not_acknowledged_is_given_up_by_the_system(tmp_path: Path
 @pytest.mark.parametrize("method", ["PATCH", "POST"])
 @pytest.mark.parametrize("reads_before", [pytest.param(0, id="new connection"), pytest.param(1, id="kept connection")])
 async def test_a_write_is_fenced_while_it_gets_its_connection(tmp_path: Path, method: str, reads_before: int) -> None:
-    """As when the process is stopped just then: the server sees nothing of it, and the next request works."""
+    """The fence closes while the write connects, as after a process pause. Nothing is sent; the next request works."""
     seen: list[Mapping[str, str]] = []
     verdicts = iter([True, False])
     async with (
@@ -123,7 +122,7 @@ async def test_a_write_is_fenced_while_it_gets_its_connection(tmp_path: Path, me
 
 
 async def test_writes_are_asked_for_where_they_are_sent(tmp_path: Path) -> None:
-    """Who may not write sends none; reads, and what is no leader's alone, go on."""
+    """Fenced writes are not sent while `may_write` is false. Reads and unfenced writes still are."""
     seen: list[Mapping[str, str]] = []
     allowed = True
     async with (

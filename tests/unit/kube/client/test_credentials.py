@@ -1,4 +1,4 @@
-"""Where the credentials of a cluster come from, and what is said when there are none."""
+"""Loading of cluster credentials, and the errors when that fails."""
 
 import base64
 import json
@@ -24,7 +24,7 @@ from berth_server.kube.client.credentials import CredentialsError, Source
 def test_a_file_that_is_not_there_is_named(
     monkeypatch: pytest.MonkeyPatch, variable: str, source: Source, want_named: str
 ) -> None:
-    """One sentence names the file and what else can be done."""
+    """The error names the file and suggests --kubeconfig."""
     monkeypatch.setenv("KUBECONFIG", variable)
     with pytest.raises(
         CredentialsError, match=f"^there is no kubeconfig file {want_named}: name one with --kubeconfig"
@@ -54,14 +54,14 @@ def kubeconfig(folder: Path, cluster: dict[str, str], user: dict[str, Any]) -> s
 
 
 def plugin(*, output: str = "", code: int = 0) -> dict[str, Any]:
-    """Return a user whose plugin prints this."""
+    """Return a kubeconfig user whose exec plugin prints `output` and exits with `code`."""
     version = "client.authentication.k8s.io/v1"
     script = f"echo '{output}'; echo 'log in first' >&2; exit {code}"
     return {"exec": {"apiVersion": version, "command": "sh", "args": ["-c", script], "interactiveMode": "Never"}}
 
 
 def credential(**status: str) -> str:
-    """Return what a plugin prints."""
+    """Return an ExecCredential as JSON."""
     return json.dumps({"apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential", "status": status})
 
 
@@ -100,7 +100,7 @@ NEITHER = "exec: sh gave neither a token nor a client certificate with its key"
     ],
 )
 async def test_no_credentials(tmp_path: Path, cluster: dict[str, str], user: dict[str, Any], want: str) -> None:
-    """One sentence for the operator, which names the file, before anything is served."""
+    """Connecting fails with an error that names the kubeconfig and contains no secrets."""
     path = kubeconfig(tmp_path, cluster, user)
     with pytest.raises(CredentialsError, match=want) as raised:
         await Connection(Source(path), "berth-tests").__aenter__()
@@ -142,7 +142,7 @@ async def test_how_long_credentials_are_good(
     user: dict[str, Any],
     want_seconds: int | None,
 ) -> None:
-    """Files are read again after a minute, a plugin is asked again a minute before it wants to be."""
+    """Files are reread after a minute, and an exec plugin is rerun a minute before its credential expires."""
 
     class Clock(datetime):
         @classmethod
@@ -156,7 +156,7 @@ async def test_how_long_credentials_are_good(
 
 
 async def test_what_is_secret(tmp_path: Path) -> None:
-    """Neither tokens nor keys nor the passwords of proxies get into a message by accident."""
+    """The repr of the credentials omits tokens, keys and proxy passwords."""
     (tmp_path / "certificate").write_text("public")
     (tmp_path / "key").write_text("secret")
     user = {"token": "secret", "client-certificate": "certificate", "client-key": "key"}

@@ -1,4 +1,4 @@
-"""What it means that no answer came, asked of servers and proxies that behave so."""
+"""Errors for requests that get no valid response from the API server or a proxy."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
@@ -20,7 +20,7 @@ DENIED = b"HTTP/1.1 407 Proxy Authentication Required\r\nContent-Length: 0\r\n\r
 
 @asynccontextmanager
 async def saying(answer: bytes) -> AsyncIterator[int]:
-    """Listen, and answer each first request with these bytes; yield the port."""
+    """Run a server that sends `answer` on each connection and closes it. Yield its port."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.read(65536)
@@ -89,7 +89,7 @@ async def saying(answer: bytes) -> AsyncIterator[int]:
 async def test_no_answer(
     tmp_path: Path, answer: bytes, cluster: Callable[[int], dict[str, str]], want_type: type[Exception], want: str
 ) -> None:
-    """One sentence, without credentials, that tells whether anything was sent."""
+    """The error shows whether the request may have been sent, and contains no credentials."""
     async with saying(answer) as port:
         content = {
             "current-context": "c",

@@ -1,4 +1,4 @@
-"""Which proxy is on the way: the rules of Go's net/http, which kubectl follows."""
+"""Proxy selection, which follows the rules of Go's net/http, as kubectl does."""
 
 import pytest
 
@@ -10,7 +10,7 @@ PROXY = {"HTTPS_PROXY": "http://p:3128"}
 
 @pytest.fixture(autouse=True)
 def no_proxies(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Forget what the machine says."""
+    """Clear the host's proxy environment variables."""
     for name in ("HTTPS_PROXY", "HTTP_PROXY", "NO_PROXY", "ALL_PROXY"):
         monkeypatch.delenv(name, raising=False)
         monkeypatch.delenv(name.lower(), raising=False)
@@ -38,7 +38,7 @@ def no_proxies(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_the_proxy(
     monkeypatch: pytest.MonkeyPatch, server: str, configured: str | None, environment: dict[str, str], want: str | None
 ) -> None:
-    """The kubeconfig's, else the environment's, but not for this machine."""
+    """The kubeconfig's proxy takes precedence. Otherwise the environment's is used, except for loopback addresses."""
     for name, value in environment.items():
         monkeypatch.setenv(name, value)
     assert proxy_of(server, configured) == want
@@ -75,7 +75,7 @@ def test_the_proxy(
     ],
 )
 def test_exceptions(monkeypatch: pytest.MonkeyPatch, host: str, exceptions: str, *, want_proxied: bool) -> None:
-    """What NO_PROXY may have."""
+    """NO_PROXY accepts domains, wildcards, IP addresses, CIDR ranges and ports."""
     monkeypatch.setenv("HTTPS_PROXY", "http://p:3128")
     monkeypatch.setenv("NO_PROXY", exceptions)
     assert (proxy_of(f"https://{host}:6443", None) is not None) == want_proxied
@@ -91,7 +91,7 @@ def test_exceptions(monkeypatch: pytest.MonkeyPatch, host: str, exceptions: str,
     ],
 )
 def test_no_proxy_at_all(url: str, want: str) -> None:
-    """What can't be used is said without the password."""
+    """An invalid proxy URL is reported without its password."""
     with pytest.raises(ValueError, match=want) as raised:
         proxy_of(SERVER, url)
     assert "secret" not in str(raised.value)

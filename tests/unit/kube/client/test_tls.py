@@ -1,4 +1,4 @@
-"""What TLS is made of, and what can't be made into any."""
+"""Building an SSL context from CAs, certificates and keys, and the errors for invalid ones."""
 
 import ssl
 import tempfile
@@ -34,7 +34,7 @@ AAAAAAAAAAAAAAAAAAAAAA==
     ],
 )
 def test_context(tls: Tls, *, want_authorities: int, want_verified: bool) -> None:
-    """Nobody else is trusted, and names are checked unless nothing is."""
+    """Only the given CAs are trusted, and host names are checked unless verification is off."""
     context = tls.context()
     assert len(context.get_ca_certs()) == want_authorities
     assert (context.verify_mode is ssl.CERT_REQUIRED, context.check_hostname) == (want_verified, want_verified)
@@ -57,13 +57,13 @@ def test_context(tls: Tls, *, want_authorities: int, want_verified: bool) -> Non
     ],
 )
 def test_no_context(tls: Tls, want: str) -> None:
-    """The reason is said in words, and nobody is asked for a password."""
+    """The error gives a readable reason, and an encrypted key does not prompt for a password."""
     with pytest.raises(TlsError, match=want):
         tls.context()
 
 
 def test_nothing_is_left(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """Keys are on the disk only while they are loaded, and in no message."""
+    """Temporary key files are removed after loading, and the repr omits the key."""
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     tls = Tls(PEM, CHAIN, KEY)
     tls.context()
@@ -72,7 +72,7 @@ def test_nothing_is_left(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Non
 
 
 def test_a_disk_that_takes_nothing(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """A certificate that can't be loaded for that is said like any other."""
+    """A failure to write the temporary files is reported as a TlsError."""
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "missing"))
     with pytest.raises(TlsError, match="No such file or directory"):
         Tls(PEM, CHAIN, KEY).context()

@@ -1,4 +1,4 @@
-"""What a replica concludes from the Lease, and when, on its own clock alone."""
+"""The election state machine, which uses only the observed Lease and the replica's own clock."""
 
 import pytest
 
@@ -10,14 +10,14 @@ THEIRS = LeaseRecord(OTHER, 15.0, "then", "then", 3, "o:1", "7")
 
 
 def leading(at: float = 100.0) -> Election:
-    """Return an election that was won by a proposal sent at that moment."""
+    """Return an election won by a proposal that was sent at time `at`."""
     election = Election(ME)
     won(election, "t", at)
     return election
 
 
 def won(election: Election, stamp: str, at: float, *, answered: float = 0.1) -> None:
-    """Let a proposal be sent, land, and be answered."""
+    """Simulate a successful Lease write that is sent at `at` and answered `answered` seconds later."""
     proposal = election.proposal(at, stamp, "me:1")
     assert proposal is not None
     election.sends(stamp, at)
@@ -25,12 +25,10 @@ def won(election: Election, stamp: str, at: float, *, answered: float = 0.1) -> 
 
 
 def standing_of(election: Election) -> LeaderState:
-    """Return where it stands now."""
     return election.state
 
 
 def test_a_lease_that_is_not_there_is_taken_at_once() -> None:
-    """The first replica of all need not wait for anybody."""
     election = Election(ME)
     election.sees(None, 0.0)
     assert election.proposal(0.0, "t", "me:1") == LeaseRecord(ME, 15.0, "t", "t", 0, "me:1")
@@ -50,7 +48,7 @@ def test_a_lease_that_is_not_there_is_taken_at_once() -> None:
     ],
 )
 def test_when_it_is_free(record: LeaseRecord, seen_again: tuple[LeaseRecord | None, ...], want_free_at: float) -> None:
-    """Free 15 s after the last change was seen, boundary included; what the stamps say does not matter."""
+    """The Lease is free once its duration (at least 15 s) has passed since the last observed change."""
     election = Election(ME)
     election.sees(record, 0.0)
     for each in seen_again:
@@ -63,7 +61,7 @@ def test_when_it_is_free(record: LeaseRecord, seen_again: tuple[LeaseRecord | No
 
 
 def test_a_renewal_counts_from_when_it_was_sent() -> None:
-    """An answer that takes 3 s gives no 3 s more: the others count from before it came."""
+    """A response that takes 3 s does not extend the lease, because other replicas may have seen the write earlier."""
     election = leading(at=100.0)
     won(election, "u", 102.0, answered=3.0)
     assert election.may_write(102.0 + 5.0)
@@ -71,7 +69,7 @@ def test_a_renewal_counts_from_when_it_was_sent() -> None:
 
 
 def test_who_can_not_renew_gives_up() -> None:
-    """After 10 s, before anybody else may take over; nothing leads back."""
+    """The leader gives up for good after 10 s, before another replica can take over."""
     election = leading(at=100.0)
     election.passes(109.999)
     assert standing_of(election) is LeaderState.LEADING
@@ -87,7 +85,7 @@ def test_who_can_not_renew_gives_up() -> None:
     [pytest.param(THEIRS, id="taken"), pytest.param(LeaseRecord("", 1.0, "x", version="9"), id="released-by-somebody")],
 )
 def test_who_sees_another_holder_has_lost(seen: LeaseRecord) -> None:
-    """At once, whatever time was left."""
+    """Leadership is lost at once, even if the lease had time left."""
     election = leading()
     election.sees(seen, 101.0)
     assert standing_of(election) is LeaderState.LOST
@@ -95,7 +93,7 @@ def test_who_sees_another_holder_has_lost(seen: LeaseRecord) -> None:
 
 
 def test_an_own_renewal_whose_answer_was_lost_is_recognised() -> None:
-    """It landed, and is seen at the next look: it counts from when it was sent, and is no other holder's."""
+    """The leader recognizes its own renewal on the next read, and counts it from the time it was sent."""
     election = leading(at=100.0)
     proposal = election.proposal(104.0, "u", "me:1")
     assert proposal is not None
@@ -108,7 +106,7 @@ def test_an_own_renewal_whose_answer_was_lost_is_recognised() -> None:
 
 
 def test_an_own_first_proposal_that_lands_too_late_is_renewed_first() -> None:
-    """What was sent 10 s ago is nothing to lead by; it is ours, so nobody is waited for."""
+    """A proposal sent 10 s ago is too old to lead on, but the replica can renew its own Lease without waiting."""
     election = Election(ME)
     election.sees(None, 0.0)
     proposal = election.proposal(0.0, "t", "")
@@ -121,14 +119,14 @@ def test_an_own_first_proposal_that_lands_too_late_is_renewed_first() -> None:
 
 
 def test_a_name_that_is_found_in_the_lease_is_nothing_to_lead_by() -> None:
-    """Also right after the machine was started, when its clock shows less than a renewal lasts."""
+    """This also holds just after boot, when the monotonic clock is still below the renew deadline."""
     election = Election(ME)
     election.sees(LeaseRecord(ME, 15.0, "of another process", version="1"), 3.0)
     assert standing_of(election) is LeaderState.WAITING
 
 
 def test_a_renewal_is_sent_two_seconds_after_the_last_one_was() -> None:
-    """However long its answer took, so that a slow API server does not keep a leader from writing."""
+    """The interval ignores response latency, so a slow API server does not keep the leader from writing."""
     election = leading(at=100.0)
     won(election, "u", 102.0, answered=1.5)
     assert election.wait(103.5) == 0.5
@@ -137,7 +135,7 @@ def test_a_renewal_is_sent_two_seconds_after_the_last_one_was() -> None:
 
 
 def test_a_leader_whose_lease_is_deleted_makes_it_again() -> None:
-    """The others wait as long as ever, so nobody leads in between."""
+    """Other replicas still wait for the full lease duration, so none of them leads in the meantime."""
     election = leading()
     election.sees(None, 101.0)
     assert standing_of(election) is LeaderState.LEADING
@@ -146,7 +144,7 @@ def test_a_leader_whose_lease_is_deleted_makes_it_again() -> None:
 
 
 def test_who_is_no_candidate_never_proposes() -> None:
-    """A reader looks who leads."""
+    """A reader only observes which replica leads."""
     election = Election(ME, candidate=False)
     election.sees(None, 0.0)
     assert election.proposal(0.0, "t", "") is None
@@ -157,6 +155,6 @@ def test_who_is_no_candidate_never_proposes() -> None:
 
 
 def test_a_write_has_its_whole_time_before_anybody_else_leads() -> None:
-    """The figures fit: what is sent at the last moment is over a second before the lease is."""
+    """With the default timing, a write sent at the last allowed moment ends a second before the lease expires."""
     assert TIMING.renew + TIMING.margin < TIMING.lease
     assert TIMING.retry + TIMING.request + TIMING.write + TIMING.margin <= TIMING.lease

@@ -1,4 +1,4 @@
-"""The election of real replicas over a Lease in memory, on a clock that the test moves."""
+"""Leader election between real electors, with an in-memory Lease and a fake clock."""
 
 import asyncio
 
@@ -13,7 +13,7 @@ from testkit.fakes.log import NullLog
 
 
 class Replica:
-    """One elector that runs, and its way to the Lease."""
+    """A running elector and its connection to the Lease."""
 
     def __init__(self, name: str, lease: FakeLease, clock: FakeClock, *, candidate: bool = True) -> None:
         self.clock = clock
@@ -26,17 +26,17 @@ class Replica:
 
     @property
     def leads(self) -> bool:
-        """Whether it leads as far as it knows."""
+        """Whether this replica believes that it leads."""
         return self.election.state is LeaderState.LEADING
 
     async def kill(self) -> None:
-        """End it at once; nothing is released."""
+        """Stop the elector without releasing the Lease."""
         self.task.cancel()
         await asyncio.gather(self.task, return_exceptions=True)
 
 
 async def test_the_next_one_leads_after_a_crash() -> None:
-    """One leads and renews for ever; within 17 s of its end the other does, and nobody did in between."""
+    """The leader keeps renewing. After it crashes, the other replica leads within 17 s but not before 13 s."""
     lease, clock = FakeLease(), FakeClock()
     first = Replica("a", lease, clock)
     await clock.run_for(1)
@@ -55,7 +55,7 @@ async def test_the_next_one_leads_after_a_crash() -> None:
 
 
 async def test_a_lease_that_is_released_is_taken_at_once() -> None:
-    """Whoever ends in order lets the next one lead within a second."""
+    """After a graceful release, the next replica leads within a second."""
     lease, clock = FakeLease(), FakeClock()
     first = Replica("a", lease, clock)
     await clock.run_for(1)
@@ -73,7 +73,7 @@ async def test_a_lease_that_is_released_is_taken_at_once() -> None:
 
 
 async def test_requests_that_hang_do_not_keep_a_leader_from_giving_up() -> None:
-    """It has lost after 10 s, though no answer ever came, and before the other leads."""
+    """The leader gives up after 10 s without a response, before the other replica takes over."""
     lease, clock = FakeLease(), FakeClock()
     first = Replica("a", lease, clock)
     await clock.run_for(1)
@@ -91,7 +91,7 @@ async def test_requests_that_hang_do_not_keep_a_leader_from_giving_up() -> None:
 
 
 async def test_lost_answers_are_no_lost_leadership() -> None:
-    """Renewals land and no answer comes for a while: the looks in between tell."""
+    """Renewals are applied but their responses are lost. The leader confirms them by reading the Lease."""
     lease, clock = FakeLease(), FakeClock()
     first = Replica("a", lease, clock)
     await clock.run_for(3)
@@ -105,7 +105,7 @@ async def test_lost_answers_are_no_lost_leadership() -> None:
 
 
 async def test_refusals_pass() -> None:
-    """Eight seconds without an API server cost nothing, and are said once."""
+    """A 7 s API server outage does not end leadership, and is logged once."""
     lease, clock = FakeLease(), FakeClock()
     first = Replica("a", lease, clock)
     await clock.run_for(2.5)
@@ -120,7 +120,7 @@ async def test_refusals_pass() -> None:
 
 @pytest.mark.parametrize("error", [NotFoundError("no such namespace"), ConflictError("says a webhook")])
 async def test_a_lease_that_can_never_be_written_is_not_asked_for_in_a_loop(error: KubeError) -> None:
-    """A namespace that does not exist answers 404 to each proposal: two looks a second, and one line in the log."""
+    """If every write fails, as in a missing namespace, the elector retries twice a second and logs once."""
     lease, clock = FakeLease(), FakeClock()
     lease.refuses = error
     first = Replica("a", lease, clock)
@@ -135,7 +135,7 @@ async def test_a_lease_that_can_never_be_written_is_not_asked_for_in_a_loop(erro
 
 
 async def test_a_wall_clock_that_jumps_changes_nothing() -> None:
-    """An hour forth and back, on a leader: it renews on, and the other waits on."""
+    """When the wall clock jumps by an hour in either direction, the leader keeps leading and the other waits."""
     lease, clock = FakeLease(), FakeClock()
     first = Replica("a", lease, clock)
     await clock.run_for(1)

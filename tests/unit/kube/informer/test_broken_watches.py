@@ -1,4 +1,4 @@
-"""A watch that broke: before it goes on the API server is asked how far its store is, and no oftener."""
+"""The informer checks the API server's latest resource version before it resumes a watch, but only a broken one."""
 
 import asyncio
 import json
@@ -30,7 +30,7 @@ def bookmark(version: int) -> bytes:
 
 @dataclass(frozen=True)
 class Watch:
-    """What one watch brings, how long it lives, and whether it ends by a lost connection."""
+    """A scripted watch: its lines, its duration, and whether it ends with a lost connection."""
 
     lines: list[bytes] = field(default_factory=list)
     lives: float = FULL
@@ -38,7 +38,7 @@ class Watch:
 
 
 class Server:
-    """Answers watches from a script, then with one that never ends; its store is at `newest`."""
+    """Serves the scripted watches and then an endless one. Its latest resource version is `newest`."""
 
     def __init__(self, clock: FakeClock, watches: list[Watch], newest: int) -> None:
         self._clock = clock
@@ -85,7 +85,7 @@ class Server:
 async def test_asks_before_it_goes_on(
     monkeypatch: pytest.MonkeyPatch, watches: list[Watch], newest: int, want: list[str]
 ) -> None:
-    """A watch from a version that the store has not reached yet is silent until it has: nobody would be told."""
+    """A watch from a version that the store has not reached stays silent, so the informer would miss events."""
     clock = FakeClock()
     monkeypatch.setattr("berth_server.kube.informer.informer.asyncio", SimpleNamespace(sleep=clock.sleep))
     server = Server(clock, watches, newest)

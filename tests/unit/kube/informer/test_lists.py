@@ -1,4 +1,4 @@
-"""Lists of an API server that makes no sense: none of them is believed, none ends the process, none is a hot loop."""
+"""Malformed list responses are discarded and retried, without a crash or a hot loop."""
 
 import asyncio
 import json
@@ -21,7 +21,7 @@ GOOD = {"metadata": {"resourceVersion": "7"}, "items": [run("a")]}
 
 
 class Server:
-    """Gives these answers to lists, the last of them again and again."""
+    """Returns `answers` in order to list requests, and then repeats the last one."""
 
     def __init__(self, *answers: Any) -> None:
         self.answers = [json.dumps(each).encode() for each in answers]
@@ -41,7 +41,7 @@ def informer_of(server: Server, log: NullLog, clock: FakeClock) -> Informer:
 
 
 def listing(version: Any = "7", token: str = "", items: Any = ()) -> dict[str, Any]:
-    """Build an answer to a list."""
+    """Build a list response."""
     return {"metadata": {"resourceVersion": version, "continue": token}, "items": list(items)}
 
 
@@ -61,7 +61,7 @@ def listing(version: Any = "7", token: str = "", items: Any = ()) -> dict[str, A
     ],
 )
 async def test_a_list_without_a_version_is_none(answer: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It is asked for again, after a pause, and said once."""
+    """The list is retried after a delay, and the failure is logged once."""
     log, clock = NullLog(), FakeClock()
     monkeypatch.setattr("berth_server.kube.informer.informer.asyncio", SimpleNamespace(sleep=clock.sleep))
     server = Server(answer, GOOD)
@@ -86,7 +86,7 @@ async def test_a_list_without_a_version_is_none(answer: Any, monkeypatch: pytest
     ],
 )
 async def test_a_list_that_does_not_end(pages: list[Any], monkeypatch: pytest.MonkeyPatch) -> None:
-    """It is given up after a few pages, and begun anew as slowly as after any failure."""
+    """The list is abandoned after a few pages, and restarted with the normal backoff."""
     log, clock = NullLog(), FakeClock()
     monkeypatch.setattr("berth_server.kube.informer.informer.asyncio", SimpleNamespace(sleep=clock.sleep))
     server = Server(*pages)
@@ -103,7 +103,7 @@ async def test_a_list_that_does_not_end(pages: list[Any], monkeypatch: pytest.Mo
 
 
 async def test_empty_pages_between_others_are_pages(monkeypatch: pytest.MonkeyPatch) -> None:
-    """An API server may give one when all that it held was filtered away."""
+    """The API server may return an empty page if all its items were filtered out."""
     log, clock = NullLog(), FakeClock()
     monkeypatch.setattr("berth_server.kube.informer.informer.asyncio", SimpleNamespace(sleep=clock.sleep))
     empty = [listing(token=f"t{number}") for number in range(MAX_EMPTY_PAGES)]
@@ -128,7 +128,7 @@ async def test_empty_pages_between_others_are_pages(monkeypatch: pytest.MonkeyPa
     ],
 )
 def test_a_page_is_taken_in_parts(count: int, rest: str, want_parts: list[tuple[int, bool, bool]]) -> None:
-    """Each is short work for the loop; the list begins with the first and is whole with the last."""
+    """Small parts keep the event loop responsive. `first` and `last` mark the start and end of the whole list."""
     answer = Response(
         200, json.dumps(listing(token=rest, items=[run(f"r{number}") for number in range(count)])).encode()
     )

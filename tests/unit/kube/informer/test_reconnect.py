@@ -1,4 +1,4 @@
-"""When the next request goes out."""
+"""Backoff between the informer's list and watch requests."""
 
 import pytest
 
@@ -20,7 +20,7 @@ NOW = 500.0
     ],
 )
 def test_failures_in_a_row(failures: int, chance: float, want: float) -> None:
-    """Waits double up to ten seconds, and are spread over their upper half."""
+    """The delay doubles up to 10 s, and jitter picks a value between half and all of it."""
     reconnect = Reconnect()
     for _ in range(failures):
         reconnect.failed(NOW, chance=chance)
@@ -28,7 +28,7 @@ def test_failures_in_a_row(failures: int, chance: float, want: float) -> None:
 
 
 def test_the_wait_passes() -> None:
-    """It is counted from the failure."""
+    """The delay is measured from the time of the failure."""
     reconnect = Reconnect()
     reconnect.failed(NOW, chance=1.0)
     assert reconnect.wait(NOW + 0.15) == pytest.approx(0.05)
@@ -43,7 +43,7 @@ def test_the_server_is_given_the_time_that_it_asks_for() -> None:
 
 
 def test_a_watch_that_lived_ends_the_row() -> None:
-    """What failed long ago says nothing about today."""
+    """A watch that stayed healthy resets the backoff."""
     reconnect = Reconnect()
     for _ in range(6):
         reconnect.failed(NOW, chance=1.0)
@@ -52,7 +52,7 @@ def test_a_watch_that_lived_ends_the_row() -> None:
 
 
 def test_an_orderly_end_waits_for_nothing() -> None:
-    """The server ends every watch after a while."""
+    """The API server routinely closes watches, so a clean close resets the backoff."""
     reconnect = Reconnect()
     reconnect.failed(NOW, chance=1.0)
     reconnect.closed(NOW + 30, chance=1.0, lived=30.0)
@@ -61,7 +61,7 @@ def test_an_orderly_end_waits_for_nothing() -> None:
 
 
 def test_watches_that_end_at_once_do_not_spin() -> None:
-    """An orderly end right after the start is a failure."""
+    """A clean close right after the start counts as a failure."""
     reconnect = Reconnect()
     for _ in range(3):
         reconnect.closed(NOW, chance=1.0, lived=0.1)
@@ -69,7 +69,7 @@ def test_watches_that_end_at_once_do_not_spin() -> None:
 
 
 def test_a_list_between_failing_watches_does_not_make_them_spin() -> None:
-    """Lists succeed, each watch after them fails: the waits grow all the same."""
+    """If lists succeed but every watch fails, the backoff still grows."""
     reconnect, waits = Reconnect(), []
     for _ in range(3):
         reconnect.failed(NOW, chance=1.0)

@@ -1,4 +1,4 @@
-"""Bytes of a watch to events."""
+"""Parsing of a watch stream into events."""
 
 import json
 import sys
@@ -22,7 +22,7 @@ def line(kind: str, raw: Any) -> bytes:
 
 
 def told(data: bytes) -> WatchEvent:
-    """Read a line of a watch of Runs."""
+    """Parse one line of a Run watch."""
     return event_of("Run", data, SCHEME.decoder)
 
 
@@ -44,13 +44,13 @@ def status(**fields: Any) -> dict[str, Any]:
     ],
 )
 def test_lines_are_cut_anywhere(chunks: Sequence[bytes], want: Sequence[bytes]) -> None:
-    """Where a chunk ends tells nothing."""
+    """Chunk boundaries do not affect the lines."""
     splitter = LineSplitter()
     assert [each for chunk in chunks for each in splitter.feed(chunk)] == want
 
 
 def test_a_line_that_does_not_end(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It is an error before it fills the memory; the lines before it are still told."""
+    """A line over MAX_LINE_BYTES is an error, which bounds memory. Earlier lines are still returned."""
     monkeypatch.setattr(watchlines, "MAX_LINE_BYTES", 4)
     splitter = LineSplitter()
     assert list(splitter.feed(b"123")) == []
@@ -62,7 +62,7 @@ def test_a_line_that_does_not_end(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("kind", ["ADDED", "MODIFIED", "DELETED"])
 def test_an_object(kind: str) -> None:
-    """It comes decoded, with its version."""
+    """The event has the decoded object and its resource version."""
     event = told(line(kind, run("a", version=77)))
     assert (event.type, event.kind, event.version, event.undecodable) == (EventType(kind), "Run", 77, None)
     assert isinstance(event.resource, Run)
@@ -80,7 +80,7 @@ def test_an_object(kind: str) -> None:
     ],
 )
 def test_a_bookmark(raw: dict[str, Any]) -> None:
-    """It has a version and is no object."""
+    """A bookmark has a resource version and no object."""
     event = told(line("BOOKMARK", raw))
     assert (event.type, event.version, event.resource, event.undecodable) == (EventType.BOOKMARK, 9, None, None)
 
@@ -104,7 +104,7 @@ def test_a_bookmark(raw: dict[str, Any]) -> None:
 def test_an_object_that_cannot_be_decoded(
     kind: str, metadata: Any, want_version: int, want: Identity | None, want_named: str
 ) -> None:
-    """It is an event that says which object it is about, and moves the version on, so that it is told once."""
+    """The event identifies the object and advances the resource version, so the error is reported only once."""
     event = told(line(kind, {"metadata": metadata, "status": 7}))
     assert (event.type, event.version, event.resource) == (EventType(kind), want_version, None)
     assert event.undecodable is not None
@@ -113,7 +113,7 @@ def test_an_object_that_cannot_be_decoded(
 
 
 def test_gone() -> None:
-    """An ERROR event of code 410 in a stream that began with 200."""
+    """An ERROR event with code 410 raises GoneError, although the HTTP status was 200."""
     with pytest.raises(GoneError, match="too old resource version"):
         told(line("ERROR", status(code=410, reason="Expired", message="too old resource version: 1 (9)")))
 
@@ -128,7 +128,7 @@ def test_gone() -> None:
     ],
 )
 def test_any_other_error(fields: dict[str, Any], want_retry_after: float) -> None:
-    """It ends this watch, and says nothing about the version or the kind."""
+    """Any other ERROR event ends the watch with UnavailableError, whatever its code."""
     with pytest.raises(UnavailableError) as caught:
         told(line("ERROR", status(**fields)))
     assert caught.value.retry_after == want_retry_after
@@ -147,13 +147,13 @@ def test_any_other_error(fields: dict[str, Any], want_retry_after: float) -> Non
     ],
 )
 def test_what_is_no_line_of_a_watch(data: bytes) -> None:
-    """A line cut short, or of something else, ends the watch; nothing of it is believed."""
+    """A truncated or malformed line ends the watch and produces no event."""
     with pytest.raises(UnavailableError):
         told(data)
 
 
 def test_decoded_objects_keep_no_line_alive() -> None:
-    """Conditions are raw, and a view of the line would pin it."""
+    """Conditions are kept as raw JSON, and a memoryview into the line would keep the whole line in memory."""
     raw = run("a", status={"conditions": [{"type": "A", "status": "True"}]})
     event = told(line("ADDED", {**raw, "padding": "x" * 100_000}))
     assert isinstance(event.resource, Run)
@@ -164,7 +164,7 @@ def test_decoded_objects_keep_no_line_alive() -> None:
 @pytest.mark.parametrize("depth", [960, 985, 990, 995, 1000, 1005, 3000, 9990])
 @pytest.mark.parametrize("kind", ["ADDED", "DELETED"])
 def test_an_object_as_deep_as_an_api_server_takes(kind: str, depth: int) -> None:
-    """Whether its depth can be read or not, the event says which object it is, and the watch goes on."""
+    """Even if the object is nested too deeply to decode, the event identifies it and the watch continues."""
     raw = run("a", version=77)
     raw["spec"]["extra"] = "HERE"
     deep = line(kind, raw).replace(b'"HERE"', b'{"x":' * depth + b"1" + b"}" * depth)
@@ -187,6 +187,6 @@ def test_an_object_as_deep_as_an_api_server_takes(kind: str, depth: int) -> None
     ],
 )
 def test_depth_that_makes_no_sense(data: bytes) -> None:
-    """It ends the watch as any other nonsense does."""
+    """Deep nesting in a malformed line ends the watch like any other malformed line."""
     with pytest.raises(UnavailableError):
         told(data)

@@ -1,4 +1,4 @@
-"""A cluster from files: what is added, what moment it shows, and how every fault reads."""
+"""Loading a cluster from files: defaults, input formats, the as-of time and error messages."""
 
 import io
 import json
@@ -49,7 +49,7 @@ def pod(
     return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "status": {"conditions": conditions}}
 
 
-# --- what is added -------------------------------------------------------------------------------------------------
+# --- defaults ------------------------------------------------------------------------------------------------------
 
 
 def test_fills_in_what_apply_would(load: Load) -> None:
@@ -73,53 +73,53 @@ def test_fills_in_what_apply_would(load: Load) -> None:
 
 
 def test_keeps_what_is_there(load: Load) -> None:
-    """A dump's own identity wins."""
+    """The namespace, UID and creation time from a dump are kept."""
     metadata = {"name": "a", "namespace": "n", "uid": "u", "creationTimestamp": "2026-01-01T00:00:00Z"}
     (raw,) = load(json.dumps({"kind": "Run", "metadata": metadata}), "c.json").objects
     assert raw["metadata"] == metadata
 
 
 def test_a_node_has_no_namespace(load: Load) -> None:
-    """Cluster-scoped kinds get none."""
+    """Cluster-scoped objects get no default namespace."""
     (raw,) = load("kind: Node\nmetadata: {name: a}\n").objects
     assert "namespace" not in raw["metadata"]
 
 
 def test_unknown_kinds_are_kept(load: Load) -> None:
-    """Whatever they hold: nobody here decodes them."""
+    """Unknown kinds are not decoded, so their content is not validated."""
     cluster = load("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a, labels: {b: 1}}\ndata: {k: v}\n")
     assert cluster.objects[0]["data"] == {"k": "v"}
 
 
 def test_a_run_of_another_group_is_not_ours(load: Load) -> None:
-    """Tekton's Run is kept beside one of ours of the same name, and not decoded as one."""
+    """A Tekton Run is kept alongside a kruntimes Run of the same name, and is not decoded."""
     tekton = "apiVersion: tekton.dev/v1\nkind: Run\nmetadata: {name: a, namespace: team, labels: {b: 1}}\n"
     assert names(load(f"{RUN}---\n{tekton}")) == ["a", "a"]
 
 
 def test_null_labels_are_empty(load: Load) -> None:
-    """As the API server stores them."""
+    """Null labels and annotations become empty strings, as in the API server."""
     (raw,) = load("kind: Run\nmetadata: {name: a, labels: {b: null, c: d}, annotations: {e: ~}}\n").objects
     assert (raw["metadata"]["labels"], raw["metadata"]["annotations"]) == ({"b": "", "c": "d"}, {"e": ""})
 
 
 def test_keys_are_strings(load: Load) -> None:
-    """As kubectl sends them."""
+    """YAML keys are converted to strings, as kubectl does."""
     (raw,) = load("kind: Secret\nmetadata: {name: a}\ndata: {on: x, 1: z}\n").objects
     assert raw["data"] == {"true": "x", "1": "z"}
 
 
 def test_numbers_are_exact(load: Load) -> None:
-    """Whole doubles are integers, as the API server takes them."""
+    """Whole floats become integers, as in the API server."""
     (raw,) = load("kind: Run\nmetadata: {name: a}\nspec: {resources: {requests: {gpu: 1e3, runs: 2.0}}}\n").objects
     assert json.dumps(raw["spec"]) == '{"resources": {"requests": {"gpu": 1000, "runs": 2}}}'
 
 
-# --- where it comes from -------------------------------------------------------------------------------------------
+# --- input formats -------------------------------------------------------------------------------------------------
 
 
 def test_lists_are_taken_apart(load: Load) -> None:
-    """The output of kubectl get, also one list after another, and the typed lists of the API, whose items are bare."""
+    """Concatenated `kubectl get` lists are flattened, as are typed lists such as PodList, whose items have no kind."""
     runs = {"kind": "List", "items": [{"kind": "Run", "metadata": {"name": "a"}}, {"kind": "List", "items": None}]}
     pods = {"kind": "PodList", "apiVersion": "v1", "items": [{"metadata": {"name": "b"}}]}
     cluster = load(f"{json.dumps(runs)}\n{json.dumps(pods)}", "c.json")
@@ -127,7 +127,7 @@ def test_lists_are_taken_apart(load: Load) -> None:
 
 
 def test_a_folder_in_order_of_path(tmp_path: Path) -> None:
-    """Recursive and sorted; other files and what is hidden (the second copy in a mounted ConfigMap) are left out."""
+    """Files load recursively by path. Other extensions and hidden paths, like a ConfigMap's `..data`, are skipped."""
     for path in ("b.yml", "a/2.json", "a/1.yaml", "a/notes.txt", "..data/b.yml", ".hidden.yaml"):
         target = tmp_path / path
         target.parent.mkdir(exist_ok=True)
@@ -140,12 +140,12 @@ def test_a_folder_in_order_of_path(tmp_path: Path) -> None:
     "text", [pytest.param(RUN, id="yaml"), pytest.param('{"kind": "Run", "metadata": {"name": "a"}}', id="json")]
 )
 def test_stdin(text: str) -> None:
-    """Told apart by its first character; a byte order mark is skipped."""
+    """The format is detected from the first character, after any byte order mark."""
     assert names(load_cluster("-", SCHEME, now=NOW, stdin=io.BytesIO(b"\xef\xbb\xbf" + text.encode()))) == ["a"]
 
 
 def test_byte_order_marks(tmp_path: Path) -> None:
-    """Of UTF-16, which PowerShell writes, and between documents, where files were put together."""
+    """PowerShell writes a UTF-16 byte order mark, and concatenated files can have one between documents."""
     file = tmp_path / "c.yaml"
     file.write_bytes(f"\ufeff{RUN}".encode("utf-16-le"))
     assert names(load_cluster(str(file), SCHEME, now=NOW)) == ["a"]
@@ -205,24 +205,24 @@ def test_a_json_file_with_a_byte_order_mark(load: Load) -> None:
     ],
 )
 def test_the_moment_it_shows(load: Load, pods: list[Any], as_of: str, want: datetime, want_origin: str) -> None:
-    """The newest heartbeat, else the newest creation, else now; what is given wins; and it stands still."""
+    """The time is --as-of, else the newest heartbeat, else the newest creation time, else now. The clock is stopped."""
     cluster = load(json.dumps({"kind": "List", "items": pods}), "c.json", as_of=as_of)
     assert (cluster.as_of, cluster.as_of_origin, cluster.live) == (want, want_origin, False)
 
 
 def test_as_of_now_is_live(load: Load) -> None:
-    """Time goes on from the wall clock."""
+    """With `--as-of now`, time follows the wall clock."""
     cluster = load(json.dumps(pod("a", heartbeat="2026-01-01T00:00:00Z")), "c.json", as_of="now")
     assert (cluster.as_of, cluster.as_of_origin, cluster.live) == (NOW, "--as-of now", True)
 
 
 def test_a_missing_creation_is_the_moment_it_shows(load: Load) -> None:
-    """An object without a stamp is no older than the cluster, whatever time it is here."""
+    """A missing creationTimestamp defaults to the as-of time, not to the local wall clock."""
     cluster = load(f"{RUN}---\n{json.dumps(pod('p', heartbeat='2026-01-01T01:00:00Z'))}")
     assert cluster.objects[0]["metadata"]["creationTimestamp"] == "2026-01-01T01:00:00Z"
 
 
-# --- faults --------------------------------------------------------------------------------------------------------
+# --- errors --------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -344,14 +344,14 @@ def test_a_missing_creation_is_the_moment_it_shows(load: Load) -> None:
     ],
 )
 def test_a_fault_is_one_sentence(load: Load, text: str, want: str) -> None:
-    """It names the file, the object and the field."""
+    """The error names the file, the object and the field."""
     with pytest.raises(ManifestError) as caught:
         load(text)
     assert str(caught.value) == want
 
 
 def test_a_name_and_a_place_are_told_across_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The same object in two files names both."""
+    """The error for an object that is in two files names both files."""
     monkeypatch.chdir(tmp_path)
     for name in ("a.yaml", "b.yaml"):
         Path(name).write_text(RUN)
@@ -361,7 +361,7 @@ def test_a_name_and_a_place_are_told_across_files(tmp_path: Path, monkeypatch: p
 
 
 def test_one_name_in_two_namespaces_or_kinds(load: Load) -> None:
-    """Only kind, namespace and name together are the object."""
+    """An object is identified by kind, namespace and name together."""
     assert len(load(f"{RUN}---\n{RUN.replace('team', 'other')}---\n{RUN.replace('Run', 'Pod')}").objects) == 3
 
 
@@ -378,14 +378,14 @@ def test_one_name_in_two_namespaces_or_kinds(load: Load) -> None:
     ],
 )
 def test_faults_of_json(load: Load, name: str, text: str, want: str) -> None:
-    """The line of the fault."""
+    """The error has the line number."""
     with pytest.raises(ManifestError) as caught:
         load(text, name)
     assert str(caught.value) == want
 
 
 def test_faults_of_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Missing, not text, an empty folder, empty stdin: one sentence each."""
+    """A missing file, a binary file, an empty folder and empty stdin each have a one-sentence error."""
     monkeypatch.chdir(tmp_path)
     Path("binary.yaml").write_bytes(b"a: \xff\n")
     Path("folder").mkdir()
@@ -402,14 +402,14 @@ def test_faults_of_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def test_an_unreadable_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A folder that can't be listed is a fault, not an empty one."""
+    """A folder that cannot be listed is an error, and is not treated as empty."""
     folder = tmp_path / "folder"
     folder.mkdir()
 
     def refuse(path: str) -> None:
         raise PermissionError(13, "Permission denied", path)
 
-    # Permissions do not bind the root user, whom tests may run as.
+    # Tests may run as root, which ignores file permissions.
     monkeypatch.setattr("os.scandir", refuse)
     with pytest.raises(ManifestError) as caught:
         load_cluster(str(folder), SCHEME)
@@ -417,7 +417,7 @@ def test_an_unreadable_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
 
 
 def test_a_bad_as_of(load: Load) -> None:
-    """Told before anything is read."""
+    """The error shows the accepted formats."""
     with pytest.raises(ManifestError) as caught:
         load(RUN, as_of="today")
     assert str(caught.value) == "--as-of: 'today' is neither 'now' nor an RFC 3339 time such as 2026-01-01T00:00:00Z"

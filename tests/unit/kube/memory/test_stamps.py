@@ -1,4 +1,4 @@
-"""Moving a cluster in time."""
+"""Shifting a loaded cluster's timestamps to the present."""
 
 from datetime import UTC, datetime, timedelta
 from typing import Any
@@ -58,7 +58,7 @@ NOW = THEN + timedelta(days=1, microseconds=5)
     ],
 )
 def test_moves_stamps_and_nothing_else(raw: dict[str, Any], want: dict[str, Any]) -> None:
-    """All by the same span, exactly, so that every age stays what it was; the input is not changed."""
+    """All timestamps shift by exactly the same amount, so ages are preserved. The input is not modified."""
     before = repr(raw)
     cluster = LoadedCluster([raw], THEN, "--as-of", live=False)
     assert brought_to(cluster, NOW).objects == [want]
@@ -66,7 +66,7 @@ def test_moves_stamps_and_nothing_else(raw: dict[str, Any], want: dict[str, Any]
 
 
 def test_the_moment_is_now_and_says_what_it_was() -> None:
-    """One line tells both, and time goes on."""
+    """The cluster becomes live, and `as_of_origin` records the original time and its source."""
     cluster = brought_to(LoadedCluster([], THEN, "newest lastProbeTime, of Pod n/p", live=False), NOW)
     assert (cluster.as_of, cluster.live) == (NOW, True)
     assert (

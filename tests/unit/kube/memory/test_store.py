@@ -1,4 +1,4 @@
-"""The embedded store: the contract of every store, and what only this one promises."""
+"""The embedded store: the shared store contract, and its own additional guarantees."""
 
 import asyncio
 from datetime import UTC, datetime
@@ -34,7 +34,7 @@ class TestContract(StoreContract):
 
     @pytest.fixture
     def subject(self, store: EmbeddedStore) -> Subject:
-        """A fresh store, whose history is forgotten by writing more than it keeps."""
+        """A fresh store. `forget_history` writes enough objects to evict its watch history."""
 
         async def forget_history() -> None:
             for index in range(HISTORY):
@@ -44,13 +44,12 @@ class TestContract(StoreContract):
 
 
 def test_implements_the_protocol(store: EmbeddedStore) -> None:
-    """It can stand wherever a Store is asked for."""
     as_store: Store = store
     assert as_store is store
 
 
 async def test_load_keeps_objects_whole(store: EmbeddedStore) -> None:
-    """A dump keeps uid, creation time and status; versions are given anew from 1 in the order of loading."""
+    """Loading keeps UID, creation time and status. Resource versions are renumbered from 1 in load order."""
     metadata = {"name": "a", "namespace": "n", "uid": "u", "resourceVersion": "977", "creationTimestamp": "x"}
     store.load([run("b"), run("a", metadata=metadata, status={"phase": "Succeeded"})])
     listing = await listed(store, "Run")
@@ -64,7 +63,7 @@ async def test_load_keeps_objects_whole(store: EmbeddedStore) -> None:
 
 
 async def test_nobody_can_change_a_stored_object_in_place(store: EmbeddedStore) -> None:
-    """Neither what was handed in nor what was handed out is the object itself."""
+    """The store copies the objects that it receives and returns."""
     raw = run("a")
     created = await store.create(raw)
     raw["spec"]["runtime"] = created["spec"]["runtime"] = "changed"
@@ -85,7 +84,7 @@ async def test_a_listing_names_what_cannot_be_decoded(store: EmbeddedStore) -> N
 
 
 async def test_a_listing_in_pages(store: EmbeddedStore, monkeypatch: pytest.MonkeyPatch) -> None:
-    """All pages show one version of the store, whatever is written between them."""
+    """All pages come from one version of the store, even if it is written between pages."""
     monkeypatch.setattr("berth_server.kube.memory.store.PAGE", 2)
     a = await store.create(run("a"))
     for name in "bcde":
@@ -101,13 +100,13 @@ async def test_a_listing_in_pages(store: EmbeddedStore, monkeypatch: pytest.Monk
 
 
 async def test_a_listing_of_nothing(store: EmbeddedStore) -> None:
-    """It is one page."""
+    """An empty list has one page."""
     (page,) = [page async for page in store.list("Run")]
     assert (page.resources, page.first, page.last) == ([], True, True)
 
 
 async def test_a_uid_names_one_object(store: EmbeddedStore) -> None:
-    """Another uid is NotFound even at the newest version; no uid means whichever has the name."""
+    """A write with a different UID fails even at the latest version. A write without a UID matches by name."""
     created = await store.create(run("a"))
     with pytest.raises(NotFoundError, match="not other"):
         await store.patch_status(ObjectRef("Run", "n", "a", "other"), {"phase": "X"}, version=version(created))
@@ -117,7 +116,7 @@ async def test_a_uid_names_one_object(store: EmbeddedStore) -> None:
 
 
 async def test_an_update_without_a_version_is_unconditional(store: EmbeddedStore) -> None:
-    """Loaders and tests need not read before they write; what was not changed keeps its version."""
+    """Loaders and tests need not read before they write. A no-op update keeps the resource version."""
     created = await store.create(run("a"))
     changed = await store.update(run("a", spec={"runtime": "node"}))
     same = await store.update(run("a", spec={"runtime": "node"}))
@@ -126,7 +125,7 @@ async def test_an_update_without_a_version_is_unconditional(store: EmbeddedStore
 
 
 async def test_a_status_that_cannot_be_decoded_is_refused(store: EmbeddedStore) -> None:
-    """A bug of ours must not break an object for all readers: nothing is written."""
+    """The patch is rejected, so that a bug in Berth cannot make an object undecodable for all readers."""
     created = await store.create(run("a"))
     with pytest.raises(RefusedError, match=r"\$\.status\.phase") as caught:
         await store.patch_status(ref_of(created), {"phase": 7}, version=version(created))
@@ -135,7 +134,7 @@ async def test_a_status_that_cannot_be_decoded_is_refused(store: EmbeddedStore) 
 
 
 async def test_kinds_without_a_status_subresource(store: EmbeddedStore) -> None:
-    """Their status is a field like any other, and patch_status does not know it."""
+    """Their status is an ordinary field, and patch_status fails with NotFoundError."""
     workload = {"kind": "ConfigMap", "metadata": {"name": "a", "namespace": "n"}, "status": {"x": 1}}
     created = await store.create(workload)
     assert created["status"] == {"x": 1}
@@ -144,7 +143,7 @@ async def test_kinds_without_a_status_subresource(store: EmbeddedStore) -> None:
 
 
 async def test_equality_is_that_of_json(store: EmbeddedStore) -> None:
-    """True is not 1: such a patch is a change. The order of keys is not one."""
+    """Replacing `true` with `1` is a change. Reordering keys is not."""
     created = await store.create(run("a"))
     first = await store.patch_status(ref_of(created), {"x": True, "c": [{"a": 1, "b": 2}]}, version=version(created))
     same = await store.patch_status(ref_of(created), {"c": [{"b": 2, "a": 1}]}, version=version_of(first))
@@ -153,7 +152,7 @@ async def test_equality_is_that_of_json(store: EmbeddedStore) -> None:
 
 
 async def test_a_slow_watch_is_told_that_it_missed_events(store: EmbeddedStore) -> None:
-    """One that falls further behind than the history gets GoneError once, then ends; nothing is skipped silently."""
+    """A watch that falls behind the history gets GoneError once and then ends, so no event is skipped silently."""
     watch = store.watch("Run", 0)
     await store.create(run("first"))
     assert (await anext(watch)).version == 1
@@ -166,7 +165,7 @@ async def test_a_slow_watch_is_told_that_it_missed_events(store: EmbeddedStore) 
 
 
 async def test_a_watch_may_be_as_slow_as_the_history_is_long(store: EmbeddedStore) -> None:
-    """Up to the bound nothing is lost."""
+    """A watch that lags by exactly the history size loses no events."""
     watch = store.watch("Run", 0)
     for index in range(HISTORY):
         await store.create(run(f"r{index}"))
@@ -174,7 +173,7 @@ async def test_a_watch_may_be_as_slow_as_the_history_is_long(store: EmbeddedStor
 
 
 async def test_a_busy_kind_does_not_shorten_the_history_of_another(store: EmbeddedStore) -> None:
-    """Heartbeats of Pods must not make the watches of Runs too old."""
+    """Pod heartbeats must not expire the history that Run watches need."""
     await store.create(run("a"))
     for index in range(HISTORY * 2):
         await store.create({"kind": "Pod", "metadata": {"name": f"p{index}", "namespace": "n"}})
@@ -183,13 +182,13 @@ async def test_a_busy_kind_does_not_shorten_the_history_of_another(store: Embedd
 
 
 async def test_a_version_from_another_store_is_gone(store: EmbeddedStore) -> None:
-    """A version that was never given cannot be watched from."""
+    """A watch from a version that the store has not reached fails with GoneError."""
     with pytest.raises(GoneError, match="newer"):
         await anext(store.watch("Run", 1))
 
 
 async def test_closing_ends_a_wait(store: EmbeddedStore) -> None:
-    """Another task may close a watch that waits; it ends as if exhausted, and closing again does nothing."""
+    """Another task can close a waiting watch, which then ends normally. A second close does nothing."""
     watch = store.watch("Run", 0)
 
     async def collect() -> list[str]:
@@ -205,7 +204,7 @@ async def test_closing_ends_a_wait(store: EmbeddedStore) -> None:
 
 
 async def test_a_cancelled_wait_loses_nothing(store: EmbeddedStore) -> None:
-    """The next event after a cancelled wait is the one that was waited for."""
+    """After a wait is cancelled, the next read still returns the next event."""
     watch = store.watch("Run", 0)
     waiting = asyncio.ensure_future(anext(watch))
     await asyncio.sleep(0)
@@ -216,7 +215,7 @@ async def test_a_cancelled_wait_loses_nothing(store: EmbeddedStore) -> None:
 
 
 async def test_a_backlog_lets_other_tasks_run() -> None:
-    """A long history is read without keeping the loop from everybody else."""
+    """Reading a long history does not block the event loop."""
     store = EmbeddedStore(SCHEME)
     store.load(run(f"r{index}") for index in range(1000))
     turns = 0

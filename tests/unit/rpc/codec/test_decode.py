@@ -1,4 +1,4 @@
-"""What a right request means."""
+"""Decoding of valid requests."""
 
 from typing import Any
 
@@ -76,13 +76,13 @@ def test_decodes_a_run_that_exists(key: Any, want: ExistingItem) -> None:
     ],
 )
 def test_decodes_read_options(read: Any, want: ReadOptions) -> None:
-    """Unset and zero differ where they mean different things."""
+    """An unset `max_view_age` differs from zero, and the consistency defaults to the leader."""
     request = pb.FilterRequest(item=RUN, read=read)
     assert decode.filter_question(request, deadline=9.0).read == want
 
 
 def test_decodes_a_filter() -> None:
-    """All fields arrive; an absent page size is ten rows."""
+    """All fields are decoded, and the page size defaults to 10."""
     request = pb.FilterRequest(item=RUN, all_plugins=True, page_token=NEXT)
     want = FilterRequest(TRAIN, all_plugins=True, page_size=10, page_token=NEXT)
     assert decode.filter_question(request, deadline=None) == want
@@ -90,7 +90,7 @@ def test_decodes_a_filter() -> None:
 
 
 def test_decodes_a_score() -> None:
-    """Names keep their order and are looked at once."""
+    """Candidate names keep their order and are deduplicated. The limit defaults to 10."""
     request = pb.ScoreRequest(item=RUN, limit=3, candidates=["b", "a", "b"])
     assert decode.score_question(request, deadline=None) == ScoreRequest(TRAIN, limit=3, candidates=("b", "a"))
     assert decode.score_question(pb.ScoreRequest(item=RUN), deadline=None).limit == 10
@@ -107,7 +107,7 @@ def test_decodes_a_score() -> None:
     ],
 )
 def test_decodes_a_hold(hold: Duration | None, want: float) -> None:
-    """Zero and unset are thirty seconds; everything else is exact."""
+    """A zero or unset hold defaults to 30 s. Other values are kept exactly."""
     request = pb.PlanRequest(item=RUN, dry_run=True, hold=hold)
     assert decode.plan_question(request, identity="unix", deadline=None).hold == want
 
@@ -120,21 +120,20 @@ def test_decodes_a_hold(hold: Duration | None, want: float) -> None:
     ],
 )
 def test_decodes_the_owner(identity: str, token: str, want: str) -> None:
-    """The owner is who calls, told apart further by the token."""
+    """The owner is the caller's identity, followed by the owner token if there is one."""
     request = pb.PlanRequest(item=RUN_WITH_UID, owner_token=token, attempt_id="a1")
     want_question = PlanRequest(ExistingItem("Run", "default", "train", "u"), owner=want, attempt_id="a1")
     assert decode.plan_question(request, identity=identity, deadline=None) == want_question
 
 
 def test_decodes_a_hypothetical_run_for_a_dry_run() -> None:
-    """A manifest becomes JSON bytes."""
     request = pb.PlanRequest(item=MANIFEST, dry_run=True)
     item = decode.plan_question(request, identity="unix", deadline=None).item
     assert isinstance(item, HypotheticalItem)
 
 
 def test_decodes_a_reserve() -> None:
-    """All fields arrive; an absent hold is thirty seconds."""
+    """All fields are decoded, and the hold defaults to 30 s."""
     request = pb.ReserveRequest(item=RUN_WITH_UID, candidate=PY_1, profile="p", owner_token=NEXT)
     want = ReserveRequest(
         ExistingItem("Run", "default", "train", "u"), CandidateRef("py-1", "c"), "unix/t", 30.0, "p", deadline=9.0
@@ -143,7 +142,6 @@ def test_decodes_a_reserve() -> None:
 
 
 def test_decodes_a_release() -> None:
-    """A reservation is named by its id, and given back by its owner."""
     request = pb.ReleaseRequest(reservation_id="r", owner_token=NEXT)
     assert decode.release_question(request, identity="local") == ReleaseRequest("r", "local/t")
 
@@ -160,13 +158,13 @@ def test_decodes_a_release() -> None:
     ],
 )
 def test_decodes_a_bind(what: Any, want: Any) -> None:
-    """What is bound is a reservation, or an item and a candidate."""
+    """A Bind names either a reservation, or an item and a candidate."""
     request = pb.BindRequest(**what, attempt_id="a", owner_token=NEXT)
     assert decode.bind_question(request, identity="unix", deadline=9.0) == BindRequest(want, "unix/t", "a", 9.0)
 
 
 def test_a_wrong_plan_of_a_batch_fails_in_its_place() -> None:
-    """One wrong request does not end the others."""
+    """An invalid plan becomes a Failure at its index, and the other plans are still decoded."""
     right: Any = {"item": RUN_WITH_UID}
     wrong: Any = {"item": RUN}
     request = pb.PlanBatchRequest(plans=[right, wrong, right])
@@ -180,7 +178,7 @@ def test_a_wrong_plan_of_a_batch_fails_in_its_place() -> None:
 
 
 def test_decodes_lists() -> None:
-    """Lists have a hundred rows by default; an empty namespace stays empty, for all."""
+    """The page size defaults to 100. An empty namespace stays empty and means all namespaces."""
     runs = decode_inspection.runs_page(inspection_pb.ListRunsRequest(phases=["Running", "Pending"], names=["b"]))
     assert runs == ("Run", "", ("Running", "Pending"), ("b",), 100, "", EVERYTHING)
     candidates = decode_inspection.candidates_page(

@@ -1,4 +1,4 @@
-"""What an answer looks like to a client."""
+"""Encoding of service results as protobuf responses."""
 
 from dataclasses import replace
 from typing import Any
@@ -87,7 +87,7 @@ async def test_encodes_verdicts() -> None:
 
 
 async def test_encodes_a_ranking() -> None:
-    """Scores come plugin by plugin; a rejected candidate has its rejection instead."""
+    """A feasible candidate has one score per plugin, and a rejected candidate has its rejection instead."""
     answer = await FakeService().score(None)  # type: ignore[arg-type]  # the fake does not look at it
     want = HEAD | {
         "chosen": POD_1,
@@ -98,7 +98,7 @@ async def test_encodes_a_ranking() -> None:
 
 
 def test_nothing_chosen_is_unset() -> None:
-    """No candidate is not a candidate without a name; what is always there is there, also when it is zero."""
+    """`chosen` is unset if no candidate was chosen. Pool, diagnosis and view age are set even when they are zero."""
     snapshot = make_snapshot(view_age=0.0)
     nothing = results.Diagnosis(0, 0, (), "")
     response = encode.score_response(results.ScoreResult(snapshot, PoolKey("Run", "", ""), nothing, None, ()))
@@ -109,7 +109,7 @@ def test_nothing_chosen_is_unset() -> None:
 
 
 def test_a_raw_score_saturates() -> None:
-    """Raw scores are unbounded inside and int64 outside."""
+    """A raw score is an unbounded integer in the server, and is clamped to int64 in the response."""
     scored = results.ScoredCandidate(make_pod(1), 1, [results.PluginScore("P", 2**70, 1, 1)])
     response = encode.score_response(results.ScoreResult(make_snapshot(), POOL, make_diagnosis(), None, [scored]))
     assert response.rows[0].scores[0].raw == 2**63 - 1
@@ -158,14 +158,14 @@ def test_a_raw_score_saturates() -> None:
     ],
 )
 def test_encodes_every_outcome_of_a_plan(result: results.PlanOutcome, want: dict[str, Any]) -> None:
-    """Each outcome sets its own arm of the oneof, also when it has nothing more to say."""
+    """Each outcome sets its own field of the oneof, even if its message is empty."""
     answer = results.PlanResult(make_snapshot(), POOL, make_diagnosis(), result, [make_scored(1)])
     assert MessageToDict(encode.plan_response(answer)) == HEAD | {"best": [SCORED_1]} | want
 
 
 @pytest.mark.parametrize("state", results.ReservationState)
 def test_encodes_every_state_of_a_reservation(state: results.ReservationState) -> None:
-    """The wire has a value for each state; only what is held has an end."""
+    """Every state has a protobuf enum value, and `heldUntil` is unset if the reservation has no expiry."""
     result = results.Reserved(make_reservation(state=state, held_until=None))
     response = encode.plan_response(results.PlanResult(make_snapshot(), POOL, make_diagnosis(), result))
     got = MessageToDict(response.reserved)
@@ -175,13 +175,12 @@ def test_encodes_every_state_of_a_reservation(state: results.ReservationState) -
 
 @pytest.mark.parametrize("why", IneligibleReason)
 def test_encodes_every_ineligibility(why: IneligibleReason) -> None:
-    """The wire has a value for each reason."""
     answer = results.PlanResult(make_snapshot(), POOL, make_diagnosis(), Ineligible(why))
     assert MessageToDict(encode.plan_response(answer))["ineligible"]["why"] == f"INELIGIBLE_REASON_{why.name}"
 
 
 async def test_encodes_a_batch() -> None:
-    """One result for each plan, in order; a failure has what a unary call would have answered."""
+    """Each plan has one result, in order. A failure has the code, reason and metadata of the unary error."""
     fine = results.PlanResult(make_snapshot(), POOL, make_diagnosis(), results.Fits(make_pod(1)))
     failure = results.Failure(Reason.STALE_ITEM, "Another uid.", {"name": "train"})
     want = {
@@ -201,20 +200,19 @@ async def test_encodes_a_batch() -> None:
 
 
 def test_encodes_the_room_taken() -> None:
-    """A reservation comes with what it was decided on."""
+    """The response has the reservation and the snapshot on which it was made."""
     answer = results.ReserveResult(make_snapshot(), make_reservation())
     assert MessageToDict(encode.reserve_response(answer)) == {"snapshot": SNAPSHOT, "reservation": RESERVATION}
 
 
 @pytest.mark.parametrize("outcome", results.BindOutcome)
 def test_encodes_an_assignment(outcome: results.BindOutcome) -> None:
-    """The wire has a value for each outcome."""
     want = {"outcome": f"BIND_OUTCOME_{outcome.value}", "candidate": POD_1, "resourceVersion": "43"}
     assert MessageToDict(encode.bind_response(results.BindResult(outcome, make_pod(1), 43))) == want
 
 
 async def test_encodes_reservations() -> None:
-    """A list of reservations has the same rows as a Reserve."""
+    """ListReservations encodes a reservation in the same way as Reserve."""
     page = await FakeService().list_reservations(namespace="", page_size=1, page_token="")
     want = {"reservations": [RESERVATION], "nextPageToken": "more"}
     assert MessageToDict(encode_inspection.reservations_response(page)) == want
@@ -222,7 +220,7 @@ async def test_encodes_reservations() -> None:
 
 @pytest.mark.parametrize("state", results.PendingState)
 async def test_encodes_what_waits(state: results.PendingState) -> None:
-    """A key of the queue says where it stands and why; the wire has a value for each state."""
+    """A queue entry has its state, position and reasons. Every state has a protobuf enum value."""
     page = await FakeService().list_pending(namespace="", page_size=1, page_token="")
     response = encode_inspection.pending_response(results.Page([replace(page.rows[0], state=state)], "more"))
     want = {
@@ -242,7 +240,7 @@ async def test_encodes_what_waits(state: results.PendingState) -> None:
 
 
 async def test_encodes_runs() -> None:
-    """A key is ready to be asked for again at the version seen."""
+    """Each key has `minResourceVersion` set, so a client can use it to read at least the listed version."""
     page = await FakeService().list_items(kind="Run", namespace="", phases=(), page_size=1, page_token="")
     want = {
         "runs": [
@@ -266,7 +264,7 @@ async def test_encodes_runs() -> None:
 
 
 async def test_encodes_candidates() -> None:
-    """Available is having no reason not to be; amounts saturate at 2^62."""
+    """A candidate is available if it has no reason set. Amounts are clamped to 2^62."""
     page = await FakeService().list_candidates(kind="Run", namespace="", pool="", page_size=1, page_token="")
     common = {
         "namespace": "default",
@@ -288,7 +286,7 @@ async def test_encodes_candidates() -> None:
 
 
 async def test_encodes_who_answers() -> None:
-    """Versions are text on the wire, as Kubernetes writes them."""
+    """Resource versions are encoded as strings, as in Kubernetes."""
     want = {
         "version": "0.1.0",
         "instance": "berth-0",
@@ -310,7 +308,7 @@ async def test_encodes_who_answers() -> None:
 
 @pytest.mark.parametrize("number", [-(2**31) - 1, 2**31, 3_000_000_000, 2**63, 10**30, -(10**30)])
 async def test_a_number_beyond_its_type_costs_nobody_the_answer(number: int) -> None:
-    """One odd Run is shown with the bound that its number is beyond, and the others as they are."""
+    """An attempt count outside int32 is clamped, and the other Runs in the list are unaffected."""
     page = await FakeService().list_items(kind="Run", namespace="", phases=(), page_size=1, page_token="")
     row = page.rows[0]
     response = encode_inspection.runs_response(results.Page([row, replace(row, attempt=number)]))
@@ -336,7 +334,7 @@ async def test_encodes_pods() -> None:
 
 
 def test_encodes_what_is_not_judged() -> None:
-    """A caveat says so in its first word."""
+    """A caveat is prefixed with `not_judged:`."""
     diagnosis = replace(make_diagnosis(), caveats=("VolumeBinding (1 unbound claim)",))
     answer = results.PlanResult(make_snapshot(), POOL, diagnosis, results.Fits(make_pod(1)))
     assert list(encode.plan_response(answer).diagnosis.caveats) == ["not_judged: VolumeBinding (1 unbound claim)"]

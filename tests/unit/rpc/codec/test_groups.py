@@ -1,4 +1,4 @@
-"""PlanGroup: what is asked, and what an answer looks like to a client."""
+"""Decoding of PlanGroup requests and encoding of their responses."""
 
 import pytest
 from google.protobuf.json_format import MessageToDict, ParseDict
@@ -34,7 +34,7 @@ KEY = {"name": "g", "namespace": "ml", "uid": "u", "min_resource_version": "7"}
     ],
 )
 def test_what_is_asked_about(what: dict[str, object], want: GroupRef | ExistingItem) -> None:
-    """A group or a member, with all that names it."""
+    """A request names a group or one of its members. The key and the read options are decoded."""
     request = ParseDict({**what, "read": {"profile": "p", "consistency": "CONSISTENCY_ANY"}}, pb.PlanGroupRequest())
     read = ReadOptions("p", consistency=Consistency.ANY, deadline=5.0)
     assert plan_group_question(request, deadline=5.0) == PlanGroupRequest(want, read)
@@ -53,7 +53,7 @@ def test_what_is_asked_about(what: dict[str, object], want: GroupRef | ExistingI
     ],
 )
 def test_wrong_requests(what: dict[str, object], field: str) -> None:
-    """One violation, at its field."""
+    """An invalid request has exactly one violation, which names the field."""
     with pytest.raises(PlacementError) as error:
         plan_group_question(ParseDict(what, pb.PlanGroupRequest()), deadline=None)
     assert error.value.reason is Reason.INVALID_FIELD
@@ -61,7 +61,7 @@ def test_wrong_requests(what: dict[str, object], field: str) -> None:
 
 
 def test_a_tree_that_fits_in_part() -> None:
-    """Every field of every level finds its place."""
+    """The fields are encoded at every level: root, child group, domain and member."""
     leaf = GroupResult(
         GroupName("PodGroup", "ml", "g", "u"),
         GroupOutcome.UNSCHEDULABLE,
@@ -137,8 +137,8 @@ def test_a_tree_that_fits_in_part() -> None:
 
 
 def test_every_outcome_has_its_number() -> None:
-    """The closed list of the service is that of the API."""
-    names = {name.removeprefix("GROUP_OUTCOME_") for name in pb.GroupOutcome.keys()}  # noqa: SIM118 - no mapping
+    """The service's GroupOutcome enum has the same members as the protobuf enum."""
+    names = {name.removeprefix("GROUP_OUTCOME_") for name in pb.GroupOutcome.keys()}  # noqa: SIM118 - not a mapping
     assert names - {"UNSPECIFIED"} == {each.name for each in GroupOutcome}
     for each in GroupOutcome:
         response = plan_group_response(PlanGroupResult(make_snapshot(), each))

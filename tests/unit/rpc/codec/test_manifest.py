@@ -1,4 +1,4 @@
-"""A Struct becomes the JSON that it was made from."""
+"""Conversion of a protobuf Struct back to the JSON manifest that it was built from."""
 
 import math
 from typing import Any
@@ -32,7 +32,7 @@ def _decoded(content: dict[str, Any]) -> Any:
 
 @given(spec=_values)
 def test_keeps_every_json_value(spec: Any) -> None:
-    """Whatever JSON holds below 2^53 comes back equal, and whole numbers come back as integers."""
+    """Any JSON value with numbers below 2^53 survives the round trip, and whole numbers come back as integers."""
     want = {"kind": "Run", "metadata": {"name": "n", "namespace": "a"}, "spec": spec}
     got = _decoded(want)
     assert got == want
@@ -66,7 +66,7 @@ def test_fills_in_name_and_namespace(metadata: Any, want: dict[str, Any]) -> Non
 
 
 def test_null_labels_are_empty_and_others_are_named() -> None:
-    """As an API server stores them; what is no text is a violation at its key."""
+    """Null labels and annotations become empty strings, as in the API server. A non-string label is a violation."""
     body = {"kind": "Run", "metadata": {"labels": {"a": None, "b": "c"}, "annotations": {"d": None}}}
     metadata = _decoded(body)["metadata"]
     assert (metadata["labels"], metadata["annotations"]) == ({"a": "", "b": "c"}, {"d": ""})
@@ -79,19 +79,19 @@ def test_null_labels_are_empty_and_others_are_named() -> None:
 
 
 def test_needs_no_metadata_at_all() -> None:
-    """The smallest manifest is its kind."""
+    """A manifest needs only a kind."""
     want = {"kind": "Run", "metadata": {"name": "hypothetical", "namespace": "default"}}
     assert _decoded({"kind": "Run"}) == want
 
 
 @pytest.mark.parametrize("sign", [1, -1])
 def test_the_largest_exact_number_passes(sign: int) -> None:
-    """2^53 - 1 is exact; its neighbour outwards is where doubles begin to skip."""
+    """2^53 - 1 is accepted. From 2^53 on, a double cannot represent every integer."""
     assert _decoded({"kind": "Run", "spec": {"n": sign * (EXACT - 1)}})["spec"] == {"n": sign * (EXACT - 1)}
 
 
 def test_violations_take_bounded_memory() -> None:
-    """The path of each wrong value repeats the keys above it, which would square the size of the request."""
+    """Each violation's path repeats its parent keys, so without a limit memory is quadratic in the request size."""
     with pytest.raises(PlacementError, match="10000 fields are wrong") as caught:
         _decoded({"kind": "Run", "k" * 10_000: [math.nan] * 20_000})
     assert sum(len(each.field) for each in caught.value.violations) < 2**23

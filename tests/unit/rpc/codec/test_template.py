@@ -1,4 +1,4 @@
-"""A manifest with a template stands for one of its Pods."""
+"""A manifest with a Pod template is evaluated as one of its Pods."""
 
 import copy
 from collections.abc import Iterator
@@ -47,7 +47,7 @@ def read(content: Json) -> Json:
     ],
 )
 def test_it_is_the_pod_of_the_template(content: Json) -> None:
-    """Labels are the template's, name and namespace the owner's. A Job adds its name to the labels."""
+    """Labels come from the template, name and namespace from the workload. A Job adds its name to the labels."""
     found = read(content | {"metadata": {"name": "api", "namespace": "shop", "labels": {"not": "these"}}})
     added = {"batch.kubernetes.io/job-name": "api", "job-name": "api"} if content["kind"] == "Job" else {}
     assert found["metadata"] == {"labels": {"a": "b", **added}, "name": "api", "namespace": "shop"}
@@ -55,7 +55,7 @@ def test_it_is_the_pod_of_the_template(content: Json) -> None:
 
 
 def test_requests_come_from_limits() -> None:
-    """As an API server fills them in: what is requested stays."""
+    """Missing requests default to the limits, as in the API server. Explicit requests are kept."""
     resources = {"limits": {"cpu": "2", "memory": "1Gi"}, "requests": {"cpu": "1"}}
     found = read({"kind": "Pod", "spec": {"containers": [{"name": "main", "resources": resources}]}})
     assert found["spec"]["containers"][0]["resources"]["requests"] == {"cpu": "1", "memory": "1Gi"}
@@ -65,7 +65,7 @@ def test_requests_come_from_limits() -> None:
     ("host_network", "want"), [pytest.param(False, 6, id="own-network"), pytest.param(True, 7, id="host-network")]
 )
 def test_pods_of_a_daemon_set_tolerate_more(host_network: bool, want: int) -> None:  # noqa: FBT001
-    """What its controller adds comes after what the template has."""
+    """The DaemonSet controller's tolerations are appended to those of the template."""
     own = {"key": "dedicated", "operator": "Exists"}
     template = pod({"tolerations": [own], "hostNetwork": host_network})
     found = read({"kind": "DaemonSet", "spec": {"template": template}})
@@ -74,7 +74,7 @@ def test_pods_of_a_daemon_set_tolerate_more(host_network: bool, want: int) -> No
 
 
 def test_claims_that_would_be_made_have_no_name() -> None:
-    """Those of a StatefulSet, and ephemeral ones; a claim that is named stays."""
+    """StatefulSet claim templates and ephemeral volumes become unnamed claims. A named claim is kept."""
     named = {"name": "shared", "persistentVolumeClaim": {"claimName": "shared"}}
     template = pod({"volumes": [named, {"name": "scratch", "ephemeral": {"volumeClaimTemplate": {}}}]})
     claims = [{"metadata": {"name": "data"}}]
@@ -95,13 +95,13 @@ def test_claims_that_would_be_made_have_no_name() -> None:
     ],
 )
 def test_what_is_malformed_stays(spec: Json) -> None:
-    """It is judged with the rest of the spec, not here."""
+    """Malformed fields are passed through, and are validated later with the rest of the spec."""
     found = read({"kind": "DaemonSet", "spec": {"template": {"spec": spec}}})
     assert spec.items() <= found["spec"].items()
 
 
 def with_each_part_wrong(node: Any, whole: Any) -> Iterator[Any]:
-    """Yield `whole` with each part below `node`, which is one of its own, in turn replaced by values of every type."""
+    """Yield `whole` with each value under its subtree `node` replaced in turn by values of every type."""
     for key in list(node) if isinstance(node, dict) else range(len(node)):
         meant = node[key]
         for value in VALUES:
@@ -114,7 +114,7 @@ def with_each_part_wrong(node: Any, whole: Any) -> Iterator[Any]:
 
 @pytest.mark.parametrize("manifest", [pytest.param(each, id=each["kind"]) for each in MANIFESTS])
 def test_a_part_of_a_wrong_type_never_breaks_it(manifest: Json) -> None:
-    """Whatever stands anywhere, what comes out has a name and a namespace, or there is a violation that says why."""
+    """A value of the wrong type at any position never raises, and the item always has a namespace and a kind."""
     whole = copy.deepcopy(manifest)
     tried = 0
     for wrong in with_each_part_wrong(whole, whole):

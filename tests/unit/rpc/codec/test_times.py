@@ -1,4 +1,4 @@
-"""Instants and spans lose nothing."""
+"""Encoding of timestamps and durations without loss of precision."""
 
 from datetime import UTC, datetime, timedelta, timezone
 
@@ -23,7 +23,7 @@ from berth_server.rpc.codec.times import put_instant, put_span
     ],
 )
 def test_writes_an_instant(instant: datetime, want: tuple[int, int]) -> None:
-    """Seconds and nanoseconds since the epoch; the fraction counts forward, also before it."""
+    """A timestamp is seconds and nanos since the epoch. Nanos are non-negative even before the epoch."""
     message = Timestamp()
     put_instant(message, instant)
     assert (message.seconds, message.nanos) == want
@@ -40,7 +40,7 @@ def test_writes_an_instant(instant: datetime, want: tuple[int, int]) -> None:
     ],
 )
 def test_writes_a_span(span: float, want: tuple[int, int]) -> None:
-    """To the nearest nanosecond, with nanos always below a second."""
+    """A duration is rounded to the nearest nanosecond, and nanos are always less than a second."""
     message = Duration()
     put_span(message, span)
     assert (message.seconds, message.nanos) == want
@@ -48,7 +48,7 @@ def test_writes_a_span(span: float, want: tuple[int, int]) -> None:
 
 @given(nanos=st.integers(0, 10**6 * 10**9))
 def test_spans_keep_every_nanosecond(nanos: int) -> None:
-    """Below eleven days a float of seconds holds a nanosecond, and so does the message."""
+    """Up to 11 days, both a float of seconds and the Duration message have nanosecond precision."""
     message = Duration()
     put_span(message, nanos / 10**9)
     assert message.ToNanoseconds() == nanos
