@@ -51,7 +51,7 @@ async def test_a_forged_page_token(after: str) -> None:
 
 @pytest.mark.parametrize("rpc", ["PlanBatch", "GetServerInfo"])
 async def test_long_reads_let_the_loop_run(rpc: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Here every piece of work fills a step."""
+    """With a negative STEP_SECONDS, the call yields after every unit of work."""
     harness = await stage(pod(), *(run(f"r{number}") for number in range(300)))
     monkeypatch.setattr(steps, "STEP_SECONDS", -1.0)
     service, batch = harness.service, [PlanRequest(harness.run("r0"), owner="me", dry_run=True)] * 5
@@ -65,7 +65,7 @@ async def test_long_reads_let_the_loop_run(rpc: str, monkeypatch: pytest.MonkeyP
 
 
 async def test_an_answer_lists_a_bounded_number_of_domains(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Later groups keep their chosen domain, and later steps of a simulation their verdict."""
+    """Past the limit, groups still report their chosen domain, and simulation steps still report whether they fit."""
     monkeypatch.setattr(describer, "MAX_DOMAINS", 5)
     monkeypatch.setattr(placer, "MAX_DOMAINS", 5)
     first, second = await simulate(await stage(*NODES), *[whatif.step(WIDE, 1)] * 2)

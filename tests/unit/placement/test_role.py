@@ -1,4 +1,4 @@
-"""A replica that only reads: it answers questions, and decides nothing."""
+"""A replica that is not the leader answers read-only calls and makes no decisions."""
 
 from collections.abc import Awaitable, Callable
 
@@ -40,7 +40,7 @@ Ask = Callable[[Harness], Awaitable[object]]
     ],
 )
 async def test_a_reader_decides_nothing(ask: Ask) -> None:
-    """Whatever only the leader may answer is NOT_LEADER, with what to do instead."""
+    """Every leader-only call fails with NOT_LEADER."""
     harness = await Harness(pod(), run("a"), leader=False).start()
     with pytest.raises(PlacementError) as raised:
         await ask(harness)
@@ -48,7 +48,7 @@ async def test_a_reader_decides_nothing(ask: Ask) -> None:
 
 
 async def test_a_reader_answers_who_does_not_mind() -> None:
-    """With consistency ANY the question is answered, and says that reservations are not included."""
+    """With consistency ANY the call succeeds, and the response says that reservations are not included."""
     harness = await Harness(pod(), run("a"), leader=False).start()
     answer = await harness.service.score(ScoreRequest(harness.run("a"), ReadOptions(consistency=Consistency.ANY)))
     assert answer.chosen is not None
@@ -68,7 +68,7 @@ async def test_a_reader_answers_who_does_not_mind() -> None:
 async def test_a_replica_that_waits_names_the_leader(
     *, other: bool, address: str, want_reason: Reason, want_metadata: dict[str, str]
 ) -> None:
-    """Where to go instead; or that there is nobody just now, which passes by itself."""
+    """The error gives the leader's address if known, or is the transient NO_LEADER if there is no leader."""
     harness = await Harness(pod(), run("a"), leader=False).start()
     identity = harness.service.reader.replica
     identity.elects, identity.other, identity.address = True, other, address
@@ -79,7 +79,7 @@ async def test_a_replica_that_waits_names_the_leader(
 
 
 async def test_a_write_that_is_fenced_off_gives_its_room_back() -> None:
-    """Nothing was sent, so nothing is unsure; the caller hears that nobody leads for sure."""
+    """Nothing was sent, so the outcome is certain: the reservation is dropped and the caller gets NO_LEADER."""
     harness = await Harness(pod(), run("a")).start()
     reservation = await harness.reserve("a")
     harness.store.failures.append(FencedError("this process does not lead"))

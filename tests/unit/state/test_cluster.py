@@ -1,4 +1,4 @@
-"""The state as a whole: identity is the UID, use outlives what it is of, and every change of use is told."""
+"""ClusterState: objects are identified by UID, usage outlives its candidate, and changes in usage emit events."""
 
 from collections.abc import Callable
 
@@ -20,7 +20,7 @@ WORKSPACE = ChangeKind.RELATED_CHANGED
 
 
 def used(state: ClusterState, runtime: str = "py") -> dict[str, int]:
-    """Runs taken, by name, as the pool's columns show it."""
+    """Return the used `runs` slots by candidate name, from the pool's columns."""
     pool = state.pools.get(PoolKey("Run", "ns", runtime))
     if pool is None:
         return {}
@@ -29,7 +29,7 @@ def used(state: ClusterState, runtime: str = "py") -> dict[str, int]:
 
 
 def availability(state: ClusterState, name: str = "p1") -> Availability:
-    """What the pool's column says of a candidate."""
+    """Return a candidate's availability from the pool's columns."""
     columns = state.pools[PoolKey("Run", "ns", "py")].columns()
     return Availability(int(columns.availability[columns.row_of_name[name]]))
 
@@ -38,7 +38,7 @@ def availability(state: ClusterState, name: str = "p1") -> Availability:
 
 
 def test_use_may_come_before_its_candidate() -> None:
-    """Runs that were listed before the Pods count in the very step in which the Pod appears."""
+    """Runs that were listed before their Pod count as soon as the Pod appears."""
     state = state_of(item("a", on="p1"), item("b", on="p1"))
     assert used(state) == {}
     see(state, candidate("p1"))
@@ -46,7 +46,7 @@ def test_use_may_come_before_its_candidate() -> None:
 
 
 def test_a_recreated_candidate_starts_empty() -> None:
-    """Another UID under the same name is another Pod; what its predecessor is used for stays with that."""
+    """A new UID under the same name is a different Pod. Existing usage stays with the old UID."""
     state = state_of(candidate("p1"), item("a", on="p1"))
     see(state, candidate("p1", uid="new"))
     assert used(state) == {"p1": 0}
@@ -59,7 +59,7 @@ def test_a_recreated_candidate_starts_empty() -> None:
 
 
 def test_a_recreated_candidate_is_seen_for_the_first_time() -> None:
-    """Trust in a heartbeat is not inherited by name."""
+    """A new Pod does not inherit the heartbeat history of an old Pod with the same name."""
     state = state_of(candidate("p1", age=400.0), live=True)
     see(state, candidate("p1", age=20.0), monotonic=MONOTONIC + 1)
     assert availability(state) is Availability.AVAILABLE, "it was seen to move"
@@ -68,7 +68,7 @@ def test_a_recreated_candidate_is_seen_for_the_first_time() -> None:
 
 
 def test_a_recreated_item_is_another_one() -> None:
-    """The watch may show it as one modification: the old one's use goes, the new one's comes."""
+    """The watch may show the recreation as one modification. The new item's usage replaces the old item's."""
     state = state_of(candidate("p1"), candidate("p2"), item("a", on="p1"))
     see(state, item("a", uid="new", on="p2"))
     assert used(state) == {"p1": 0, "p2": 1}
@@ -77,7 +77,7 @@ def test_a_recreated_item_is_another_one() -> None:
 
 
 def test_a_relabelled_candidate_moves_with_its_use() -> None:
-    """Another pool shows it with all that it is used for; the old pool is gone with its last row."""
+    """The candidate moves to the new pool with all its usage. The old pool is removed with its last row."""
     state = state_of(candidate("p1"), item("a", on="p1"))
     see(state, candidate("p1", runtime="js", version=2))
     assert (used(state), used(state, "js")) == ({}, {"p1": 1})
@@ -88,7 +88,7 @@ def test_a_relabelled_candidate_moves_with_its_use() -> None:
 
 
 def test_a_relabelled_candidate_keeps_its_heartbeat() -> None:
-    """It is the same Pod: trust in its stamp goes on."""
+    """It is the same Pod, so its heartbeat stays trusted."""
     state = state_of(candidate("p1", age=400.0), live=True)
     see(state, candidate("p1", age=20.0), monotonic=MONOTONIC + 1)
     see(state, candidate("p1", age=20.0, runtime="js"), monotonic=MONOTONIC + 2)
@@ -96,7 +96,7 @@ def test_a_relabelled_candidate_keeps_its_heartbeat() -> None:
 
 
 def test_a_candidate_that_leaves_and_returns_finds_its_use() -> None:
-    """Label removed and restored: meanwhile use may change, and counts when the Pod is back."""
+    """Usage may change while the runtime label is missing, and counts again when the label is restored."""
     state = state_of(candidate("p1"), item("a", on="p1"), item("b", on="p1"))
     state.remove_candidate("ns/p1")
     assert state.pools == {}
@@ -107,7 +107,7 @@ def test_a_candidate_that_leaves_and_returns_finds_its_use() -> None:
 
 
 def test_a_candidate_that_returns_is_seen_for_the_first_time() -> None:
-    """Its stamp moved while it was away; nobody saw that, so it counts by its own age alone."""
+    """Berth did not see the timestamp change while the Pod was absent, so only the timestamp's age counts."""
     state = state_of(candidate("p1", age=5.0), live=True)
     state.remove_candidate("ns/p1")
     see(state, candidate("p1", age=0.0), monotonic=MONOTONIC + 20)
@@ -115,7 +115,7 @@ def test_a_candidate_that_returns_is_seen_for_the_first_time() -> None:
 
 
 def test_an_assignment_by_name_follows_the_name() -> None:
-    """Active without a UID counts on the Pod of that name as it is now, whoever that is, in any pool."""
+    """An active Run without an assigned UID counts on whichever Pod currently has that name, in any pool."""
     state = state_of(item("a", on="p1", on_uid="", labels=WEB), candidate("p1"))
     seen = [used(state)]
     see(state, candidate("p1", uid="second"))
@@ -131,7 +131,7 @@ def test_an_assignment_by_name_follows_the_name() -> None:
 
 
 def test_namespaces_that_share_names_are_apart() -> None:
-    """A Pod of the same name elsewhere has its own use and its own assignments by name."""
+    """A Pod with the same name in another namespace has its own usage and its own assignments by name."""
     state = state_of(
         candidate("p1"),
         candidate("p1", namespace="other"),
@@ -144,7 +144,7 @@ def test_namespaces_that_share_names_are_apart() -> None:
 
 
 def test_removing_what_is_not_there_changes_nothing() -> None:
-    """A deletion that comes twice is no event."""
+    """A repeated deletion emits no event."""
     state = state_of(candidate("p1"), item("a", on="p1"))
     before = state.generation
     state.take_events()
@@ -157,7 +157,7 @@ def test_removing_what_is_not_there_changes_nothing() -> None:
 
 
 def test_churn_leaves_nothing_behind() -> None:
-    """A thousand Runs through one Pod: use is exact at every moment, and nothing is kept of those that went."""
+    """A thousand Runs pass through one Pod. Usage is always exact, and deleted Runs leave no state."""
     state = state_of(candidate("p1"))
     for number in range(1000):
         name = f"r{number}"
@@ -185,7 +185,7 @@ def test_churn_leaves_nothing_behind() -> None:
 
 
 def test_a_hold_survives_observations_of_its_item() -> None:
-    """A new message, or another's view of the item, does not free the room."""
+    """Neither a new message nor an assignment to another candidate frees the reserved capacity."""
     judged = item("a", requests={"runs": 2})
     state = state_of(candidate("p1"), candidate("p2"), judged)
     state.hold(judged, "ns/p1")
@@ -198,7 +198,7 @@ def test_a_hold_survives_observations_of_its_item() -> None:
 
 
 def test_a_hold_counts_on_a_candidate_that_returns() -> None:
-    """Reserved room outlives the candidate's absence."""
+    """A reservation still counts after its candidate disappears and returns."""
     judged = item("a")
     state = state_of(candidate("p1"), judged)
     state.hold(judged, "ns/p1")
@@ -208,7 +208,7 @@ def test_a_hold_counts_on_a_candidate_that_returns() -> None:
 
 
 def test_the_item_goes_before_its_hold() -> None:
-    """Deleted while reserved: nothing counts any more, and ending the hold afterwards changes nothing."""
+    """Deleting a reserved item frees its capacity, and ending the hold afterwards changes nothing."""
     judged = item("a")
     state = state_of(candidate("p1"), judged)
     state.hold(judged, "ns/p1")
@@ -237,7 +237,7 @@ def test_the_item_goes_before_its_hold() -> None:
     ],
 )
 def test_the_first_reason_counts(seen: Candidate, want: Availability) -> None:
-    """Of several things that are wrong with a Pod the first in this order is its reason."""
+    """If a Pod is unavailable for several reasons, the first one in this order is reported."""
     assert availability(state_of(seen)) is want
 
 
@@ -251,7 +251,7 @@ def test_the_first_reason_counts(seen: Candidate, want: Availability) -> None:
     ],
 )
 def test_a_change_of_capacity_shows(later: Candidate, want: dict[str, int]) -> None:
-    """The columns have it at the next look, whether or not anything else changed."""
+    """The next view has the new capacity, whether or not anything else changed."""
     state = state_of(candidate())
     state.view(item())
     see(state, later)
@@ -261,7 +261,7 @@ def test_a_change_of_capacity_shows(later: Candidate, want: dict[str, int]) -> N
 
 
 def test_time_makes_it_unavailable() -> None:
-    """A heartbeat that expires shows in the columns, and is told, without any event."""
+    """An expired heartbeat updates the columns and emits a state event, without any watch event."""
     state = state_of(candidate("p1", age=0.0), candidate("p2", age=5.0), live=True)
     before, _ = state.generation, state.take_events()
     state.advance(monotonic=MONOTONIC + 10, wall=NOW + 10 * SECOND)
@@ -276,19 +276,19 @@ def test_time_makes_it_unavailable() -> None:
 
 
 def test_a_clock_that_stands_still_makes_nothing_unavailable() -> None:
-    """A cluster from files is judged as of one moment for ever."""
+    """A cluster from files is always evaluated at one fixed time."""
     state = state_of(candidate("p1", age=14.0))
     state.advance(monotonic=MONOTONIC + 9999, wall=NOW + 9999 * SECOND)
     assert availability(state) is Availability.AVAILABLE
 
 
-# --- facts ---------------------------------------------------------------------------------------------------------
+# --- state events --------------------------------------------------------------------------------------------------
 
 Change = Callable[[ClusterState], None]
 
 
 def shows(*things: object, monotonic: float = MONOTONIC) -> Change:
-    """Observe things."""
+    """Return a change that applies these objects to the state."""
     return lambda state: see(state, *things, monotonic=monotonic)  # type: ignore[arg-type]
 
 
@@ -332,7 +332,7 @@ POD = candidate("p1", age=5.0)
     ],
 )
 def test_facts(change: Change, want: list[tuple[ChangeKind, str]]) -> None:
-    """What may help or concern somebody is told, once; what changes nothing of use is not."""
+    """Each change that can affect scheduling emits its events once. Other changes emit none."""
     state = state_of(POD, RUNNING)
     state.take_events()
     before = state.generation
@@ -354,7 +354,7 @@ def test_facts(change: Change, want: list[tuple[ChangeKind, str]]) -> None:
     ],
 )
 def test_less_use_is_capacity_released(now: dict[str, int], want: list[ChangeKind]) -> None:
-    """A Run that takes less of anything frees that."""
+    """Lowering any request of an assigned Run releases capacity."""
     state = state_of(candidate("p1"), item("a", on="p1", requests={"gpu": 2}))
     state.take_events()
     see(state, item("a", on="p1", requests=now, version=2))
@@ -362,7 +362,7 @@ def test_less_use_is_capacity_released(now: dict[str, int], want: list[ChangeKin
 
 
 def test_a_dropped_hold_frees_and_a_handed_over_one_does_not() -> None:
-    """Hand-over is no event: nothing was freed, no target went."""
+    """Replacing a reservation with its assignment emits no event, because capacity and targets are unchanged."""
     state = state_of(candidate("p1"), item("a"), item("b"))
     for name in ("a", "b"):
         state.hold(state.items[f"ns/{name}"], "ns/p1")
@@ -375,7 +375,7 @@ def test_a_dropped_hold_frees_and_a_handed_over_one_does_not() -> None:
 
 
 def test_availability_and_capacity_that_change_at_once_are_both_told() -> None:
-    """Who was rejected for one of them waits for no news of the other."""
+    """An item that was rejected for one of the two waits only for that type of event."""
     state = state_of(candidate("p1", ready=False))
     state.take_events()
     see(state, candidate("p1", capacity={"runs": 9}))
@@ -396,13 +396,13 @@ def test_availability_and_capacity_that_change_at_once_are_both_told() -> None:
     ],
 )
 def test_overcommitted(capacity: dict[str, int], requests: dict[str, int], want: list[str]) -> None:
-    """More used than advertised, in some resource: it is detected, and nothing is evicted."""
+    """Usage above the advertised capacity of any resource is detected, and nothing is evicted."""
     state = state_of(candidate("p1", capacity=capacity), candidate("p2"), item("a", on="p1", requests=requests))
     assert [state.candidates[uid].name for uid in state.overcommits] == want
     assert "ns/a" in state.items
 
 
 def test_what_is_not_in_view_is_not_overcommitted() -> None:
-    """Use of a UID that is gone, and a Pod whose capacity can't be read, are no overcommitment."""
+    """Neither usage on an unknown UID nor a Pod with unreadable capacity counts as overcommitment."""
     state = state_of(item("a", on="p1"), candidate("p2", invalid=True), item("b", on="p2"))
     assert not state.overcommits

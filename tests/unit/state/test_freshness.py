@@ -1,4 +1,4 @@
-"""Freshness: the boundaries of trust, at first sight and after a stamp was seen to move, on diverging clocks."""
+"""Heartbeat freshness: the limits for a first timestamp and for one seen to change, including with clock skew."""
 
 import math
 
@@ -12,24 +12,24 @@ FRESH, STALE, SKEWED = Pulse.FRESH, Pulse.STALE, Pulse.SKEWED
 
 
 def at(age: float) -> int:
-    """Give the stamp that is `age` seconds old, negative for one in the future."""
+    """Return a timestamp that is `age` seconds old. A negative age is in the future."""
     return NOW - round(age * SECOND)
 
 
 def judged(heartbeat: Heartbeat, after: float = 0.0, *, wall_step: float = 0.0) -> tuple[Pulse, float]:
-    """Judge `after` seconds on, the wall clock stepped; return the pulse and how long it holds."""
+    """Return the pulse after `after` seconds and a wall clock step, and how long that pulse stays valid."""
     wall = NOW + round((after + wall_step) * SECOND)
     pulse, until = judge(heartbeat, monotonic=MONOTONIC + after, wall=wall)
     return pulse, until - (MONOTONIC + after)
 
 
 def seen_first(age: float | None) -> Heartbeat:
-    """See a stamp for the first time."""
+    """Return a heartbeat whose timestamp is observed for the first time."""
     return first_sight(None if age is None else at(age), monotonic=MONOTONIC, wall=NOW)
 
 
 def seen_to_move(age: float | None) -> Heartbeat:
-    """See a stamp take the place of an earlier one."""
+    """Return a heartbeat whose timestamp replaced an earlier one."""
     before = first_sight(at(500), monotonic=MONOTONIC - 500, wall=NOW - 500 * SECOND)
     return observe(before, None if age is None else at(age), monotonic=MONOTONIC)
 
@@ -54,7 +54,7 @@ def seen_to_move(age: float | None) -> Heartbeat:
     ],
 )
 def test_first_sight(age: float | None, want_pulse: Pulse, want_holds: float) -> None:
-    """A stamp that nothing is known of is trusted for what is left of 15 s by its own account."""
+    """A timestamp seen for the first time is trusted until it is 15 s old, and for at most 15 s."""
     pulse, holds = judged(seen_first(age))
     assert pulse is want_pulse
     assert holds == pytest.approx(want_holds)
@@ -78,7 +78,7 @@ def test_first_sight(age: float | None, want_pulse: Pulse, want_holds: float) ->
     ],
 )
 def test_seen_to_move(age: float | None, want_pulse: Pulse, want_holds: float) -> None:
-    """A stamp that moved is trusted for 15 s of ours, unless it is 30 s off our wall clock."""
+    """A changed timestamp is trusted for 15 s of local time, unless it is over 30 s off the local wall clock."""
     pulse, holds = judged(seen_to_move(age))
     assert pulse is want_pulse
     assert holds == pytest.approx(want_holds)
@@ -102,7 +102,7 @@ def test_seen_to_move(age: float | None, want_pulse: Pulse, want_holds: float) -
     ],
 )
 def test_time_passes(heartbeat: Heartbeat, after: float, want: Pulse) -> None:
-    """The verdict changes at its boundary without any event."""
+    """The pulse changes at the limit without any event."""
     assert judged(heartbeat, after)[0] is want
 
 
@@ -116,7 +116,7 @@ def test_time_passes(heartbeat: Heartbeat, after: float, want: Pulse) -> None:
     ],
 )
 def test_our_wall_clock_is_stepped(wall_step: float, want: Pulse) -> None:
-    """A stamp that moved is held against the wall clock as it is now; its age is not."""
+    """Skew is measured against the current wall clock, but the time since the last change is not."""
     assert judged(seen_to_move(0.0), wall_step=wall_step)[0] is want
 
 
@@ -125,19 +125,19 @@ def test_our_wall_clock_is_stepped(wall_step: float, want: Pulse) -> None:
     [pytest.param(seen_first(5.0), id="first sight"), pytest.param(seen_to_move(5.0), id="moved")],
 )
 def test_the_same_stamp_again_is_no_heartbeat(heartbeat: Heartbeat) -> None:
-    """An observation that leaves the stamp as it was does not extend trust."""
+    """Observing an unchanged timestamp does not extend its freshness."""
     assert observe(heartbeat, at(5.0), monotonic=MONOTONIC + 14) == heartbeat
 
 
 def test_a_stamp_that_goes_back_has_moved() -> None:
-    """The value is a token: a writer whose clock was set back 20 s is alive."""
+    """Any change of the timestamp counts, so a writer whose clock was set back 20 s is still alive."""
     heartbeat = observe(seen_to_move(0.0), at(20.0), monotonic=MONOTONIC + 1)
     assert judged(heartbeat, 1.0)[0] is FRESH
     assert judged(heartbeat, 10.5)[0] is SKEWED
 
 
 def test_a_stamp_that_is_taken_away_and_given_back_has_moved() -> None:
-    """A missing stamp is stale at once; the next one counts as seen to change."""
+    """A missing timestamp is stale immediately, and the next timestamp counts as a change."""
     taken = observe(seen_to_move(0.0), None, monotonic=MONOTONIC + 1)
     assert judged(taken, 1.0)[0] is STALE
     assert judged(observe(taken, at(0.0), monotonic=MONOTONIC + 2), 16.9)[0] is FRESH

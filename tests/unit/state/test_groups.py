@@ -1,4 +1,4 @@
-"""Which groups there are, and who names them: the same whatever came first, and nothing is left of what went."""
+"""The index of groups and their members: independent of arrival order, and with no leftovers after deletions."""
 
 from berth_server.objects.group import Group
 from berth_server.state.groups import Groups
@@ -6,12 +6,11 @@ from testkit.builders import item
 
 
 def group(name: str, kind: str = "PodGroup", *, uid: str = "", parent: str = "") -> Group:
-    """Build a group."""
     return Group(uid or f"{kind}/{name}", kind, "ns", name, 1, parent=parent)
 
 
 def test_members_follow_their_link() -> None:
-    """First, changed, gone."""
+    """The index follows a member as it is added, moved to another group, and deleted."""
     groups, one = Groups(), group("g")
     before, after = item("a", group="g"), item("a", group="h")
     groups.follow(None, before)
@@ -38,7 +37,7 @@ def test_a_recreated_group_takes_the_place_of_the_old_one() -> None:
 
 
 def test_children_and_parents() -> None:
-    """By name within a namespace; a PodGroup has none, and a CompositePodGroup has no members."""
+    """Parents resolve by name in a namespace. A PodGroup has no children, and a CompositePodGroup has no members."""
     groups, top, leaf = Groups(), group("c", "CompositePodGroup"), group("c", parent="c")
     groups.put(leaf)
     assert groups.parent(leaf) is None
@@ -50,7 +49,7 @@ def test_children_and_parents() -> None:
 
 
 def test_a_changed_parent() -> None:
-    """The API freezes it; a view may have missed that the group was recreated."""
+    """The parent is immutable in the API, but the view may have missed that the group was recreated."""
     groups, top = Groups(), group("c", "CompositePodGroup")
     groups.put(group("g", parent="c"))
     groups.put(group("g"))

@@ -1,4 +1,4 @@
-"""Heartbeats of many candidates: each verdict changes at its moment, and the timers stay bounded."""
+"""Heartbeats of many candidates: each pulse changes on time, and the number of timers stays bounded."""
 
 import math
 from random import Random
@@ -25,12 +25,12 @@ class Monitor:
         return self.heartbeats.observe(uid, stamp, monotonic=self.clock.monotonic(), wall=self.clock.wall())
 
     def advance(self, seconds: float = 0.0) -> list[str]:
-        """Let time pass; return whose pulse changed."""
+        """Advance the clock, and return the UIDs whose pulse changed."""
         self.clock.advance(seconds)
         return sorted(self.heartbeats.advance(monotonic=self.clock.monotonic(), wall=self.clock.wall()))
 
     def changes(self, horizon: float) -> list[tuple[float, str, Pulse]]:
-        """Advance from timer to timer, each by a hair beyond; return when whose pulse became what."""
+        """Advance to just past each timer in turn, and return each change as (time, UID, new pulse)."""
         seen, end = [], self.clock.monotonic() + horizon
         while (due := self.heartbeats.next_change()) < end:
             changed = self.advance(max(due - self.clock.monotonic(), 0.0) + 1e-6)
@@ -40,7 +40,7 @@ class Monitor:
 
 
 def test_each_expiry_is_a_timer() -> None:
-    """A writer that stops sends nothing; its verdict changes all the same, at its own moment."""
+    """A writer that stops sends no event, but its pulse still changes on time."""
     monitor = Monitor()
     monitor.beat("first", 5.0)
     monitor.beat("ahead", -20.0)
@@ -76,7 +76,7 @@ def test_the_boundary_itself_is_fresh() -> None:
 
 
 def test_a_heartbeat_every_5_s_changes_nothing() -> None:
-    """A living writer is fresh at every instant, and nobody is told anything."""
+    """A live writer is always fresh, and no change is reported."""
     monitor = Monitor()
     for _ in range(100):
         assert monitor.beat("p", 0.2) is Pulse.FRESH
@@ -84,7 +84,7 @@ def test_a_heartbeat_every_5_s_changes_nothing() -> None:
 
 
 def test_timers_stay_bounded() -> None:
-    """Heartbeats that overtake each other leave no trail, however often they come."""
+    """Timers of superseded heartbeats do not accumulate, however often heartbeats arrive."""
     monitor = Monitor()
     uids = [f"p{number}" for number in range(20)]
     for _ in range(200):
@@ -97,7 +97,7 @@ def test_timers_stay_bounded() -> None:
 
 
 def test_a_stepped_wall_clock_changes_every_verdict_at_once() -> None:
-    """NTP moves our clock by an hour and back: skewed, then fresh, without any heartbeat."""
+    """NTP steps the local clock by an hour and back. The pulse turns skewed, then fresh, without any heartbeat."""
     monitor = Monitor()
     monitor.beat("p", 1.0)
     monitor.beat("q", 1.0)
@@ -112,7 +112,7 @@ def test_a_stepped_wall_clock_changes_every_verdict_at_once() -> None:
 
 
 def test_a_wall_clock_that_drifts_is_followed() -> None:
-    """Drift in steps too small to notice adds up to one that is."""
+    """Drift in steps too small to detect individually is detected once it adds up."""
     monitor = Monitor()
     monitor.beat("p", 500.0)
     monitor.advance()
@@ -129,7 +129,7 @@ def test_a_wall_clock_that_drifts_is_followed() -> None:
 
 
 def test_a_candidate_that_returns_is_seen_for_the_first_time() -> None:
-    """Forgetting takes trust away: an old stamp is stale, though it would have counted as moved."""
+    """After `forget`, an old timestamp is stale, although it would otherwise have counted as a change."""
     monitor = Monitor()
     monitor.beat("p", 100.0)
     monitor.clock.advance(1)
@@ -139,7 +139,7 @@ def test_a_candidate_that_returns_is_seen_for_the_first_time() -> None:
 
 
 def test_forgotten_candidates_are_not_judged() -> None:
-    """A timer of what is gone does nothing."""
+    """The timer of a forgotten candidate does nothing."""
     monitor = Monitor()
     monitor.beat("p")
     monitor.heartbeats.forget("p")
@@ -157,7 +157,7 @@ def test_forgotten_candidates_are_not_judged() -> None:
     ],
 )
 def test_a_clock_that_stands_still(age: float | None, want: Pulse) -> None:
-    """Every stamp is judged as at first sight, also a later one, whatever our clocks do; nothing expires."""
+    """With a stopped clock, every timestamp is evaluated as if seen for the first time, and nothing expires."""
     monitor = Monitor(standing_at=NOW)
     monitor.beat("p", 500.0)
     assert monitor.beat("p", age) is want
@@ -168,7 +168,7 @@ def test_a_clock_that_stands_still(age: float | None, want: Pulse) -> None:
 
 
 def test_random_lives_agree_with_a_fresh_look(seed: int) -> None:
-    """At every moment the pulse kept is the one that a look without timers would find."""
+    """The cached pulse always equals the pulse computed from scratch."""
     rng = Random(seed)
     monitor = Monitor()
     for _ in range(3000):

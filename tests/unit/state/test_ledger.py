@@ -9,7 +9,7 @@ HUGE = 2**63 - 1
 
 
 def test_counts_what_every_item_takes() -> None:
-    """The use of a candidate is the sum over its items, resource by resource."""
+    """A candidate's usage is the sum over its items, for each resource."""
     ledger = Ledger()
     ledger.charge("p", "a", (("gpu", 1), ("runs", 2)))
     ledger.charge("p", "b", (("runs", 3),))
@@ -21,7 +21,7 @@ def test_counts_what_every_item_takes() -> None:
 
 
 def test_a_second_charge_replaces_the_first() -> None:
-    """An item counts on one candidate once, with what it asked for last."""
+    """An item counts once on a candidate, with its latest requests."""
     ledger = Ledger()
     ledger.charge("p", "a", (("gpu", 1), ("runs", 2)))
     ledger.charge("p", "a", (("runs", 1),))
@@ -44,7 +44,7 @@ def test_discharging_what_was_never_charged_changes_nothing() -> None:
 
 
 def test_leaves_one_item_out() -> None:
-    """What all others take: of an item that takes nothing it is all that is taken."""
+    """`use_without` subtracts one item's requests. For an item that is not charged, it returns the full usage."""
     ledger = Ledger()
     ledger.charge("p", "a", (("gpu", 1), ("runs", 2)))
     ledger.charge("p", "b", (("runs", 3),))
@@ -66,7 +66,7 @@ def test_sums_do_not_wrap() -> None:
 
 
 def test_random_churn_agrees_with_a_recount(seed: int) -> None:
-    """After any series of charges and discharges the sums are those of the charges that stand."""
+    """After any series of charges and discharges, the sums equal those of the remaining charges."""
     rng = Random(seed)
     ledger = Ledger()
     stand: dict[tuple[str, str], tuple[tuple[str, int], ...]] = {}

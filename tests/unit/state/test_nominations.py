@@ -1,4 +1,4 @@
-"""Room that is kept for items which are to come: from whom, for how long, and what its end tells."""
+"""Capacity kept for nominated items: which items it is kept from, for how long, and the events when it is freed."""
 
 from dataclasses import replace
 
@@ -14,7 +14,7 @@ COMING = replace(item("coming"), priority=5, nominated="p1")
 
 
 def kept(state: ClusterState, asker: Item) -> dict[str, int]:
-    """What of `runs` is kept from the asker, by candidate."""
+    """Return the `runs` slots that nominations keep from `asker`, by candidate."""
     view = state.view(asker)
     if view.nominated is None:
         return {}
@@ -39,14 +39,14 @@ def kept(state: ClusterState, asker: Item) -> dict[str, int]:
     ],
 )
 def test_room_is_kept(coming: Item, asker: Item, want: dict[str, int]) -> None:
-    """It is no use, so scores do not see it, and no verdict that was shared holds."""
+    """Nominated capacity is not usage, so scores ignore it. A view that includes it cannot share cached results."""
     state = state_of(candidate("p1"), candidate("p2"), coming)
     assert kept(state, asker) == want
     assert state.view(asker).shared == (not want)
 
 
 def test_the_end_of_it_is_told_as_room_that_came_free() -> None:
-    """Also when less is kept than before; never when nothing changed for others."""
+    """The event also fires when less is kept than before, but never when other items are unaffected."""
     state = state_of(candidate("p1"), candidate("p2"), COMING)
 
     def told() -> list[str]:
@@ -71,7 +71,7 @@ def test_the_end_of_it_is_told_as_room_that_came_free() -> None:
 
 
 def test_one_that_is_placed_in_a_trial_takes_its_room_there() -> None:
-    """And what was kept for it is free for the others of the trial."""
+    """The capacity that was kept for it becomes free for the other items in the trial."""
     state = state_of(candidate("p1"), candidate("p2"), COMING)
     trial = Trial(state)
     trial.place(COMING, "ns/p2")

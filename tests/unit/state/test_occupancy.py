@@ -11,7 +11,7 @@ ONE_RUN = {"runs": 1}
 
 
 class Places:
-    """An occupancy, the names that resolve, and what it told."""
+    """An Occupancy, its mapping of candidate names to UIDs, and a record of its callbacks."""
 
     def __init__(self, **names: str) -> None:
         self.names = names
@@ -25,7 +25,6 @@ class Places:
         self.told.append((candidate, uid, before is not None, after is not None))
 
     def use(self, candidate: str) -> dict[str, int]:
-        """What is taken of the candidate."""
         return dict(self.occupancy.ledger.use(candidate))
 
 
@@ -45,7 +44,7 @@ class Places:
     ],
 )
 def test_a_phase_holds_capacity_or_not(phase: str, want: dict[str, int]) -> None:
-    """Active and unknown phases count where they are assigned, others nowhere."""
+    """Items in active or unknown phases count on their assigned candidate. Other items do not count."""
     places = Places()
     assigned = item(on="p1", phase=phase) if phase else item(phase="Pending")
     places.occupancy.place(assigned, None)
@@ -61,7 +60,7 @@ def test_without_an_assignment_it_is_nowhere(phase: str) -> None:
 
 
 def test_assigned_and_reserved_on_one_candidate_counts_once() -> None:
-    """Hand-over has no instant at which the item counts twice, or not at all."""
+    """While the assignment replaces the reservation, the item always counts exactly once."""
     places = Places()
     pending, assigned = item(requests={"gpu": 2}), item(on="p1", requests={"gpu": 2})
     uses = []
@@ -80,7 +79,7 @@ def test_assigned_here_and_reserved_there_counts_on_both() -> None:
 
 
 def test_moves_and_leaves() -> None:
-    """A move discharges one place and charges the other; a deletion both."""
+    """A move discharges the old candidate and charges the new ones. A deletion discharges all of them."""
     places = Places()
     places.occupancy.place(item(on="p1"), None)
     places.occupancy.place(item(on="p2"), "ns/p3")
@@ -92,7 +91,7 @@ def test_moves_and_leaves() -> None:
 
 
 def test_changed_labels_and_terms_are_those_last_observed() -> None:
-    """A relabelled item attracts by its new labels, and repels by its new terms."""
+    """Affinity uses an item's latest labels, and anti-affinity uses its latest terms."""
     places = Places()
     places.occupancy.place(item(on="p1", labels={"app": "web"}, affinity=avoids(term(app="web"))), None)
     places.occupancy.place(item(on="p1", labels={"app": "db"}), None)
@@ -103,7 +102,7 @@ def test_changed_labels_and_terms_are_those_last_observed() -> None:
 
 
 def test_an_observation_that_changes_no_presence_tells_nobody() -> None:
-    """A new message or version is no news to the candidate."""
+    """A new message or version triggers no callback."""
     places = Places()
     places.occupancy.place(item(on="p1"), None)
     places.told.clear()
@@ -112,7 +111,7 @@ def test_an_observation_that_changes_no_presence_tells_nobody() -> None:
 
 
 def test_without_uid_it_follows_the_name() -> None:
-    """An assignment by name alone counts on whoever bears the name, and on nobody while nobody does."""
+    """An assignment without a UID counts on the candidate that has the name, or nowhere if there is none."""
     places = Places()
     named = item(on="p1", on_uid="")
     places.occupancy.place(named, None)
@@ -134,7 +133,7 @@ def test_without_uid_it_follows_the_name() -> None:
     ],
 )
 def test_stops_following_a_name(later: Item) -> None:
-    """What is no longer assigned by that name alone is not asked about when the name changes hands."""
+    """An item that is no longer assigned by that name alone is removed from the name index."""
     places = Places()
     places.occupancy.place(item(on="p1", on_uid=""), None)
     places.occupancy.place(later, None)
@@ -150,7 +149,7 @@ def test_forgets_names_with_the_item() -> None:
 
 
 def test_namespaces_are_apart() -> None:
-    """Targets of one namespace are none of another."""
+    """A target in one namespace does not match in another."""
     places = Places()
     places.occupancy.place(item(on="p1", labels={"app": "web"}), None)
     places.occupancy.place(item(namespace="other", on="p1", labels={"app": "web"}), None)
@@ -159,7 +158,7 @@ def test_namespaces_are_apart() -> None:
 
 
 def test_unreadable_requests_count_one_run() -> None:
-    """An active item whose requests can't be read is not free."""
+    """An active item with unreadable requests still uses one slot."""
     places = Places()
     places.occupancy.place(item(on="p1", requests={"gpu": "many", "mem": 5}), None)
     assert places.use("ns/p1") == ONE_RUN

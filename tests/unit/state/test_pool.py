@@ -1,4 +1,4 @@
-"""Columns of a pool: laid out in name order, written in place, read-only, and logged."""
+"""A pool's columns: sorted by name, updated in place, read-only, and with a change log."""
 
 from collections.abc import Callable
 from random import Random
@@ -26,7 +26,7 @@ def pool_of(*names: str) -> Pool:
 
 
 def shown(pool: Pool) -> dict[str, tuple[int, dict[str, tuple[int, int]]]]:
-    """Give, by name, availability and (capacity, used) of what the candidate advertises."""
+    """Return each candidate's availability and the (capacity, used) of its advertised resources, by name."""
     columns = pool.columns()
     return {
         name: (
@@ -45,7 +45,7 @@ def shown(pool: Pool) -> dict[str, tuple[int, dict[str, tuple[int, int]]]]:
 
 
 def test_rows_stand_in_name_order() -> None:
-    """Whatever the order of arrival, the first row is the first name; UIDs and indexes go with it."""
+    """Rows, UIDs and indexes are sorted by name, whatever the order of arrival."""
     columns = pool_of("p10", "p2", "a").columns()
     assert columns.names == ("a", "p10", "p2")
     assert columns.uids == ("ns/a", "ns/p10", "ns/p2")
@@ -55,14 +55,14 @@ def test_rows_stand_in_name_order() -> None:
 
 
 def test_an_empty_pool_has_columns_without_rows() -> None:
-    """No candidate: no rows, no resources, and right shapes."""
+    """An empty pool has no rows and no resources, and its arrays have the right shapes."""
     columns = Pool(KEY).columns()
     assert (len(columns), columns.capacity.shape, columns.used.shape) == (0, (0, 0), (0, 0))
     assert not Pool(KEY)
 
 
 def test_only_what_somebody_advertises_has_a_column() -> None:
-    """Use of a resource that nobody advertises is not shown; where one candidate does not, it says so."""
+    """A resource that no candidate advertises has no column. A candidate that lacks a resource has NOT_ADVERTISED."""
     pool = Pool(KEY)
     pool.put(candidate("a", capacity={"gpu": 4}), UP, {"gpu": 1, "ghost": 7})
     pool.put(candidate("b"), DOWN, {"gpu": 3, "runs": 2})
@@ -114,7 +114,7 @@ def test_values_change_in_place() -> None:
 
 
 def test_what_is_given_is_copied() -> None:
-    """The ledger's live sums may change without a word; the pool shows what it was last told."""
+    """The pool copies the usage that it is given, because the ledger's sums can change without notice."""
     pool = Pool(KEY)
     use = {"runs": 1}
     pool.put(candidate("a"), UP, use)
@@ -124,7 +124,7 @@ def test_what_is_given_is_copied() -> None:
 
 @pytest.mark.parametrize("name", [pytest.param(name, id=name) for name in ("availability", "capacity", "used")])
 def test_columns_are_read_only(name: str) -> None:
-    """Nobody can write to the state through what it shows."""
+    """Callers cannot modify the state through the columns."""
     array = getattr(pool_of("a").columns(), name)
     with pytest.raises(ValueError, match="read-only"):
         array[...] = 0
@@ -177,7 +177,7 @@ def _recreate(pool: Pool) -> None:
     ],
 )
 def test_epochs(change: Callable[[Pool], None], *, want_epoch: bool, want_layout: bool, want_capacity: bool) -> None:
-    """The epoch changes when rows come, go or change identity; what is derived lives as long as the capacities."""
+    """The epoch changes when rows are added, removed or replaced. Derived data is dropped when capacities change."""
     pool = pool_of("a", "b")
     before, capacity = pool.columns(), pool.capacity_generation
     pool.derived["kept"] = 1
@@ -190,7 +190,7 @@ def test_epochs(change: Callable[[Pool], None], *, want_epoch: bool, want_layout
 
 
 def test_epochs_of_two_pools_differ() -> None:
-    """An epoch names one layout of one pool in the whole process: a page token can't be taken elsewhere."""
+    """An epoch identifies one layout of one pool in the process, so a page token is invalid for other pools."""
     assert pool_of("a").columns().epoch != pool_of("a").columns().epoch
 
 
@@ -198,7 +198,7 @@ def test_epochs_of_two_pools_differ() -> None:
 
 
 def test_tells_which_rows_changed() -> None:
-    """The log names the rows since a position, in order, repeated as they were."""
+    """The log returns the rows changed since a position, in order and with repeats."""
     pool = pool_of("a", "b", "c")
     pool.columns()
     start = pool.position()
@@ -212,7 +212,7 @@ def test_tells_which_rows_changed() -> None:
 
 
 def test_a_new_layout_forgets_the_log() -> None:
-    """Row numbers of an earlier layout mean nothing now: look at all of them."""
+    """Row numbers of an earlier layout are invalid, so the caller must rescan all rows."""
     pool = pool_of("a", "b")
     pool.columns()
     start = pool.position()
@@ -232,7 +232,7 @@ def test_a_new_layout_forgets_the_log() -> None:
     ],
 )
 def test_the_log_is_bounded(changes: int, *, known: bool) -> None:
-    """What is too long ago is not remembered, and that is said; later positions still are."""
+    """A position that has dropped out of the log returns None. Later positions still work."""
     pool = pool_of("a")
     pool.columns()
     start = pool.position()

@@ -1,4 +1,4 @@
-"""Reservations: every state times every event, and no instant at which room counts twice or not at all."""
+"""Reservations: every event in every state. Reserved capacity always counts exactly once."""
 
 import math
 from collections.abc import Callable
@@ -16,7 +16,7 @@ STAYS, REFUSED = "stays", "refused"
 
 
 class Desk:
-    """A state with two candidates, a Pending item a, and its reservations; remembers how they ended."""
+    """A state with two candidates and a Pending item a, its Reservations, and a record of how they ended."""
 
     def __init__(self) -> None:
         self.state = state_of(candidate("p1"), candidate("p2"), item(version=SENT))
@@ -29,7 +29,7 @@ class Desk:
         self.use_at_end.append(self.use)
 
     def hold(self, state: State = State.HELD) -> Reservation:
-        """Reserve p1 for a, and bring the reservation into a state."""
+        """Reserve p1 for item a, and move the reservation into `state`."""
         held = self.reservations.hold(
             self.state.items["ns/a"],
             self.state.candidates["ns/p1"],
@@ -53,7 +53,7 @@ class Desk:
 
     @property
     def use(self) -> int:
-        """What is taken of p1."""
+        """The number of slots used on p1."""
         return self.state.occupancy.ledger.use("ns/p1").get("runs", 0)
 
 
@@ -83,38 +83,34 @@ def other_candidate_gone(desk: Desk, _: Reservation) -> None:
 
 
 def expires(desk: Desk, _: Reservation) -> None:
-    """Let the hold end."""
     desk.reservations.pass_time(HELD_UNTIL)
 
 
 def at_its_end(desk: Desk, _: Reservation) -> None:
-    """Look at the hold just before it ends."""
+    """Advance to just before the hold expires."""
     desk.reservations.pass_time(HELD_UNTIL - 0.001)
 
 
 def send(desk: Desk, held: Reservation) -> None:
-    """Send the write."""
     desk.reservations.send(held, SENT)
 
 
 def succeeds(desk: Desk, held: Reservation) -> None:
-    """See the write succeed."""
     desk.reservations.succeeded(held, BOUND_AT)
 
 
 def unknown(desk: Desk, held: Reservation) -> None:
-    """Lose the answer to the write."""
+    """Lose the response to the write."""
     desk.reservations.unknown(held, SENT)
 
 
 def renew(desk: Desk, held: Reservation) -> None:
-    """Ask to hold on."""
     desk.reservations.renew(held, HELD_UNTIL + 5)
 
 
 CHANGED, HANDED = End.ITEM_CHANGED, End.HANDED_OVER
 TABLE: dict[str, tuple[Event, tuple[object, object, object, object]]] = {
-    # event: what it does to HELD, BINDING, UNCONFIRMED (sent 10), BOUND (at 12)
+    # event: its effect in HELD, BINDING, UNCONFIRMED (sent at version 10), BOUND (at version 12)
     "seen as it was sent": (seen(10), (STAYS, STAYS, STAYS, STAYS)),
     "seen pending, later than sent": (seen(11), (STAYS, STAYS, CHANGED, STAYS)),
     "seen pending, later than bound": (seen(13), (STAYS, STAYS, CHANGED, CHANGED)),
@@ -150,7 +146,7 @@ TABLE: dict[str, tuple[Event, tuple[object, object, object, object]]] = {
     ],
 )
 def test_every_state_times_every_event(state: State, event: Event, want: object) -> None:
-    """An event ends a reservation, moves it, leaves it, or must not happen in that state."""
+    """An event ends the reservation, changes its state, has no effect, or is illegal in that state."""
     desk = Desk()
     held = desk.hold(state)
     if want == REFUSED:
@@ -185,7 +181,7 @@ def test_every_state_times_every_event(state: State, event: Event, want: object)
     ],
 )
 def test_observations_while_binding_are_remembered(observations: list[Item], then: Event, want: object) -> None:
-    """No second echo comes: the newest one held is applied as soon as the write's outcome is known."""
+    """The watch does not repeat events, so the newest one is kept and applied when the write returns."""
     desk = Desk()
     held = desk.hold(State.BINDING)
     for one in observations:
@@ -198,7 +194,7 @@ def test_observations_while_binding_are_remembered(observations: list[Item], the
 
 @pytest.mark.parametrize("state", [pytest.param(state, id=state.value) for state in State if state is not State.HELD])
 def test_room_counts_once_at_every_instant(state: State) -> None:
-    """From the hold to the hand-over one run is taken, neither none nor two."""
+    """Exactly one slot is used from the hold until the assignment replaces it."""
     desk = Desk()
     uses = [desk.use]
     held = desk.hold(state)
@@ -217,7 +213,7 @@ def test_room_counts_once_at_every_instant(state: State) -> None:
     "end", [pytest.param(end, id=end.value) for end in (End.RELEASED, End.REFUSED, End.INVALIDATED)]
 )
 def test_a_drop_frees_the_room_before_it_is_told(end: End) -> None:
-    """Whoever hears of the end can plan with the room."""
+    """The capacity is already free when the end callback runs, so the callback can plan with it."""
     desk = Desk()
     held = desk.hold()
     desk.reservations.drop(held, end)
@@ -228,7 +224,7 @@ def test_a_drop_frees_the_room_before_it_is_told(end: End) -> None:
 
 @pytest.mark.parametrize("late", [pytest.param(succeeds, id="success"), pytest.param(unknown, id="no answer")])
 def test_the_answer_to_a_dead_write_changes_nothing(late: Event) -> None:
-    """The item was deleted while its write was out: what the write says then frees nothing twice."""
+    """The item was deleted while its write was in flight. The late outcome must not free the capacity again."""
     desk = Desk()
     held = desk.hold(State.BINDING)
     gone(desk, held)
@@ -239,7 +235,7 @@ def test_the_answer_to_a_dead_write_changes_nothing(late: Event) -> None:
 
 
 def test_an_unknown_write_is_told_by_what_it_carried() -> None:
-    """The writer may have sent a newer version than the reservation knew: up to that one the view tells nothing."""
+    """The write may carry a newer version than the reservation recorded. Events up to that version settle nothing."""
     desk = Desk()
     held = desk.hold(State.BINDING)
     desk.reservations.unknown(held, 14)
@@ -250,7 +246,7 @@ def test_an_unknown_write_is_told_by_what_it_carried() -> None:
 
 
 def test_an_item_has_one_reservation() -> None:
-    """A second one would be counted, and lost, separately."""
+    """A second reservation would be counted separately and could leak."""
     desk = Desk()
     held = desk.hold()
     with pytest.raises(AssertionError, match="reserved already"):
@@ -259,7 +255,7 @@ def test_an_item_has_one_reservation() -> None:
 
 
 def test_reads() -> None:
-    """Found by id and by item; what is not there is None."""
+    """A reservation can be found by id and by item. A miss returns None."""
     desk = Desk()
     held = desk.hold()
     assert desk.reservations.get(held.id) is desk.reservations.of_item("ns/a") is held
@@ -268,7 +264,7 @@ def test_reads() -> None:
 
 
 def test_renewal_never_shortens() -> None:
-    """The later of the two ends counts."""
+    """The later of the two expiry times applies."""
     desk = Desk()
     held = desk.hold()
     desk.reservations.renew(held, HELD_UNTIL - 10)
@@ -280,7 +276,7 @@ def test_renewal_never_shortens() -> None:
 
 
 def test_only_what_is_held_expires() -> None:
-    """The next expiry is that of the earliest HELD; a write that is out has none."""
+    """The next expiry is that of the earliest HELD reservation. One whose write is in flight does not expire."""
     desk = Desk()
     see(desk.state, item("b"))
     assert desk.reservations.next_due() == math.inf
@@ -301,7 +297,7 @@ def test_only_what_is_held_expires() -> None:
 
 
 def test_observations_of_others_are_nobodys_business() -> None:
-    """An item without a reservation, and one that is gone without one, change nothing."""
+    """Updating or deleting an item that has no reservation changes nothing."""
     desk = Desk()
     desk.hold()
     desk.observe(item("b", on="p2"))

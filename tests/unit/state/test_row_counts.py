@@ -1,4 +1,4 @@
-"""Cached counts by row equal a plain count of the items, whatever changed between two questions."""
+"""Cached counts per row equal a direct count of the items, whatever changed between two queries."""
 
 from random import Random
 
@@ -30,7 +30,7 @@ def random_target(rng: Random) -> Target:
     ],
 )
 def test_counts_follow_changes(seed: int, changes: int) -> None:
-    """Items come and go, rows come and go, and other targets take over the slot."""
+    """Items and rows are added and removed, and another Targets object takes over the cache slot."""
     rng, pool, targets = Random(seed), Pool(CANDIDATES[0].pool), Targets()
     placed: list[tuple[Target, str]] = []
     for _ in range(100):

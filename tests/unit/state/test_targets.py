@@ -1,4 +1,4 @@
-"""Targets: which Runs attract and repel where, by label, with and without oneself."""
+"""Targets: which candidates have Runs that match an affinity or anti-affinity term, optionally excluding one Run."""
 
 from collections.abc import Mapping
 from random import Random
@@ -14,7 +14,6 @@ DB = selector(app="db")
 
 
 def target(*repels: Selector, **labels: str) -> Target:
-    """Build a target."""
     return Target(frozenset(labels.items()), repels)
 
 
@@ -51,7 +50,7 @@ def targets_of(**places: Target) -> Targets:
     ],
 )
 def test_finds_the_candidates_of_a_selector(asked: Selector, want: set[str]) -> None:
-    """A query finds every candidate with a matching Run, whether or not an index leads to it."""
+    """A query finds every candidate with a matching Run, whether or not it can use an index."""
     targets = targets_of(p=target(app="web", tier="front"), q=target(app="web"), r=target(app="db"), s=target())
     assert targets.matching(asked, {}) == want
 
@@ -65,7 +64,7 @@ def test_finds_the_candidates_of_a_selector(asked: Selector, want: set[str]) -> 
     ],
 )
 def test_a_run_is_never_its_own_target(others: int, want: set[str]) -> None:
-    """Leaving a Run out takes one off the count of its label set, there and nowhere else."""
+    """Excluding a Run decrements the count of its label set on that candidate only."""
     own = target(WEB, app="web")
     targets = Targets()
     for _ in range(others + 1):
@@ -76,7 +75,7 @@ def test_a_run_is_never_its_own_target(others: int, want: set[str]) -> None:
 
 
 def test_leaving_out_looks_at_the_labels_it_was_added_with() -> None:
-    """A Run of other labels on the same candidate still counts."""
+    """A Run with different labels on the same candidate still counts."""
     own, other = target(app="web", id="own"), target(app="web", id="other")
     targets = targets_of(p=own)
     targets.add(other, "p")
@@ -85,7 +84,7 @@ def test_leaving_out_looks_at_the_labels_it_was_added_with() -> None:
 
 
 def test_each_anti_affinity_term_repels_alone() -> None:
-    """One matching term is enough; a Run of other labels is not repelled."""
+    """One matching term is enough to repel a Run. A Run that matches no term is not repelled."""
     targets = targets_of(p=target(WEB, DB, role="old"), q=target(role="old"))
     assert targets.bears
     assert repelling(targets, {"app": "web"}, {}) == {"p"}
@@ -120,7 +119,7 @@ def test_nothing_stays_behind() -> None:
 
 
 def test_random_churn_agrees_with_a_scan(seed: int) -> None:
-    """Queries by index give what a scan of all Runs gives, oneself left out."""
+    """Indexed queries give the same result as a scan of all Runs, including when one Run is excluded."""
     rng = Random(seed)
     targets = Targets()
     runs: list[tuple[Target, str]] = []

@@ -1,4 +1,4 @@
-"""The trial: what is placed in it counts for those who come after, and the state knows nothing of it."""
+"""Trial: its placements count for later items in the trial, and do not change the state."""
 
 from random import Random
 from typing import Any
@@ -17,13 +17,13 @@ WEB = {"app": "web"}
 
 
 def used(trial: Trial, judged: Item, resource: str = "runs") -> dict[str, int]:
-    """What is taken of each candidate, as the trial shows it."""
+    """Return the usage of each candidate in the trial's view."""
     view = trial.view(judged)
     return dict(zip(view.columns.names, view.used[view.columns.resources[resource]].tolist(), strict=True))
 
 
 def test_what_is_placed_is_seen_by_others_and_not_by_itself() -> None:
-    """Use, labels and terms; the item itself is judged as if it were nowhere."""
+    """Other items see the placed item's usage, labels and terms. The item's own view excludes them."""
     state = state_of(candidate("p1"), candidate("p2"))
     before = canonical(state)
     trial = Trial(state)
@@ -41,7 +41,7 @@ def test_what_is_placed_is_seen_by_others_and_not_by_itself() -> None:
 
 
 def test_nothing_may_be_kept_of_what_a_trial_says() -> None:
-    """Its views are never shared, not even where only labels differ: a class cache would remember them."""
+    """After a placement, views are not shared even if only labels differ, or the class cache would keep the results."""
     state = state_of(candidate("p1"), candidate("q1", runtime="js"))
     trial = Trial(state)
     assert trial.view(item("b")).shared
@@ -50,7 +50,7 @@ def test_nothing_may_be_kept_of_what_a_trial_says() -> None:
 
 
 def test_items_without_a_uid_are_never_the_same() -> None:
-    """Two hypothetical ones take two places; one that exists is moved."""
+    """Placing a hypothetical item twice uses two slots. Placing an existing item twice moves it."""
     state = state_of(candidate("p1"), candidate("p2"))
     trial = Trial(state)
     nameless = Item("", "Run", "ns", "new", 0, item().pool, (("runs", 1),), {})
@@ -63,7 +63,7 @@ def test_items_without_a_uid_are_never_the_same() -> None:
 
 
 def test_undo_goes_back_to_a_mark() -> None:
-    """What was placed before stays; labels and terms go with the use."""
+    """Placements before the mark stay. Later ones lose their labels and terms as well as their usage."""
     trial = Trial(state_of(candidate("p1", capacity={"runs": 9})))
     trial.place(item("a"), "ns/p1")
     mark = trial.mark()
@@ -77,7 +77,7 @@ def test_undo_goes_back_to_a_mark() -> None:
 
 
 def test_use_stops_at_its_bound() -> None:
-    """Two of 2^62 are 2^62, and nothing wraps."""
+    """Usage saturates at 2^62 instead of overflowing."""
     trial = Trial(state_of(candidate("p1", capacity={"mem": MAX_UNITS})))
     for name in "ab":
         trial.place(item(name, requests={"mem": 2**63 - 1}), "ns/p1")
@@ -85,7 +85,7 @@ def test_use_stops_at_its_bound() -> None:
 
 
 def test_the_state_goes_on_beneath() -> None:
-    """A candidate that is gone counts no more, and what changes really shows at once."""
+    """The trial sees changes to the real state immediately, including the removal of a candidate."""
     state = state_of(candidate("p1"), candidate("p2"))
     trial = Trial(state)
     trial.place(item("a"), "ns/p1")
@@ -110,7 +110,7 @@ def _world(rng: Random) -> ClusterState:
 
 
 def test_it_decides_as_the_state_would(seed: int) -> None:
-    """One after another, on random worlds: the trial's verdicts are those of a state in which each was held."""
+    """On random clusters, a trial makes the same series of decisions as a state in which each item is reserved."""
     for number in range(60):
         rng = Random(f"{seed}/{number}")
         trial, twin = Trial(_world(Random(rng.random()))), None

@@ -1,4 +1,4 @@
-"""The view of one decision: one pool, one generation, and the item itself left out."""
+"""The View for one decision: one pool at one generation, excluding the item itself."""
 
 from dataclasses import replace
 
@@ -17,23 +17,22 @@ BOUND = seen_workspace()
 
 
 def used(view: View, resource: str = "runs") -> dict[str, int]:
-    """What is taken of each candidate."""
+    """Return the usage of each candidate."""
     index = view.columns.resources[resource]
     return dict(zip(view.columns.names, view.used[index].tolist(), strict=True))
 
 
 def rows(view: View, found: np.ndarray) -> list[str]:
-    """Name the rows."""
+    """Return the candidate names of the rows."""
     return [view.columns.names[row] for row in found.tolist()]
 
 
 def repellers(view: View, labels: dict[str, str]) -> Found:
-    """Find who has a term that selects these labels."""
+    """Find the candidates that have an item whose term selects these labels."""
     return view.bearing(lambda term: term.matches(labels))
 
 
 def workspace_in(view: View, name: str, namespace: str = "ns") -> object:
-    """Return the workspace of that name."""
     return view.related("PersistentWorkspace", namespace, name)
 
 
@@ -48,7 +47,7 @@ def workspace_in(view: View, name: str, namespace: str = "ns") -> object:
     ],
 )
 def test_an_item_is_judged_as_if_it_were_nowhere(assigned: str, reserved: str, want: dict[str, int]) -> None:
-    """Its own use and reservation are left out of every column, for it alone."""
+    """The item's own usage and reservation are excluded from its view, but not from other items' views."""
     judged, twin = item("a", on=assigned, labels=WEB), item("twin", on="p1", labels=WEB)
     state = state_of(candidate("p1"), candidate("p2"), judged, twin)
     if reserved:
@@ -62,7 +61,7 @@ def test_an_item_is_judged_as_if_it_were_nowhere(assigned: str, reserved: str, w
 
 
 def test_it_is_no_target_and_repels_itself_nowhere() -> None:
-    """Alone, its selectors find nothing, not even in the namespace at all."""
+    """If it is the only item, its selectors match nothing in the whole namespace."""
     judged = item(on="p1", labels=WEB, affinity=avoids(term(app="web")))
     view = state_of(candidate("p1"), judged).view(judged)
     found = view.targets(selector(app="web"))
@@ -71,7 +70,7 @@ def test_it_is_no_target_and_repels_itself_nowhere() -> None:
 
 
 def test_the_use_that_is_left_out_is_exact() -> None:
-    """What others take beyond 2^62 still counts as 2^62 without the item."""
+    """If other items use more than 2^62, the usage is still 2^62 after the item is excluded."""
     judged = item("a", on="p1", requests={"mem": 5})
     big = [item(name, on="p1", requests={"mem": MAX_UNITS}) for name in ("b", "c")]
     small = item("d", on="p2", requests={"mem": 7})
@@ -80,7 +79,7 @@ def test_the_use_that_is_left_out_is_exact() -> None:
 
 
 def test_rows_are_ascending_and_of_this_pool() -> None:
-    """A target in another pool of the namespace has no row here, and is said to be somewhere."""
+    """A target in another pool of the namespace has no row in this view, but sets `anywhere`."""
     state = state_of(
         candidate("b"),
         candidate("a"),
@@ -105,14 +104,14 @@ def test_rows_are_ascending_and_of_this_pool() -> None:
     ],
 )
 def test_a_target_that_does_not_count(elsewhere: list[object]) -> None:
-    """It can neither be joined nor does it forbid seeding."""
+    """Such a target neither satisfies an affinity nor prevents seeding."""
     state = state_of(candidate("p1"), candidate("p1", namespace="other"), *elsewhere)  # type: ignore[arg-type]
     found = state.view(item("judged")).targets(EVERYTHING)
     assert (found.rows.tolist(), found.anywhere) == ([], False)
 
 
 def test_a_reserved_item_is_a_target_and_repels() -> None:
-    """An assumed target is as good as an actual one, both ways."""
+    """A reserved item counts like an assigned one, for both affinity and anti-affinity."""
     judged = item("a", labels=WEB, affinity=avoids(term(app="db")))
     state = state_of(candidate("p1"), judged)
     assert not state.view(item("b")).bears
@@ -126,7 +125,7 @@ def test_a_reserved_item_is_a_target_and_repels() -> None:
 
 
 def test_nothing_can_be_changed_through_it() -> None:
-    """Columns are read-only, the item's own copy too."""
+    """Columns are read-only, including the copy that excludes the item's own usage."""
     judged = item(on="p1")
     state = state_of(candidate("p1"), judged)
     for view in (state.view(judged), state.view(item("b"))):
@@ -135,7 +134,7 @@ def test_nothing_can_be_changed_through_it() -> None:
 
 
 def test_a_pool_that_nobody_is_in() -> None:
-    """A Run of a runtime without Pods sees no rows; the state does not grow by the look."""
+    """A Run whose runtime has no Pods sees no rows, and creating its view adds no pool to the state."""
     state = state_of(candidate("p1"))
     view = state.view(item(runtime="go"))
     assert (len(view.columns), view.used.shape) == (0, (0, 0))
@@ -143,7 +142,7 @@ def test_a_pool_that_nobody_is_in() -> None:
 
 
 def test_workspaces_and_names_of_the_namespace() -> None:
-    """Looked up in the item's namespace, Pods in any pool of it."""
+    """Workspaces and Pods are looked up in the item's namespace, and Pods in any of its pools."""
     state = state_of(candidate("p1"), candidate("p2", runtime="js"), candidate("p3", namespace="other"), BOUND)
     view = state.view(item())
     assert workspace_in(view, "w") is BOUND.value
@@ -154,7 +153,7 @@ def test_workspaces_and_names_of_the_namespace() -> None:
 
 
 def test_it_says_of_which_generation_it_is() -> None:
-    """Anything that changes later has a higher one."""
+    """A view created after a change has a higher generation."""
     state = state_of(candidate("p1"))
     view = state.view(item())
     state.put_item(item("b"))
@@ -166,7 +165,7 @@ def _node(name: str, **labels: str) -> Related:
 
 
 def test_topology_domains_are_those_of_the_node() -> None:
-    """Its label counts, else the candidate's own; an empty value is no domain; whoever came first."""
+    """The Node's label takes precedence over the candidate's, even if added later. An empty value is no domain."""
     on_node = replace(candidate("p1"), node="n1", labels={"rack": "own", "zone": "z"})
     state = state_of(on_node, _node("n1", rack="r1"), replace(candidate("p2"), labels={"rack": ""}))
 

@@ -1,4 +1,4 @@
-"""Bind: one write, its outcome, and the room given back by every way out."""
+"""Bind: the single write, its outcomes, and how every failure frees the reserved capacity."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -38,7 +38,7 @@ async def world(*more: dict[str, object], held: bool = False) -> Harness:
 
 
 async def binding(harness: Harness, name: str = "a") -> asyncio.Task[object]:
-    """Reserve p1 and begin to bind, up to the write that waits."""
+    """Reserve p1 and start a bind; return once its write is in flight."""
     reservation = await harness.reserve(name)
     task: asyncio.Task[object] = asyncio.create_task(harness.bind(reservation.id))
     await harness.rest()
@@ -46,14 +46,13 @@ async def binding(harness: Harness, name: str = "a") -> asyncio.Task[object]:
 
 
 async def reason_of(call: Awaitable[object]) -> Reason:
-    """Return why a call failed."""
     with pytest.raises(PlacementError) as caught:
         await call
     return caught.value.reason
 
 
 class TestRoomComesBack:
-    """p1 has one slot. However the bind of a fails, b has the slot in its first cycle."""
+    """p1 has one slot. However the bind of Run a fails, Run b gets the slot in its first cycle."""
 
     @pytest.mark.parametrize(
         ("failure", "want_reason"),
@@ -76,7 +75,7 @@ class TestRoomComesBack:
         await self.b_takes_the_slot(harness)
 
     async def test_after_a_bug_before_the_write(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        """An exception of ours before anything was sent drops the reservation, and is logged once."""
+        """An internal exception before the write is sent drops the reservation, and is logged once."""
         harness = await world()
         reservation = await harness.reserve("a")
 
@@ -90,7 +89,7 @@ class TestRoomComesBack:
         await self.b_takes_the_slot(harness)
 
     async def test_after_a_bug_in_the_second_look(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        """An exception of ours between Reserve and the write drops the reservation before it passes on."""
+        """An internal exception between Reserve and the write drops the reservation before it propagates."""
         harness = await world()
         reservation = await harness.reserve("a")
         harness.service.state.generation += 1
@@ -116,7 +115,7 @@ class TestRoomComesBack:
         assert [each.item.name for each in harness.reservations] == ["b"]
 
     async def test_after_a_lost_write_was_overtaken(self) -> None:
-        """An outcome that nobody knows keeps the room until a newer version of the Run shows that it did not land."""
+        """After an unknown outcome, the slot stays reserved until a newer version of the Run shows no assignment."""
         harness = await world(held=True)
         task = await binding(harness)
         harness.store.lose(harness.store.writes[0])
@@ -128,7 +127,7 @@ class TestRoomComesBack:
         await self.b_takes_the_slot(harness)
 
     async def b_takes_the_slot(self, harness: Harness) -> None:
-        """Delete a; b is bound by its first cycle; nothing is left."""
+        """Delete Run a, check that Run b is bound in its first cycle, then check that no state leaks."""
         await harness.delete("Run", "a")
         harness.pump()
         result = await harness.plan("b")
@@ -144,11 +143,11 @@ class TestRoomComesBack:
 
 
 class TestTheSecondLook:
-    """The filters are asked again unless nothing changed since they took the reservation."""
+    """Bind runs the filters again, unless the state is unchanged since the reservation was made."""
 
     @staticmethod
     async def looks(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> int:
-        """Bind a, reserved before, and return how often the state was looked at for that."""
+        """Bind the existing reservation, and return how many scheduling cycles the bind created."""
         (reservation,) = harness.reservations
         looked: list[Item] = []
         look = harness.service.reader.new_cycle
@@ -162,13 +161,13 @@ class TestTheSecondLook:
         return len(looked)
 
     async def test_nothing_changed(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        """A bind that follows at once costs no look."""
+        """A bind directly after Reserve does not run the filters again."""
         harness = await world()
         await harness.reserve("a")
         assert await self.looks(harness, monkeypatch) == 0
 
     async def test_anything_changed(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        """Whatever it was, and if it concerns others alone."""
+        """Any change triggers the recheck, even a change to another item."""
         harness = await world()
         await harness.reserve("a")
         await harness.label("Run", "b", app="web")
@@ -176,7 +175,7 @@ class TestTheSecondLook:
         assert await self.looks(harness, monkeypatch) == 1
 
     async def test_renewed(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        """A renewal is a look of its own, and a bind still asks when something changed before it."""
+        """A renewal runs the filters itself, but Bind still rechecks after a change that preceded the renewal."""
         harness = await world()
         await harness.reserve("a")
         await harness.label("Run", "b", app="web")
@@ -186,10 +185,10 @@ class TestTheSecondLook:
 
 
 class TestCallers:
-    """The write belongs to no call."""
+    """The write runs independently of the calls that wait for it."""
 
     async def test_cancelled_call(self) -> None:
-        """A call that is cancelled leaves the write to be settled, and the next call joins it."""
+        """Cancelling the call does not cancel the write, and the next call joins that write."""
         harness = await world(held=True)
         task = await binding(harness)
         task.cancel()
@@ -214,7 +213,7 @@ class TestCallers:
         assert {(answer.outcome, answer.version) for answer in answers} == {(BindOutcome.BOUND, harness.api.version)}
 
     async def test_again_before_the_echo(self) -> None:
-        """Bound and not yet seen: the same call answers ALREADY_BOUND and writes nothing."""
+        """After a bind that the watch has not shown yet, a repeated call returns ALREADY_BOUND and writes nothing."""
         harness = await world()
         reservation = await harness.reserve("a")
         first = await harness.bind(reservation.id)
@@ -223,7 +222,7 @@ class TestCallers:
         assert harness.store.written == 1
 
     async def test_again_while_the_outcome_is_unknown(self) -> None:
-        """Nobody may write a second time while the first write may still land."""
+        """No second write is sent while the first one may still be applied."""
         harness = await world(held=True)
         task = await binding(harness)
         harness.store.lose(harness.store.writes[0])
@@ -275,7 +274,7 @@ BETWEEN: list[tuple[str, Event, Reason]] = [
     ("event", "want_reason"), [pytest.param(event, reason, id=name) for name, event, reason in BETWEEN]
 )
 async def test_second_look(event: Event, want_reason: Reason) -> None:
-    """What happens between Reserve and Bind is found by Bind, which writes nothing and drops the reservation."""
+    """Bind detects changes made since Reserve: it writes nothing and drops the reservation."""
     harness = await world()
     reservation = await harness.reserve("a")
     await event(harness)
@@ -288,13 +287,13 @@ async def test_second_look(event: Event, want_reason: Reason) -> None:
 
 
 class TestEcho:
-    """The watch may show the assignment before its answer comes, after it, or never."""
+    """The watch may show the assignment before the write's response, after it, or never."""
 
     @pytest.mark.parametrize(
         "echo_first", [pytest.param(True, id="echo first"), pytest.param(False, id="answer first")]
     )
     async def test_counted_once_at_every_instant(self, echo_first: bool) -> None:  # noqa: FBT001
-        """The slot is taken once before, between and after, and the reservation is handed over."""
+        """The slot is counted exactly once in either order, and the assignment replaces the reservation."""
         harness = await world(held=True)
         task = await binding(harness)
         (write,) = harness.store.writes
@@ -312,7 +311,7 @@ class TestEcho:
         assert harness.metric("kruntimes_scheduler_sync_total", result="scheduled") == 1
 
     async def test_older_observations_tell_nothing(self) -> None:
-        """Bound at a version: what the view shows below it does not end the reservation."""
+        """A watch event older than the version that the bind wrote does not end the reservation."""
         harness = await world()
         reservation = await harness.reserve("a")
         await harness.label("Run", "a", touched="yes")
@@ -334,7 +333,7 @@ class TestEcho:
         ],
     )
     async def test_never_confirmed(self, after_the_gap: Event, want_free: bool) -> None:  # noqa: FBT001
-        """No time frees what was bound and not seen; a list settles it in the same pass."""
+        """A BOUND reservation never expires, even if the watch misses the assignment. A relist ends it immediately."""
         harness = await world(pod("p2", runtime="js"))
         reservation = await harness.reserve("a")
         await harness.bind(reservation.id)
@@ -349,7 +348,7 @@ class TestEcho:
         assert isinstance(await harness.plan("b"), Reserved if want_free else Unschedulable)
 
     async def test_bound_in_a_store_that_was_restored(self) -> None:
-        """The backup does not have the assignment, and its versions are older: the room is back, the Run is next."""
+        """The backup has older versions and lacks the assignment, so the slot is freed and the Run can be planned."""
         harness = await world()
         await harness.label("Run", "a", touched="yes")
         harness.pump()
@@ -377,7 +376,7 @@ UNCONFIRMED: list[tuple[str, bool, Event, State | None, bool]] = [
     ("landed", "event", "want_state", "want_counted"), [pytest.param(*rest, id=name) for name, *rest in UNCONFIRMED]
 )
 async def test_unconfirmed(landed: bool, event: Event, want_state: State | None, want_counted: bool) -> None:  # noqa: FBT001
-    """A write of unknown outcome is settled by what is seen above its version, and by nothing else."""
+    """On the watch, only a version newer than the one that a write carried can resolve its unknown outcome."""
     harness = await world(held=True)
     bounds, task = Bounds(harness), await binding(harness)
     (write,) = harness.store.writes
@@ -396,7 +395,7 @@ async def test_unconfirmed(landed: bool, event: Event, want_state: State | None,
 
 
 async def test_unconfirmed_below_what_the_writer_knows() -> None:
-    """Our own message went out after the view: its echo tells nothing of the bind, which was written on top of it."""
+    """The bind was written on top of Berth's own status message, so that message's watch event resolves nothing."""
     harness = await world(held=True)
     bounds = Bounds(harness)
     item = harness.item("a")
@@ -419,7 +418,7 @@ async def test_unconfirmed_below_what_the_writer_knows() -> None:
 
 
 async def test_unknown_by_a_bug_on_the_way() -> None:
-    """An exception after the write may have been sent keeps the room, as a time-out does."""
+    """An exception raised after the write may have been sent keeps the reservation, as a timeout does."""
     harness = await world()
     reservation = await harness.reserve("a")
     harness.store.failures = [TypeError("bug")]
@@ -443,7 +442,7 @@ async def test_a_retry_is_not_planned_twice() -> None:
 
 
 async def test_lost_connection_answers_bind_in_progress() -> None:
-    """The caller hears that the write is being followed, and what to do."""
+    """The error reports the reservation as UNCONFIRMED and tells the caller what to do."""
     harness = await world()
     reservation = await harness.reserve("a")
     harness.store.failures = [OutcomeUnknownError("connection reset")]
@@ -453,7 +452,7 @@ async def test_lost_connection_answers_bind_in_progress() -> None:
 
 
 async def test_the_second_look_uses_the_profile_that_reserved() -> None:
-    """What a lenient profile reserved is not rejected at bind by a filter that only the default one has."""
+    """Bind does not apply a filter that the default profile has but the reserving profile disables."""
     lenient = build("lenient", [PluginConfig("ExistingRunAntiAffinity", enabled=False)], PLUGINS)
     first = pod()
     shy = run("shy", on=first, affinity=avoids(term(app="web")))

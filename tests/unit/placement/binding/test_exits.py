@@ -25,7 +25,7 @@ from testkit.invariants import check_one, check_same
 from testkit.pods import condition_of, node_json, node_of, pod_json, stage
 
 FIRST = "ACTIVE, place 1"
-"""Ahead of the younger item b, as before the attempt."""
+"""The key is ahead of the younger item b, as it was before the attempt."""
 ASSIGNED: Mapping[str, Any] = {"metrics": {"scheduled": 1}, "status": "assigned", "events": ("Scheduled",)}
 CONFLICT = {"conflict": 1, "conflicts at bind": 1}
 ERROR = {"error": 1}
@@ -33,7 +33,7 @@ ERROR = {"error": 1}
 
 @dataclass(frozen=True)
 class After:
-    """What is left once the attempt is done; empty: nothing. `status`: the end of the item's message."""
+    """The state after the attempt; an empty field means none. `status` is the last part of the item's message."""
 
     answer: str
     reservation: str = ""
@@ -54,7 +54,7 @@ class Attempt:
     patch: pytest.MonkeyPatch
 
     async def bind(self, *failures: Exception, owner: str = OWNER) -> str:
-        """The next writes fail like this, without landing."""
+        """Call Bind. The next writes raise `failures` and are not applied."""
         self.harness.store.failures = list(failures)
         try:
             return (await self.harness.bind(self.reservation, attempt_id=self.id, owner=owner)).outcome.name
@@ -71,7 +71,7 @@ class Attempt:
         return (await asyncio.gather(self.bind(), self.bind()))[1]
 
     async def cancelled(self) -> str:
-        """The caller goes away while the write is in flight."""
+        """The caller cancels while the write is in flight."""
         call = await self._in_flight()
         call.cancel()
         await self.harness.store.answer(self.harness.store.writes[0])
@@ -79,7 +79,7 @@ class Attempt:
         return "CANCELLED" if call.cancelled() else await call
 
     async def lost(self, *, landed: bool, settled_by: str) -> str:
-        """No answer comes, and the watch or the fence settles the write."""
+        """The response is lost, and the watch or the invalidating write (the "fence") resolves the outcome."""
         call, store = await self._in_flight(), self.harness.store
         if landed:
             await store.land(store.writes[0])
@@ -94,7 +94,7 @@ class Attempt:
         return answer
 
     async def repeated(self, *read_failures: KubeError) -> str:
-        """Something on the way sends the write twice, and the answer is that to the second copy."""
+        """An intermediary sends the write twice, and Berth gets the response to the second copy."""
         call, store = await self._in_flight(), self.harness.store
         store.read_failures = list(read_failures)
         for _ in range(2):
@@ -103,7 +103,7 @@ class Attempt:
         return await call
 
     async def after(self, change: str, *, seen: bool = True) -> str:
-        """Something happens between Plan and Bind."""
+        """Apply `change` between Plan and Bind."""
         harness = self.harness
         match change, self.kind:
             case "deleted", _:
@@ -129,7 +129,7 @@ class Attempt:
         return await self.bind()
 
     async def deposed(self) -> str:
-        """This replica does not lead."""
+        """This replica is not the leader."""
         with self.patch.context() as patch:
             patch.setattr(self.harness.service.reader.replica, "leader", False)
             return await self.bind()
@@ -156,7 +156,7 @@ Exit = Callable[[Attempt], Awaitable[str]]
 
 
 def refusal(code: int, reason: str) -> tuple[Exit, After]:
-    """Return the row of a definite refusal."""
+    """Return the EXITS row for a definite refusal."""
     want = After("BIND_REFUSED", "", "BACKOFF, 1 s", ERROR, f"{code} {reason}", ("FailedScheduling",))
     return lambda a: a.bind(RefusedError("no", code=code, reason=reason)), want
 
@@ -212,7 +212,7 @@ EXITS: Mapping[str, tuple[Exit, After]] = {
 @pytest.mark.parametrize("kind", ["Run", "Pod"])
 @pytest.mark.parametrize(("leave", "want"), EXITS.values(), ids=EXITS)
 async def test_exit(monkeypatch: pytest.MonkeyPatch, kind: str, leave: Exit, want: After) -> None:
-    """Both kinds end alike. The view has seen no write unless the row says so."""
+    """Runs and Pods end in the same state. The watch has delivered no write unless the row says so."""
     runs, pods = [pod(capacity={"runs": 1}), run("a"), run("b")], [node_json(cpu="1"), pod_json("a"), pod_json("b")]
     harness, events = await stage(*(runs if kind == "Run" else pods)), list[str]()
     monkeypatch.setattr(

@@ -1,4 +1,4 @@
-"""Faults that other schedulers really had, rebuilt as scenarios."""
+"""Real bugs of other schedulers, rebuilt as scenarios."""
 
 import asyncio
 from random import Random
@@ -17,10 +17,10 @@ P2 = pod("p2", capacity={"runs": 1})
 
 
 class TestDeletedAndCreatedAsOneChange:
-    """A watch that broke shows the new object under the old name: another UID is a deletion and an addition."""
+    """After a watch gap, a new object appears under an old name. The new UID counts as a deletion plus an addition."""
 
     async def gap(self, new: dict[str, object]) -> Harness:
-        """Run a, on p1, is replaced by `new` while nobody looks."""
+        """Replace Run a, which is on p1, with `new` while the watch is down."""
         harness = await Harness(run("a", on=P1), run("b"), P1, P2).start()
         await harness.delete("Run", "a")
         harness.put(new)
@@ -38,7 +38,7 @@ class TestDeletedAndCreatedAsOneChange:
         assert harness.placements().keys() == {"u2", "ns/b"}
 
     async def test_assigned_elsewhere(self) -> None:
-        """p1 is free, p2 is taken, and nothing waits but b."""
+        """p1 is free, p2 is in use, and only Run b is pending."""
         harness = await self.gap(run("a", uid="u2", on=P2))
         assert dict(harness.service.state.occupancy.ledger.use("ns/p2")) == {"runs": 1}
         await harness.drive()
@@ -46,7 +46,7 @@ class TestDeletedAndCreatedAsOneChange:
 
 
 async def test_ghost_while_binding_makes_room_once() -> None:
-    """A Run deleted during a slow bind frees its slot at once; its successor of the same name is another Run."""
+    """A Run deleted during a slow bind frees its slot immediately. A new Run with its name is a different item."""
     harness = await Harness(run("a"), P1, held=True).start()
     bounds = Bounds(harness)
     await harness.driver.step(wait=0)
@@ -66,7 +66,7 @@ async def test_ghost_while_binding_makes_room_once() -> None:
 
 
 async def test_in_flight_log_is_bounded() -> None:
-    """Heartbeats and changes by the thousand, while one attempt is never done, are kept once a kind and place."""
+    """While an attempt stays open, thousands of events are logged only once per event type and location."""
     harness = await Harness(run("a"), run("b"), P1, P2).start()
     await harness.service.pop(max_items=1, wait=0)
     for number in range(2000):
@@ -79,7 +79,7 @@ async def test_in_flight_log_is_bounded() -> None:
 
 
 async def test_attempt_that_fails_by_a_bug_leaves_no_key(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A cycle that raises ends as an error of that Run, which is tried again."""
+    """An exception in a cycle ends the attempt as an error, and the Run is retried."""
     harness = await Harness(run("a"), P1).start()
     with monkeypatch.context() as patch:
         patch.setattr(harness.service.reader, "new_cycle", None)
@@ -92,7 +92,7 @@ async def test_attempt_that_fails_by_a_bug_leaves_no_key(monkeypatch: pytest.Mon
 
 
 async def test_churn() -> None:
-    """1000 Runs through one slot: use comes back to nothing, and nothing is kept of any."""
+    """After 1000 Runs pass through one slot, usage is zero and no state leaks."""
     harness = await Harness(P1).start()
     bounds, rng = Bounds(harness), Random(1)
     for number in range(1000):
@@ -122,7 +122,7 @@ async def test_restart_with_a_terminating_run() -> None:
 
 
 async def test_restart_while_bound_elsewhere() -> None:
-    """A new process knows nothing of the reservations of the last one: what is assigned counts, what is not is free."""
+    """A new process has none of its predecessor's reservations: only assigned items use capacity."""
     first = await Harness(run("a"), run("b"), P1).start()
     await first.bind((await first.reserve("a")).id)
     second = await Harness(
@@ -134,7 +134,7 @@ async def test_restart_while_bound_elsewhere() -> None:
 
 
 async def test_shrunk_capacity_is_never_made_worse() -> None:
-    """A Pod with more on it than it has takes nothing, evicts nothing, and is named."""
+    """An overcommitted Pod is reported and accepts no more Runs. Nothing is evicted."""
     holders = [run(f"h{number}", on=P1) for number in range(3)]
     harness = await Harness(*holders, run("a"), pod("p1", capacity={"runs": 4})).start()
     held = await harness.reserve("a")
@@ -149,7 +149,7 @@ async def test_shrunk_capacity_is_never_made_worse() -> None:
 
 
 async def test_planning_is_atomic() -> None:
-    """Plans that run at once never take the same room: no await lies between the look and the reservation."""
+    """Concurrent plans never take the same slot, because there is no await between filtering and reserving."""
     runs = [run(f"r{number}") for number in range(20)]
     harness = await Harness(*runs, P1, P2).start()
     questions = [PlanRequest(harness.run(f"r{number}"), f"owner-{number}") for number in range(20)]

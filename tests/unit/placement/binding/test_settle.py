@@ -1,4 +1,4 @@
-"""Settling a bind of unknown outcome: by a write that keeps the first one out, or by what turns out to be there."""
+"""Settling a bind of unknown outcome: invalidate the write, or read the item to see whether it was applied."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -17,20 +17,19 @@ UNREACHABLE = RefusedError("no connection", code=0, reason="Unreachable")
 
 
 class Sleeper:
-    """Sleeps that end when the test says so."""
+    """A fake sleep that lasts until the test calls `wake`."""
 
     def __init__(self) -> None:
         self.asked: list[float] = []
         self._sleeping: list[asyncio.Future[None]] = []
 
     async def sleep(self, seconds: float) -> None:
-        """Note how long is asked for, and wait for `wake`."""
+        """Record the requested duration, and wait for `wake`."""
         self.asked.append(seconds)
         self._sleeping.append(asyncio.get_running_loop().create_future())
         await self._sleeping[-1]
 
     def wake(self) -> None:
-        """End all sleeps."""
         for sleeping in self._sleeping:
             sleeping.set_result(None)
         self._sleeping.clear()
@@ -38,7 +37,7 @@ class Sleeper:
 
 @asynccontextmanager
 async def lost_bind(*, landed: bool) -> AsyncIterator[tuple[Harness, Sleeper]]:
-    """A bind of Run a to the one slot on p1 timed out; the settler is about to look at it."""
+    """A bind of Run a to the only slot on p1 has timed out, and the settler is about to handle it."""
     harness, sleeper = await Harness(run("a"), run("b"), pod("p1", capacity={"runs": 1}), held=True).start(), Sleeper()
     harness.service.settler._sleep = sleeper.sleep
     reservation = await harness.reserve("a")
@@ -60,12 +59,11 @@ async def lost_bind(*, landed: bool) -> AsyncIterator[tuple[Harness, Sleeper]]:
 
 
 def scheduled(harness: Harness) -> float:
-    """Return what is counted as scheduled."""
     return harness.metric("kruntimes_scheduler_sync_total", result="scheduled")
 
 
 async def test_a_write_that_did_not_land_never_does() -> None:
-    """The fence takes the version; the late write gets a conflict; the room is given back and the Run placed anew."""
+    """Invalidation changes the version, so the late write fails. The slot is freed and the Run is placed again."""
     async with lost_bind(landed=False) as (harness, _):
         (late,) = harness.store.late
         await harness.rest()
@@ -82,7 +80,7 @@ async def test_a_write_that_did_not_land_never_does() -> None:
 
 
 async def test_a_write_that_landed_is_found() -> None:
-    """The fence conflicts, a read shows the assignment: the room stays taken until the view has it, counted once."""
+    """Invalidation conflicts and a read shows the assignment. The reservation stays until the watch shows it too."""
     async with lost_bind(landed=True) as (harness, _):
         await harness.rest()
         assert [each.state for each in harness.reservations] == [State.BOUND]
@@ -96,7 +94,7 @@ async def test_a_write_that_landed_is_found() -> None:
 
 
 async def test_what_the_watch_shows_first_counts_once() -> None:
-    """The echo hands the reservation over before the settler gets to it: then there is nothing to settle or count."""
+    """If the watch shows the assignment first, the settler has nothing to write or count."""
     async with lost_bind(landed=True) as (harness, _):
         harness.pump()
         await harness.rest()
@@ -127,7 +125,7 @@ async def _elsewhere(harness: Harness) -> None:
     ],
 )
 async def test_a_version_that_is_gone_settles(meanwhile: Callable[[Harness], Awaitable[None]]) -> None:
-    """Whoever changed the Run kept the late write out: the room is given back, and nothing is counted."""
+    """Another writer's change already blocks the late write, so the slot is freed and no bind is counted."""
     async with lost_bind(landed=False) as (harness, _):
         await meanwhile(harness)
         await harness.rest()
@@ -146,7 +144,7 @@ async def test_a_version_that_is_gone_settles(meanwhile: Callable[[Harness], Awa
     ],
 )
 async def test_the_room_stays_taken_until_it_is_settled(failure: Exception, want_pause: float) -> None:
-    """A fence that fails settles nothing; it is tried again after a pause."""
+    """A failed invalidating write settles nothing, and is retried after a pause."""
     async with lost_bind(landed=False) as (harness, sleeper):
         harness.store.failures = [failure]
         await harness.rest()
@@ -158,7 +156,7 @@ async def test_the_room_stays_taken_until_it_is_settled(failure: Exception, want
 
 
 async def test_a_read_that_fails_settles_nothing() -> None:
-    """The fence conflicts and nobody can say what landed: it is tried again."""
+    """Invalidation conflicts and the following read fails, so the settler retries."""
     async with lost_bind(landed=True) as (harness, sleeper):
         harness.store.read_failures = [OutcomeUnknownError("timed out")]
         await harness.rest()
@@ -169,7 +167,7 @@ async def test_a_read_that_fails_settles_nothing() -> None:
 
 
 async def test_pauses_grow_to_ten_seconds() -> None:
-    """An API that stays away is asked ever less often."""
+    """The settler backs off exponentially while the API server is unreachable."""
     async with lost_bind(landed=False) as (harness, sleeper):
         harness.store.failures = [UNREACHABLE] * 6
         for _ in range(6):
@@ -181,7 +179,7 @@ async def test_pauses_grow_to_ten_seconds() -> None:
 
 
 async def test_a_fence_is_never_what_is_there_already() -> None:
-    """A second unknown bind after a fence writes another text: one that changes nothing would keep nobody out."""
+    """A second invalidation writes a different message, because a no-op write would not change the version."""
     async with lost_bind(landed=False) as (harness, _):
         await harness.rest()
         harness.store.held = True

@@ -1,4 +1,4 @@
-"""The brakes: when no keys are taken, what is said of it, and how they come off."""
+"""The circuit breaker: when it pauses the driver, what it reports, and how it resets."""
 
 from collections.abc import Sequence
 from itertools import pairwise
@@ -20,7 +20,7 @@ INVALID = RefusedError("a webhook says no", code=422, reason="Invalid")
 
 
 class Policy:
-    """An API server that refuses assignments: for the next of `failures`, and for ever those of the `denied` Runs."""
+    """A fake API server that refuses assignments: first with each of `failures`, then always for the `denied` Runs."""
 
     def __init__(self, harness: Harness, *denied: str, failures: Sequence[KubeError] = ()) -> None:
         self.denied = frozenset(denied)
@@ -31,7 +31,6 @@ class Policy:
         harness.store.api.patch_status = self  # type: ignore[method-assign]
 
     async def __call__(self, ref: ObjectRef, status: Any, *, version: int) -> Resource:
-        """See Store."""
         if status.get("phase") == "Scheduled":
             if self.failures:
                 raise self.failures.pop(0)
@@ -42,7 +41,7 @@ class Policy:
 
 
 async def refused_by_turns(*failures: KubeError, runs: int = 25) -> Harness:
-    """Return a world in which one attempt after the other was refused, each for the next of `failures`."""
+    """Return a harness in which consecutive attempts were refused, one for each of `failures`."""
     harness = await Harness(pod(capacity={"runs": 100}), *(run(f"r{number:02}") for number in range(runs))).start()
     policy = Policy(harness, failures=failures)
     while policy.failures:
@@ -56,7 +55,7 @@ async def refused_by_turns(*failures: KubeError, runs: int = 25) -> Harness:
 
 
 async def attempts(harness: Harness, count: int) -> Sequence[PoppedItem]:
-    """Take keys, waiting for backoffs where everything backs off."""
+    """Pop keys, advancing the clock while all of them are in backoff."""
     while not (taken := harness.service.work.take(count)):
         await harness.advance(1.0)
     return taken
@@ -77,7 +76,7 @@ async def attempts(harness: Harness, count: int) -> Sequence[PoppedItem]:
 async def test_refusals_of_different_items_stop_the_taking(
     failures: list[KubeError], runs: int, *, want_braked: bool
 ) -> None:
-    """Twenty in a row, of one kind and of five items: no key is taken any more, and the server says why, once."""
+    """Twenty consecutive refusals of one type, across five items, open the breaker. The reason is logged once."""
     harness = await refused_by_turns(*failures, runs=runs)
     info = await harness.inspector.server_info()
     assert bool(info.brake) is want_braked
@@ -89,7 +88,7 @@ async def test_refusals_of_different_items_stop_the_taking(
 
 
 async def test_an_outside_callers_refusals_do_not_count() -> None:
-    """What somebody asks for by name is no sign of lost rights of the driver."""
+    """Refusals of an external caller's binds are no evidence that the driver has lost its permissions."""
     harness = await Harness(pod(capacity={"runs": 100}), *(run(f"r{number:02}") for number in range(25))).start()
     Policy(harness, failures=[FORBIDDEN] * 25)
     for number in range(25):
@@ -100,14 +99,13 @@ async def test_an_outside_callers_refusals_do_not_count() -> None:
 
 
 async def drive_for(harness: Harness, seconds: int) -> None:
-    """Drive for that long."""
     for _ in range(seconds):
         await harness.drive()
         await harness.advance(1.0)
 
 
 async def test_one_item_that_is_refused_for_ever_holds_up_nobody() -> None:
-    """The oldest of its pool: younger ones are bound at once, it backs off alone, and says so."""
+    """The refused Run is the oldest in its pool. It backs off and reports why, while younger Runs are bound."""
     harness = await Harness(pod(capacity={"runs": 100}), *(run(name) for name in ("bad", "b", "c"))).start()
     policy = Policy(harness, "bad")
     await drive_for(harness, 1)
@@ -125,7 +123,7 @@ async def test_one_item_that_is_refused_for_ever_holds_up_nobody() -> None:
 
 
 async def test_items_that_are_refused_alike_back_off_no_longer_than_others() -> None:
-    """While nobody is bound it may be the rights: what is given back is used within seconds."""
+    """If no bind succeeds, permissions may be the cause, so backoff stays short and recovery takes seconds."""
     harness = await Harness(pod(capacity={"runs": 100}), run("a"), run("b")).start()
     policy = Policy(harness, "a", "b")
     await drive_for(harness, 200)
@@ -135,7 +133,7 @@ async def test_items_that_are_refused_alike_back_off_no_longer_than_others() -> 
 
 
 async def test_probes_go_to_other_items() -> None:
-    """Five that are refused for ever at the head of the queue do not keep the brake on for those behind them."""
+    """Five permanently refused items at the head of the queue do not keep the breaker open for the others."""
     bad = [f"bad{number}" for number in range(5)]
     harness = await Harness(pod(capacity={"runs": 100}), *(run(name) for name in bad)).start()
     Policy(harness, *bad)
@@ -149,7 +147,7 @@ async def test_probes_go_to_other_items() -> None:
 
 
 async def test_rights_that_are_given_back_are_used_within_a_probe() -> None:
-    """Then the rest follows at once."""
+    """After the probe succeeds, the remaining Runs are bound immediately."""
     names = [f"r{number}" for number in range(12)]
     harness = await Harness(pod(capacity={"runs": 100}), *(run(name) for name in names)).start()
     policy = Policy(harness, *names)
@@ -162,7 +160,7 @@ async def test_rights_that_are_given_back_are_used_within_a_probe() -> None:
 
 @pytest.mark.parametrize("priority", [pytest.param(0, id="equal priority"), pytest.param(-5, id="Pods rank lower")])
 async def test_each_kind_has_its_own_brake(priority: int) -> None:
-    """Pods that are bound meanwhile neither hide that all Runs are refused, nor wait for them."""
+    """Successful Pod binds do not hide that all Runs are refused, and the refused Runs do not delay Pods."""
     names = [f"r{number}" for number in range(12)]
     harness = await stage(pod(capacity={"runs": 100}), node_json(cpu="100"), *(run(name) for name in names))
     policy = Policy(harness, *names)
@@ -179,7 +177,7 @@ async def test_each_kind_has_its_own_brake(priority: int) -> None:
 
 
 async def test_a_probe_that_finds_no_room_does_not_count() -> None:
-    """Items that fit nowhere, ahead in the queue, do not delay the recovery by one period each."""
+    """Unschedulable items ahead in the queue do not each delay recovery by one probe period."""
     harness = await refused_by_turns(*[FORBIDDEN] * 20)
     for number in range(30):
         harness.put(run(f"lost{number}", namespace=f"empty{number}"))
@@ -188,13 +186,13 @@ async def test_a_probe_that_finds_no_room_does_not_count() -> None:
 
 
 async def test_no_connection_is_no_matter_of_rights() -> None:
-    """The remedy names the network."""
+    """The suggested fix points to the network, not to permissions."""
     harness = await refused_by_turns(*[RefusedError("connection refused", code=0, reason="Unreachable")] * 20)
     assert "check the connection to the API server" in harness.service.breaker.reason()
 
 
 async def test_a_probe_that_is_bound_releases_the_brake() -> None:
-    """After a while one key is taken, alone; once it is bound the rest follows."""
+    """After the probe period a single key is popped. Once it is bound, the others follow."""
     harness = await refused_by_turns(*[FORBIDDEN] * 20)
     await harness.advance(breaker.PROBE_SECONDS + 1)
     assert await harness.driver.step(wait=0) == 1
@@ -217,7 +215,7 @@ async def test_a_probe_that_is_refused_leaves_the_brake_on() -> None:
 
 
 async def test_writes_that_cannot_be_settled_stop_the_taking(monkeypatch: pytest.MonkeyPatch) -> None:
-    """So many unknown outcomes, and no key is taken until some are settled."""
+    """At MAX_UNCONFIRMED unknown outcomes, no key is popped until some of them are settled."""
     monkeypatch.setattr(breaker, "MAX_UNCONFIRMED", 2)
     harness = await Harness(pod(capacity={"runs": 9}), *(run(f"r{number}") for number in range(4))).start()
     harness.store.failures = [OutcomeUnknownError("reset"), OutcomeUnknownError("reset")]

@@ -1,4 +1,4 @@
-"""How many messages may be written beside other writes."""
+"""The write budget: how many status messages may be written alongside other writes."""
 
 import pytest
 
@@ -6,7 +6,7 @@ from berth_server.placement.context.budget import MESSAGES_A_SECOND, WriteBudget
 
 
 def written(budget: WriteBudget, now: float, most: int = 1000) -> int:
-    """Write messages for as long as it is allowed at `now`; return how many."""
+    """Record messages until the budget at `now` is used up, and return their number."""
     count = 0
     while budget.free_at(now) <= now and count < most:
         budget.record_message(now)
@@ -24,7 +24,7 @@ def written(budget: WriteBudget, now: float, most: int = 1000) -> int:
     ],
 )
 def test_how_many_in_a_second(others: int, want: int) -> None:
-    """A tenth of the others, at least one, at most fifty; the second after is judged by the one before."""
+    """The limit is a tenth of the other writes, between 1 and 50. It also applies to the following second."""
     budget = WriteBudget()
     assert budget.free_at(10.0) == 10.0
     for _ in range(others):
@@ -35,7 +35,7 @@ def test_how_many_in_a_second(others: int, want: int) -> None:
 
 
 def test_a_pause_gives_back_all_of_it() -> None:
-    """Once others have not written for a whole second, messages have it to themselves, and none is saved up."""
+    """After a second without other writes, messages get the full budget. Unused budget does not accumulate."""
     budget = WriteBudget()
     budget.record_write(10.0)
     assert written(budget, 10.0) == 1

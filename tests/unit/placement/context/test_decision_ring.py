@@ -17,7 +17,7 @@ from testkit.harness import Harness
 
 
 async def decided(count: int) -> Harness:
-    """Start a service that has found a Run unschedulable so many times."""
+    """Start a service and record `count` unschedulable decisions for one Run."""
     harness = await Harness(run("a"), run("b", namespace="other")).start()
     for _ in range(count):
         await harness.plan("a")
@@ -64,7 +64,7 @@ async def test_no_loss_is_silent(
 
 
 async def test_large_gangs_evict_older_decisions(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Placements are bounded too, but the newest decision is always kept."""
+    """The total number of placements is also bounded, but the newest decision is always kept."""
     monkeypatch.setattr(decision_ring, "MAX_PLACEMENTS", 2)
     members = [member_run(f"{group}{number}", group) for group in "gh" for number in range(3)]
     harness = await stage(pod(capacity={"runs": 6}), pod_group("g"), pod_group("h"), *members)
@@ -73,7 +73,7 @@ async def test_large_gangs_evict_older_decisions(monkeypatch: pytest.MonkeyPatch
 
 
 async def test_reads_and_repeats_are_not_decisions() -> None:
-    """Only the call that takes room is recorded, and its reservation has the id."""
+    """Only the call that reserves capacity is recorded, and its reservation carries the decision id."""
     harness = await Harness(run("a"), pod()).start()
     await harness.plan("a", dry_run=True)
     await harness.plan("a")
@@ -82,7 +82,7 @@ async def test_reads_and_repeats_are_not_decisions() -> None:
 
 
 async def test_events_and_the_log_have_the_id(monkeypatch: pytest.MonkeyPatch) -> None:
-    """For an item that is placed, one that is not, and the members of such groups."""
+    """This holds for placed and unschedulable items, and for the members of placed and unschedulable groups."""
     groups = [pod_group("g", 1), member_run("g1"), pod_group("h", 1), member_run("h1", "h", requests={"gpu": 1})]
     harness = await stage(pod(), run("a"), run("b", requests={"gpu": 2}), *groups)
     events: dict[str, str] = {}
@@ -101,7 +101,7 @@ async def test_events_and_the_log_have_the_id(monkeypatch: pytest.MonkeyPatch) -
 
 
 async def test_a_watcher_gets_each_decision_once() -> None:
-    """The backlog at once, then new ones in batches."""
+    """The watcher gets the backlog immediately, then new decisions in batches."""
     harness = await decided(1)
     async with watching(harness) as seen:
         await harness.advance(1)
@@ -113,7 +113,7 @@ async def test_a_watcher_gets_each_decision_once() -> None:
 
 
 async def test_other_namespaces_cause_only_heartbeats() -> None:
-    """One at the start and one every 15 seconds, with a cursor that keeps up."""
+    """A heartbeat is sent at the start and every 15 seconds, each with an up-to-date cursor."""
     harness = await decided(0)
     async with watching(harness, "other") as seen:
         for _ in range(8):
@@ -123,7 +123,7 @@ async def test_other_namespaces_cause_only_heartbeats() -> None:
 
 
 async def test_a_follower_refuses() -> None:
-    """It has neither decisions nor reservations."""
+    """A follower has neither decisions nor reservations."""
     inspector = (await Harness(run("a"), leader=False).start()).inspector
     for call in (inspector.decisions(DecisionsRequest()), inspector.dump(redact=True)):
         with pytest.raises(PlacementError) as caught:

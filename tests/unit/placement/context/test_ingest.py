@@ -1,4 +1,4 @@
-"""Ingest: listings and watch events, in whatever order and however late, become one state."""
+"""Ingest builds one consistent state from lists and watch events, however late or out of order they arrive."""
 
 import asyncio
 from collections.abc import AsyncIterator, Iterator
@@ -25,7 +25,7 @@ RESOURCES = tuple(KINDS.followed)
 
 
 class Feed:
-    """An ingest that a test hands listings and events to, and what it told."""
+    """An Ingest that the test feeds with lists and events, and a record of the updates it published."""
 
     def __init__(self, store: DeafStore | None = None) -> None:
         self.log = NullLog()
@@ -36,16 +36,16 @@ class Feed:
         self.ingest.subscribe(self.changes.append)
 
     def lists(self, *things: Json, kind: str = "Run", version: int = 1) -> None:
-        """Take a listing."""
+        """Apply a list."""
         self.ingest.replace(Listing(kind, version, [decoded(thing) for thing in things]))
 
     def sees(self, thing: Json, event: EventType = MODIFIED) -> None:
-        """Take an event, at the version of its object."""
+        """Apply a watch event at the object's resource version."""
         version = int(thing["metadata"]["resourceVersion"])
         self.ingest.apply(WatchEvent(event, thing["kind"], version, decoded(thing)))
 
     def told(self) -> list[tuple[str | None, str | None]]:
-        """The UIDs before and after of every change so far, and forget them."""
+        """Return and clear the UIDs before and after each recorded update."""
         told = [(_uid(change.before), _uid(change.after)) for change in self.changes]
         self.changes.clear()
         return told
@@ -60,7 +60,7 @@ def _uid(found: Item | None) -> str | None:
 
 
 def use(feed: Feed) -> dict[str, int]:
-    """Runs taken, by candidate UID."""
+    """Return the used `runs` slots by candidate UID."""
     ledger = feed.state.occupancy.ledger
     return {uid: ledger.use(uid)["runs"] for uid in ledger.candidates()}
 
@@ -74,7 +74,7 @@ def listing(*things: Json, version: int) -> Listing:
 
 
 def test_a_relist_is_all_that_there_is() -> None:
-    """New, changed, unchanged and gone: the state follows, and what changed is told before and after."""
+    """A relist publishes an update for each new, changed or deleted object, and none for unchanged ones."""
     feed = Feed()
     feed.lists(run("gone"), run("same"), run("changed"))
     feed.told()
@@ -101,7 +101,7 @@ def page(*names: str, first: bool = False, last: bool = False, version: int = 7)
     ],
 )
 def test_a_list_in_pages(pages: list[Listing], want: str) -> None:
-    """Each page counts as it comes; what is gone is known when the last one has come, and by that listing alone."""
+    """Each page is applied on arrival. Deletions are inferred after the last page, from that list's pages only."""
     feed = Feed()
     feed.lists(run("gone"), version=3)
     for each in pages:
@@ -122,7 +122,7 @@ def test_a_lagging_list_frees_nothing() -> None:
 
 
 def test_the_first_list_counts_whatever_its_version() -> None:
-    """An event that came before the list does not make the list old."""
+    """An event that arrived before the first list does not make that list stale."""
     feed = Feed()
     feed.sees(run("a", version=9))
     feed.lists(run("a", version=9), run("b", version=2), version=5)
@@ -131,7 +131,7 @@ def test_the_first_list_counts_whatever_its_version() -> None:
 
 
 def test_an_object_in_a_list_that_is_older_than_the_one_held_is_ignored() -> None:
-    """The list is new enough, that object in it is not."""
+    """The list's version is recent enough, but the object's version is not."""
     feed = Feed()
     feed.lists(run("a", version=8), version=8)
     feed.lists(run("a", version=7), version=9)
@@ -139,7 +139,7 @@ def test_an_object_in_a_list_that_is_older_than_the_one_held_is_ignored() -> Non
 
 
 def test_synced_once_every_kind_was_listed() -> None:
-    """An empty list is a list, an event is none."""
+    """An empty list counts towards being synced; a watch event does not."""
     feed = Feed()
     feed.sees(run())
     for kind in KINDS.followed:
@@ -152,7 +152,7 @@ def test_synced_once_every_kind_was_listed() -> None:
     "kinds", [pytest.param(RESOURCES, id="as they come"), pytest.param(RESOURCES[::-1], id="Runs first")]
 )
 def test_the_order_of_kinds_does_not_matter(kinds: tuple[str, ...]) -> None:
-    """Runs that are listed before their Pods count all the same."""
+    """Runs that are listed before their Pods still count as usage."""
     feed = Feed()
     things = [node(), P1, workspace(), run("a", on=P1), run("b", on=P1, status={"assignedPodUID": None})]
     for kind in kinds:
@@ -178,7 +178,7 @@ def test_an_older_event_is_ignored() -> None:
 
 
 def test_delete_and_create_that_arrive_as_one() -> None:
-    """Another UID under the name is a deletion and an addition: told apart, and counted once."""
+    """A new UID under an existing name is published as a deletion plus an addition, and counted once."""
     feed = Feed()
     feed.lists(P1, P2, kind="Pod")
     feed.sees(run(uid="u1", version=5, on=P1))
@@ -200,7 +200,7 @@ def test_delete_and_create_that_arrive_as_one() -> None:
     ],
 )
 def test_late_news_of_an_earlier_object_are_ignored(late: tuple[Json, EventType]) -> None:
-    """What is older than the object of that name now says nothing about it."""
+    """An event older than the current object of that name does not affect it."""
     feed = Feed()
     feed.sees(run(uid="u2", version=7))
     feed.told()
@@ -219,7 +219,7 @@ def test_a_recreated_object_in_a_list() -> None:
 
 
 def test_deletions() -> None:
-    """Of a Run, a Pod, a workspace; of what is unknown nothing."""
+    """Runs, Pods, workspaces and Nodes are removed. Deleting an unknown object is a no-op."""
     feed = Feed()
     for thing in (run(on=P1), P1, workspace(), node()):
         feed.sees(thing, ADDED)
@@ -231,7 +231,7 @@ def test_deletions() -> None:
 
 
 def test_a_pod_that_is_no_runtime_pod_for_a_while() -> None:
-    """The label is removed and restored; a Pod that never had it is nothing."""
+    """The runtime label is removed and restored. A Pod that never had the label is ignored."""
     feed = Feed()
     feed.sees(pod("other", runtime=None))
     assert feed.told() == []
@@ -246,7 +246,7 @@ def test_a_pod_that_is_no_runtime_pod_for_a_while() -> None:
 
 
 def test_a_bookmark_moves_the_version_alone() -> None:
-    """It is never an object, and never goes back."""
+    """A bookmark adds no object, and never lowers the version."""
     feed = Feed()
     feed.sees(run(version=3))
     for version, want in ((9, 9), (5, 9)):
@@ -255,11 +255,11 @@ def test_a_bookmark_moves_the_version_alone() -> None:
     assert (list(feed.state.items), feed.log.lines) == (["ns/a"], [])
 
 
-# --- what is told --------------------------------------------------------------------------------------------------
+# --- updates -------------------------------------------------------------------------------------------------------
 
 
 def test_an_observation_of_a_run_is_always_told() -> None:
-    """Also one that changes nothing but a message: its reservation may wait for that version."""
+    """This includes a change to the message only, because a reservation may be waiting for that version."""
     feed = Feed()
     feed.sees(run())
     feed.sees(run(version=2, status={"message": "m"}))
@@ -269,7 +269,7 @@ def test_an_observation_of_a_run_is_always_told() -> None:
 
 
 def test_a_heartbeat_that_changes_nothing_is_told_to_nobody() -> None:
-    """A Pod is heard from every few seconds."""
+    """Every Runtime Pod sends a heartbeat every few seconds."""
     feed = Feed()
     feed.sees(P1)
     assert [fact.change for fact in feed.changes[0].events] == [ChangeKind.CANDIDATE_ADDED]
@@ -280,7 +280,7 @@ def test_a_heartbeat_that_changes_nothing_is_told_to_nobody() -> None:
 
 
 def test_facts_without_an_observation() -> None:
-    """What a reservation or the passing of time brought about is told when asked to."""
+    """State events caused by a reservation or by the passing of time are published by `flush_events`."""
     feed = Feed()
     feed.sees(P1)
     feed.sees(run())
@@ -292,7 +292,7 @@ def test_facts_without_an_observation() -> None:
 
 
 def test_a_wait_for_a_retry_is_dated_from_its_first_sight() -> None:
-    """Later observations of it do not begin it anew."""
+    """Later events for the Run do not restart its retry delay."""
     feed = Feed()
     status = {"attempt": 2, "conditions": [{"type": "Running", "status": "False"}]}
     feed.sees(run(status=status))
@@ -305,7 +305,7 @@ def test_a_wait_for_a_retry_is_dated_from_its_first_sight() -> None:
 
 
 async def test_waits_until_the_view_is_there() -> None:
-    """Several may wait for several versions; each goes on as soon as its own is seen."""
+    """Each waiter resumes as soon as the view reaches its own version."""
     feed = Feed()
     deadline = MONOTONIC + 60
     waiters = [asyncio.create_task(feed.ingest.wait_for("Run", version, deadline)) for version in (5, 6)]
@@ -321,7 +321,7 @@ async def test_waits_until_the_view_is_there() -> None:
 
 
 async def test_waits_no_longer_than_it_may() -> None:
-    """A version that is there is no wait; a deadline that has come is the end of one."""
+    """The wait ends immediately if the version was already seen, and fails once the deadline has passed."""
     feed = Feed()
     feed.sees(run(version=5))
     assert await feed.ingest.wait_for("Run", 5, MONOTONIC - 1)
@@ -337,7 +337,7 @@ async def test_waits_no_longer_than_it_may() -> None:
 
 
 class ScriptedStore(DeafStore):
-    """Answers for Runs from a script: what each list and each watch gives or raises in turn; then it waits for ever."""
+    """A store whose lists and watches of Runs return or raise scripted values in order, and then block forever."""
 
     def __init__(self, lists: list[Listing | Exception], watches: list[list[WatchEvent | Exception]]) -> None:
         self._lists: Iterator[Listing | Exception] = iter(lists)
@@ -346,14 +346,12 @@ class ScriptedStore(DeafStore):
         self.at_end = asyncio.Event()
 
     async def list(self, kind: str) -> AsyncIterator[Listing]:
-        """See Store."""
         found = next(self._lists) if kind == "Run" else Listing(kind, 1, ())
         if isinstance(found, Exception):
             raise found
         yield found
 
     async def watch(self, kind: str, since: int) -> AsyncIterator[WatchEvent]:
-        """See Store."""
         if kind == "Run":
             self.since.append(since)
             for event in next(self._watches, ()):
@@ -366,13 +364,12 @@ class ScriptedStore(DeafStore):
 
 
 def event(thing: Json) -> WatchEvent:
-    """Build a modification."""
     return WatchEvent(MODIFIED, "Run", int(thing["metadata"]["resourceVersion"]), decoded(thing))
 
 
 @contextmanager
 def without_pauses(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """Let a failed watch be tried again at once."""
+    """Remove the pause before a failed watch is retried."""
     with monkeypatch.context() as patch:
         patch.setattr(ingesting, "RELIST_PAUSE_SECONDS", 0)
         yield
@@ -418,7 +415,7 @@ async def test_follows_a_store_that_fails(
     want: list[str],
     want_since: list[int],
 ) -> None:
-    """Nothing that the store raises ends the following."""
+    """No error from the store stops the list-and-watch loop."""
     store = ScriptedStore(lists, watches)
     feed = Feed(store)
     with without_pauses(monkeypatch):
@@ -439,7 +436,7 @@ async def test_follows_a_store_that_fails(
 async def test_a_store_that_was_restored(
     monkeypatch: pytest.MonkeyPatch, older: int, want: list[str], want_version: int
 ) -> None:
-    """The view goes back with it, objects and versions, and says so once."""
+    """The view rolls back to the restored objects and versions, and logs this once."""
     backup = listing(run("a", version=2), run("old", version=3), version=5)
     as_before = listing(run("a", version=6), run("b", version=6), version=9)
     store = ScriptedStore([as_before, *[backup] * older, as_before], [[GoneError("older")], []])
@@ -459,7 +456,7 @@ async def test_a_store_that_was_restored(
 
 
 async def test_all_kinds_are_listed_anew_after_a_restore(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One store has them all: what one watch found out holds for those that are quiet."""
+    """All kinds share one store, so a restore that one watch detects also applies to the idle watches."""
 
     class Store(ScriptedStore):
         """Counts the lists of Pods, whose watch never ends by itself."""
@@ -467,7 +464,6 @@ async def test_all_kinds_are_listed_anew_after_a_restore(monkeypatch: pytest.Mon
         pods = 0
 
         async def list(self, kind: str) -> AsyncIterator[Listing]:
-            """See Store."""
             self.pods += kind == "Pod"
             async for page in super().list(kind):
                 yield page
@@ -496,7 +492,7 @@ async def test_stops() -> None:
 
 
 async def test_a_bug_of_a_subscriber_is_raised_to_whoever_follows() -> None:
-    """The state is unsure after that: the process must hear of it and not live on half."""
+    """The state may be inconsistent after the exception, so the process must not keep running on it."""
     store = ScriptedStore([listing(run("a"), version=1)], [[event(run("b", version=2))]])
     feed = Feed(store)
     await feed.ingest.start()

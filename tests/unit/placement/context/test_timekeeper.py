@@ -1,4 +1,4 @@
-"""Time: whatever falls due happens at its moment, for every look, whether or not anything else happens."""
+"""Timers: every deadline takes effect on time for every call, even if nothing else happens."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -17,7 +17,7 @@ from testkit.harness import Harness
 
 ONE = {"runs": 1}
 Look = Callable[[Harness], Awaitable[bool]]
-"""Says whether the room that a holds on p1 is back."""
+"""Returns whether the slot that Run a reserved on p1 is free again."""
 
 
 async def _refusal(call: Awaitable[object]) -> Reason | None:
@@ -93,7 +93,7 @@ async def test_a_hold_ends_on_time(look: Look, after: float, *, is_due: bool, ke
 
 
 async def test_who_waits_for_room_is_woken_when_a_hold_ends() -> None:
-    """By the clock alone, at that moment; a waiting driver does not sleep until its own deadline."""
+    """The timer alone wakes the waiting Pop when the hold expires, well before the Pop's own deadline."""
     harness = await Harness(pod("p1", capacity=ONE), run("a"), run("b")).start()
     await harness.plan("a", owner="client", hold=1.0)
     await harness.drive()
@@ -150,7 +150,7 @@ async def _message(harness: Harness) -> float:
     ids=lambda each: each.__name__.strip("_"),
 )
 async def test_whoever_waits_hears_of_a_nearer_deadline(deadline: Callable[[Harness], Awaitable[float]]) -> None:
-    """It waits for a moment that is far away when a nearer one is set: it acts on that at its moment."""
+    """An earlier deadline is set while the timer task sleeps until a later one. The earlier one fires on time."""
     harness = await Harness(pod("p1", capacity=ONE, stamp=ago(0)), run("a"), standing=False).start()
     await harness.set_ready("p1", stamp=ago(0))
     harness.pump()
@@ -165,7 +165,7 @@ async def test_whoever_waits_hears_of_a_nearer_deadline(deadline: Callable[[Harn
 
 
 class Fuse:
-    """Something that falls due when a test says so, and then perhaps again."""
+    """A timer source that fires at a time set by the test, and then at each time in `again`."""
 
     def __init__(self, keeper: Timekeeper, clock: FakeClock) -> None:
         self.due = inf
@@ -176,16 +176,13 @@ class Fuse:
         keeper.add(self)
 
     def set(self, at: float) -> None:
-        """Fall due then."""
         self.due = at
         self._keeper.schedule_wakeup(at)
 
     def next_due(self) -> float:
-        """See Timed."""
         return self.due
 
     def pass_time(self, now: float) -> None:
-        """See Timed."""
         if self.due <= now:
             self.burnt.append(self._clock.monotonic())
             self.due = inf
@@ -195,7 +192,7 @@ class Fuse:
 
 @pytest.fixture
 async def fuses() -> tuple[Timekeeper, FakeClock, Fuse, Fuse]:
-    """A timekeeper that waits, with two things that may fall due."""
+    """A running Timekeeper with two timer sources."""
     clock = FakeClock(monotonic=0.0)
     keeper = Timekeeper(clock)
     fuses = Fuse(keeper, clock), Fuse(keeper, clock)
@@ -206,7 +203,7 @@ async def fuses() -> tuple[Timekeeper, FakeClock, Fuse, Fuse]:
 
 
 async def test_each_at_its_own_moment(fuses: tuple[Timekeeper, FakeClock, Fuse, Fuse]) -> None:
-    """Also what is set while somebody waits, in any order."""
+    """This includes deadlines that are set, in any order, while the timer task sleeps."""
     _, clock, one, other = fuses
     one.set(10.0)
     await clock.run_for(1.0)
@@ -216,7 +213,7 @@ async def test_each_at_its_own_moment(fuses: tuple[Timekeeper, FakeClock, Fuse, 
 
 
 async def test_what_one_sets_off_in_another_is_not_lost(fuses: tuple[Timekeeper, FakeClock, Fuse, Fuse]) -> None:
-    """A source that is let change may set a deadline that is over already."""
+    """A source that fires may set a new deadline that has already passed."""
     _, clock, one, _ = fuses
     one.again = [4.0, 5.0]
     one.set(5.0)
@@ -225,7 +222,7 @@ async def test_what_one_sets_off_in_another_is_not_lost(fuses: tuple[Timekeeper,
 
 
 async def test_an_early_look_costs_nobody_a_wake_up(fuses: tuple[Timekeeper, FakeClock, Fuse, Fuse]) -> None:
-    """Somebody catches up before the task is woken: it goes on waiting for what comes next."""
+    """A caller runs the due timers before the timer task wakes. The task still fires the next deadline on time."""
     keeper, clock, one, other = fuses
     one.set(1.0)
     other.set(2.0)

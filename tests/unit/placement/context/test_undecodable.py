@@ -1,4 +1,4 @@
-"""Ingest of what can't be decoded: which object it is can be read nearly always, and then it hides no other."""
+"""Ingest of undecodable objects. Their identity is nearly always readable, and then they affect no other object."""
 
 from collections.abc import Callable, Sequence
 
@@ -25,18 +25,18 @@ Observation = WatchEvent | Listing
 
 
 def good(version: int, uid: str = "u1", event: EventType = MODIFIED) -> WatchEvent:
-    """Return an event of the Run a, which is on p1."""
+    """Return an event for Run a, which is on p1."""
     return WatchEvent(event, "Run", version, decoded(run("a", uid=uid, version=version, on=P1)))
 
 
 def odd(version: int, uid: str = "u1", event: EventType = MODIFIED) -> WatchEvent:
-    """Return an event of the same Run that can't be decoded."""
+    """Return an undecodable event for the same Run."""
     found = undecodable(broken(run("a", uid=uid, version=version, on=P1)))
     return WatchEvent(event, "Run", version, undecodable=found)
 
 
 def nameless(version: int, event: EventType = MODIFIED) -> WatchEvent:
-    """Return an event of which not even the object can be told."""
+    """Return an event whose object cannot even be identified."""
     return WatchEvent(event, "Run", version, undecodable=Undecodable("Run: is odd"))
 
 
@@ -47,7 +47,7 @@ def listing(version: int, *things: WatchEvent) -> Listing:
 
 
 class Told:
-    """An ingest, and what it told."""
+    """An Ingest, with a record of its updates and log lines."""
 
     def __init__(self, *observations: Observation) -> None:
         self.log = NullLog()
@@ -59,7 +59,6 @@ class Told:
         self.take(*observations)
 
     def take(self, *observations: Observation) -> None:
-        """Take events and listings."""
         for observation in observations:
             if isinstance(observation, Listing):
                 self.ingest.replace(observation)
@@ -73,12 +72,11 @@ class Told:
 
     @property
     def use(self) -> int:
-        """Runs that take room on p1."""
+        """The number of slots used on p1."""
         return dict(self.state.occupancy.ledger.use("ns/p1")).get("runs", 0)
 
     @property
     def said(self) -> list[str]:
-        """The lines of the log."""
         return [line for line, _ in self.log.lines]
 
 
@@ -104,7 +102,7 @@ class Told:
     ],
 )
 def test_an_event(observations: Sequence[Observation], want: tuple[str, int] | None, want_said: list[str]) -> None:
-    """Its last good version stays while its UID does; what another UID held is gone, with the room that it took."""
+    """The last good version is kept while the UID is unchanged. A new UID removes it and frees its capacity."""
     told = Told(*observations)
     assert (told.items, told.use) == (([want], 1) if want else ([], 0))
     assert told.said == want_said
@@ -128,7 +126,7 @@ def test_an_event(observations: Sequence[Observation], want: tuple[str, int] | N
     ],
 )
 def test_a_deletion(observations: Sequence[Observation], want: tuple[str, int] | None) -> None:
-    """It is one whatever the object looked like at its end: nothing is left of it, and nothing to complain of."""
+    """A deletion applies even if the final object is undecodable. It leaves no state and no undecodable count."""
     told = Told(*observations)
     assert (told.items, told.use) == (([want], 1) if want else ([], 0))
     assert told.view.undecodable == 0
@@ -156,14 +154,14 @@ def test_a_deletion(observations: Sequence[Observation], want: tuple[str, int] |
     ],
 )
 def test_a_list(observations: Sequence[Observation], want: tuple[str, int] | None, want_undecodable: int) -> None:
-    """What is listed is there, decodable or not; and how many are not is told as of now."""
+    """A listed object exists even if it is undecodable. The undecodable count reflects the current state."""
     told = Told(listing(5, good(5)), *observations)
     assert (told.items, told.use) == (([want], 1) if want else ([], 0))
     assert told.view.undecodable == want_undecodable
 
 
 def test_deletions_of_the_others_are_concluded_from_a_list() -> None:
-    """One object that can't be decoded does not keep what is gone in view, for any kind."""
+    """For every kind, one undecodable object in a list does not keep deleted objects in the view."""
     for thing in (run, pod, workspace, node):
         kind = thing()["kind"]
         told = Told(Listing(kind, 2, [decoded(thing(name)) for name in ("gone", "odd", "same")]))
@@ -173,7 +171,7 @@ def test_deletions_of_the_others_are_concluded_from_a_list() -> None:
 
 
 def test_a_list_with_a_nameless_object_frees_nothing() -> None:
-    """It may be any of those that are not listed. What is listed is taken, and the log says what the matter is."""
+    """The nameless object could be any of the missing ones. The listed objects are applied, and the error is logged."""
     told = Told(Listing("Run", 2, [decoded(run("a")), decoded(run("b"))]))
     told.take(Listing("Run", 9, [decoded(run("a", version=4))], [Undecodable("Run: is odd")]))
     assert told.items == [("ns/a", 4), ("ns/b", 1)]
@@ -181,7 +179,7 @@ def test_a_list_with_a_nameless_object_frees_nothing() -> None:
 
 
 def test_what_is_told_of_a_recreated_object() -> None:
-    """The old item is gone for every subscriber, and its room is free; of the new one nobody hears."""
+    """Subscribers see the old item deleted and its capacity released. They do not see the undecodable new item."""
     told = Told(Listing("Pod", 1, [decoded(P1)]), good(5))
     told.changes.clear()
     told.take(odd(7, "u2"))
@@ -192,7 +190,7 @@ def test_what_is_told_of_a_recreated_object() -> None:
 
 
 def test_the_log_says_which_object() -> None:
-    """By namespace and name, with what is wrong."""
+    """The log line has the namespace, the name and the decoding error."""
     told = Told(odd(5))
     ((_, values),) = told.log.lines
     assert values["kind"] == "Run"
@@ -202,7 +200,7 @@ def test_the_log_says_which_object() -> None:
 
 @pytest.mark.parametrize("make", [pod, workspace])
 def test_other_kinds_that_are_recreated(make: Callable[..., Json]) -> None:
-    """A Pod takes nothing any more, a workspace binds nobody, once one that can't be decoded has the name."""
+    """A Pod or a workspace is removed from the state when an undecodable object replaces it."""
     thing = make(uid="u1", version=5)
     told = Told(Listing(thing["kind"], 5, [decoded(thing)]))
     assert (len(told.state.candidates), len(told.state.related)) in {(1, 0), (0, 1)}
@@ -212,7 +210,7 @@ def test_other_kinds_that_are_recreated(make: Callable[..., Json]) -> None:
 
 
 async def test_operators_see_how_many_there_are_now() -> None:
-    """In the metric and in GetServerInfo; the figure falls when the object is well again."""
+    """The metric and GetServerInfo both show the count, which drops when the object is deleted."""
     harness = await Harness(pod()).start()
     harness.put(broken(run("a")))
     with pytest.raises(DecodeError):

@@ -1,4 +1,4 @@
-"""Batches of plans: what a later one sees of those before it."""
+"""PlanBatch: how earlier requests in a batch affect later ones."""
 
 import json
 from typing import Any
@@ -22,13 +22,13 @@ def hypothetical(**spec: Any) -> HypotheticalItem:
 
 
 def labelled(labels: dict[str, str], **spec: Any) -> HypotheticalItem:
-    """Build one with labels."""
+    """Build a hypothetical Run with labels."""
     meta = {"name": "new", "namespace": "ns", "labels": labels}
     return HypotheticalItem("Run", json.dumps({"kind": "Run", "metadata": meta, "spec": spec_json(**spec)}).encode())
 
 
 async def results(harness: Harness, *items: ItemRef, independent: bool = False, dry: bool = True) -> list[PlanOutcome]:
-    """Plan them in one batch."""
+    """Plan the items in one batch."""
     batch = [PlanRequest(each, "me", dry_run=dry) for each in items]
     found = await harness.service.plan_batch(batch, independent=independent)
     assert all(isinstance(each, PlanResult) for each in found)
@@ -38,7 +38,7 @@ async def results(harness: Harness, *items: ItemRef, independent: bool = False, 
 @pytest.mark.parametrize(("independent", "want_fits"), [(False, 1), (True, 10)])
 @pytest.mark.parametrize("exist", [True, False], ids=["existing", "hypothetical"])
 async def test_ten_dry_runs_on_one_slot(*, independent: bool, want_fits: int, exist: bool) -> None:
-    """It is promised once, unless each is asked as if it were alone; and nothing is changed."""
+    """Only one dry run gets the slot, unless the batch is independent. The state does not change."""
     names = [f"r{number}" for number in range(10)]
     harness = await Harness(pod(capacity=ONE), *(run(name) for name in names)).start()
     before = canonical(harness.service.state)
@@ -52,7 +52,7 @@ async def test_ten_dry_runs_on_one_slot(*, independent: bool, want_fits: int, ex
 
 
 async def test_dry_runs_meet_by_their_labels() -> None:
-    """A seed is joined, and anti-affinity keeps apart, among Runs that are nowhere."""
+    """Affinity and anti-affinity apply between the hypothetical Runs of one batch."""
     harness = await Harness(pod("p1"), pod("p2")).start()
     web = {"app": "web"}
     together = [labelled(web, affinity=joins(term(app="web"))) for _ in range(2)]
@@ -64,7 +64,7 @@ async def test_dry_runs_meet_by_their_labels() -> None:
 
 
 async def test_dry_runs_see_real_plans_of_the_batch_and_not_the_other_way_round() -> None:
-    """A reservation is real; what was only tried takes nobody's room."""
+    """A reservation affects later dry runs, but a dry run takes no capacity from a real plan."""
     harness = await Harness(pod(capacity=ONE), run("a"), run("b")).start()
     batch = [
         PlanRequest(harness.run("a"), "me", dry_run=True),
@@ -76,7 +76,7 @@ async def test_dry_runs_see_real_plans_of_the_batch_and_not_the_other_way_round(
 
 
 async def test_what_is_reserved_is_not_counted_twice() -> None:
-    """A dry run of a Run that holds room leaves the rest to others."""
+    """A dry run of an already reserved Run leaves the remaining capacity to others."""
     harness = await Harness(pod(capacity={"runs": 2}), run("a"), run("b")).start()
     await harness.reserve("a", owner="me")
     found = await results(harness, harness.run("a"), harness.run("b"))
@@ -84,14 +84,14 @@ async def test_what_is_reserved_is_not_counted_twice() -> None:
 
 
 async def test_the_same_run_twice_is_one_run() -> None:
-    """It is judged as if it were nowhere, also if it was tried before."""
+    """The second dry run ignores the Run's own earlier placement in the batch."""
     harness = await Harness(pod(capacity=ONE), run("a")).start()
     found = await results(harness, harness.run("a"), harness.run("a"))
     assert [type(each) for each in found] == [Fits, Fits]
 
 
 async def test_a_failed_one_does_not_end_the_others() -> None:
-    """It takes no room either."""
+    """The failed request takes no capacity either."""
     harness = await Harness(pod(capacity=ONE), run("a")).start()
     failed = Failure(Reason.UID_REQUIRED, "uid", {})
     found = await harness.service.plan_batch([failed, PlanRequest(harness.run("a"), "me", dry_run=True)])

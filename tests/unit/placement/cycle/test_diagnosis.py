@@ -1,4 +1,4 @@
-"""The diagnosis: reasons by count, then by filter-chain order, in a text that holds words and counts alone."""
+"""The diagnosis: reasons ordered by count, then by filter order, in a message with only reasons and counts."""
 
 from typing import Any
 
@@ -39,7 +39,7 @@ JUDGED = item("judged")
     ],
 )
 def test_the_text_of_a_run_that_waits(things: list[Candidate], judged: Item, want: str) -> None:
-    """The full diagnosis and the summary of a decision say the same."""
+    """The full diagnosis and the summary of a decision agree."""
     state = state_of(*things)
     cycle = cycle_of(state, judged)
     found = diagnose(cycle, cycle.filter(), RunKind())
@@ -51,7 +51,7 @@ def test_the_text_of_a_run_that_waits(things: list[Candidate], judged: Item, wan
 
 
 def test_counts_add_up() -> None:
-    """Every candidate is feasible or has one reason, also where something is feasible."""
+    """Every candidate is feasible or has exactly one reason, even when some candidate is feasible."""
     cycle = cycle_of(state_of(candidate(), *STALE, *FULL), JUDGED)
     found = diagnose(cycle, cycle.filter(), RunKind())
     assert (found.considered, found.feasible) == (8, 1)
@@ -62,7 +62,7 @@ def test_counts_add_up() -> None:
 
 
 def test_names_and_numbers_stand_beside_the_text() -> None:
-    """The nearest miss is named for its reason, and nowhere in what goes into a status."""
+    """The nearest miss is reported with its reason, but never in the status message."""
     near = candidate("near", capacity={"gpu": 3})
     cycle = cycle_of(state_of(near, candidate("far", capacity={"gpu": 1})), item("judged", requests={"gpu": 4}))
     found = diagnose(cycle, cycle.filter(), RunKind())
@@ -72,14 +72,14 @@ def test_names_and_numbers_stand_beside_the_text() -> None:
 
 
 def test_the_summary_of_a_decision_has_counts_alone() -> None:
-    """Nobody looks for the nearest miss on the hot path."""
+    """The nearest miss is not computed on the hot path."""
     cycle = cycle_of(state_of(*FULL), JUDGED)
     (reason,) = summarize(cycle, [0] * 7 + [4], RunKind()).reasons
     assert (reason.reason, reason.count, reason.nearest_miss, reason.nearest) == ("InsufficientCapacity", 4, "", None)
 
 
 def test_the_text_is_bounded() -> None:
-    """Its length depends on the code alone: every reason there is, and numbers."""
+    """The message contains only reason names and counts, so user input cannot make it longer."""
     longest = sum(len(f", 1000000 {reason}") for _, reason in DEFAULT_PROFILE.reasons)
     assert longest < 1024
     names: Any = [candidate(f"{'n' * 200}{number}", age=99.0) for number in range(5)]
@@ -88,7 +88,7 @@ def test_the_text_is_bounded() -> None:
 
 
 def test_a_fault_of_the_item_itself() -> None:
-    """No candidate was judged; the reason carries what is wrong."""
+    """No candidate is evaluated, and the reason carries the validation error."""
     found = invalid_spec_diagnosis("InvalidResources", "spec.resources: is odd")
     assert (found.considered, found.feasible, found.message) == (0, 0, "InvalidResources")
     assert [(one.reason, one.nearest_miss) for one in found.reasons] == [("InvalidResources", "spec.resources: is odd")]

@@ -1,4 +1,4 @@
-"""How much a caller who is known may hold without binding it."""
+"""The quota on how much an authenticated caller may reserve without binding."""
 
 from collections.abc import Awaitable
 
@@ -15,20 +15,19 @@ GREEDY = "user:greedy"
 
 
 async def world(runs: int, *, slots: int, pods: int = 1) -> Harness:
-    """Start with so many Runs, and Runtime Pods with so many slots each."""
+    """Start with `runs` Runs and `pods` Runtime Pods of `slots` slots each."""
     there = [pod(f"p{number}", capacity={"runs": slots}) for number in range(pods)]
     return await Harness(*(run(f"r{number}") for number in range(runs)), *there).start()
 
 
 async def error_of(call: Awaitable[object]) -> PlacementError:
-    """Return how a call failed."""
     with pytest.raises(PlacementError) as caught:
         await call
     return caught.value
 
 
 async def held(harness: Harness, owner: str, runs: range) -> int:
-    """Plan these Runs for an owner; return how many it got before it was told to stop."""
+    """Plan these Runs for an owner, and return how many plans succeeded before TOO_MANY_HELD."""
     for count, number in enumerate(runs):
         try:
             await harness.plan(f"r{number}", owner=owner)
@@ -49,7 +48,7 @@ async def held(harness: Harness, owner: str, runs: range) -> int:
     ],
 )
 async def test_a_caller_that_never_binds(slots: int, want: int) -> None:
-    """It gets no more, by whatever owner tokens; the driver and others go on; after its hold everything is back."""
+    """The quota covers all of the caller's owner tokens, spares the driver, and is freed when the holds expire."""
     harness = await world(100, slots=slots)
     assert await held(harness, GREEDY, range(70)) == want
     assert await held(harness, f"{GREEDY}/token", range(70, 72)) == 0
@@ -63,14 +62,14 @@ async def test_a_caller_that_never_binds(slots: int, want: int) -> None:
 
 
 async def test_another_caller_has_a_quota_of_its_own() -> None:
-    """And names that begin alike are not the same."""
+    """Callers whose names share a prefix do not share a quota."""
     harness = await world(40, slots=40)
     assert await held(harness, GREEDY, range(20)) == 10
     assert await held(harness, f"{GREEDY}2", range(20, 40)) == 10
 
 
 async def test_what_is_renewed_or_bound_takes_no_more() -> None:
-    """A hold that is renewed is the same one, and what is bound is held no more."""
+    """A renewal does not count as a new hold, and a bound reservation no longer counts at all."""
     harness = await world(20, slots=8)
     assert await held(harness, GREEDY, range(3)) == 2
     renewed = await harness.reserve("r0", "p0", owner=GREEDY)
@@ -81,5 +80,5 @@ async def test_what_is_renewed_or_bound_takes_no_more() -> None:
 
 
 def test_who_is_trusted() -> None:
-    """Whoever the way in vouches for, and nobody by the name of a user: those begin with `user:` or `cert:`."""
+    """Only identities that the transport vouches for are trusted. User names begin with `user:` or `cert:`."""
     assert {OWNER, UNIX_IDENTITY, LOCAL_IDENTITY} == TRUSTED

@@ -1,4 +1,4 @@
-"""Reserve, renew and release: natural keys are the idempotency, and a hold ends by nothing but what the rules say."""
+"""Reserve, renew and release: calls are idempotent by their natural keys, and a hold ends only by the defined rules."""
 
 from collections.abc import Awaitable
 
@@ -19,14 +19,13 @@ async def world(*more: dict[str, object]) -> Harness:
 
 
 async def error_of(call: Awaitable[object]) -> PlacementError:
-    """Return how a call failed."""
     with pytest.raises(PlacementError) as caught:
         await call
     return caught.value
 
 
 async def test_the_same_again_renews() -> None:
-    """One reservation, held for longer and never for shorter."""
+    """A repeated Reserve keeps the same reservation. It can extend the hold but never shortens it."""
     harness = await world()
     first = await harness.reserve("a", hold=10.0)
     await harness.advance(5.0)
@@ -40,7 +39,7 @@ async def test_the_same_again_renews() -> None:
 
 
 async def test_renewal_asks_the_chain_again() -> None:
-    """What no longer fits is dropped, and the caller hears why."""
+    """A reservation that no longer fits is dropped, and the error gives the reason."""
     harness = await world()
     await harness.reserve("a")
     await harness.set_ready("p1", "False")
@@ -51,7 +50,7 @@ async def test_renewal_asks_the_chain_again() -> None:
 
 
 async def test_renewal_does_not_count_itself() -> None:
-    """A Run that holds the last slot, and repels its own labels, can renew: it is judged as if it were nowhere."""
+    """A Run can renew even if it holds the last slot and has anti-affinity to its own labels."""
     shy = run("shy", labels={"app": "x"}, affinity=avoids(term(app="x")))
     harness = await world(shy)
     first = await harness.reserve("shy")
@@ -60,7 +59,7 @@ async def test_renewal_does_not_count_itself() -> None:
 
 
 async def test_another_candidate() -> None:
-    """The one that is held is named, and stays held."""
+    """The error names the reserved candidate, and the existing reservation is kept."""
     harness = await world()
     held = await harness.reserve("a", "p1")
     error = await error_of(harness.reserve("a", "p2"))
@@ -70,7 +69,7 @@ async def test_another_candidate() -> None:
 
 @pytest.mark.parametrize("name", ["a", "b"])
 async def test_somebody_elses(name: str) -> None:
-    """Neither the Run nor the room that another owner holds can be had."""
+    """A caller can reserve neither the Run nor the slot that another owner holds."""
     harness = await world()
     await harness.reserve("a", owner="client")
     want = Reason.RESERVED_BY_OTHER if name == "a" else Reason.RESERVATION_CONFLICT
@@ -79,7 +78,7 @@ async def test_somebody_elses(name: str) -> None:
 
 
 async def test_release() -> None:
-    """By its owner alone; of nothing it is false; the room is free in the same step."""
+    """Only the owner may release. The slot is freed immediately, and a second release returns false."""
     harness = await world()
     held = await harness.reserve("a")
     assert (await error_of(harness.service.release(ReleaseRequest(held.id, "client")))).reason is (
@@ -92,7 +91,7 @@ async def test_release() -> None:
 
 
 async def test_two_seeds() -> None:
-    """Two Runs that may each seed an affinity: the second finds the first, and joins it."""
+    """Either Run could seed the affinity. Once the first is reserved, the second must join it."""
     seeds = [run(name, labels={"app": "x"}, affinity=joins(term(app="x"))) for name in ("s1", "s2")]
     harness = await Harness(*seeds, pod("p1"), pod("p2")).start()
     first = await harness.reserve("s1", "p2")
@@ -103,7 +102,7 @@ async def test_two_seeds() -> None:
 
 
 async def test_a_cycle_elsewhere_frees_nothing() -> None:
-    """S01: a cycle in namespace B does not touch what namespace A has bound and not yet seen."""
+    """S01: a cycle in namespace B does not free a bind in namespace A that the watch has not shown yet."""
     harness = await Harness(
         run("a"), run("a2"), pod("p1", capacity={"runs": 1}), run("c", namespace="other"), pod("p1", namespace="other")
     ).start()
@@ -113,7 +112,7 @@ async def test_a_cycle_elsewhere_frees_nothing() -> None:
 
 
 async def test_same_name_elsewhere() -> None:
-    """S02: a reservation on p1 of namespace A is neither use nor an affinity target on p1 of namespace B."""
+    """S02: a reservation on p1 in namespace A is neither usage nor an affinity target on p1 in namespace B."""
     affine = run("c", namespace="other", affinity=joins(term(app="x")))
     target = run("a", labels={"app": "x"})
     one = {"runs": 1}
@@ -127,7 +126,7 @@ async def test_same_name_elsewhere() -> None:
 
 @pytest.mark.parametrize(("after", "want"), [(0.0, 1), (29.999, 1), (30.0, 0)])
 async def test_a_hold_ends_at_its_moment(after: float, want: int) -> None:
-    """30 s are 30.000 s, on the clock that nobody steps; at that moment the room is back."""
+    """A 30 s hold expires after exactly 30 s on the monotonic clock, even if the wall clock is stepped."""
     harness = await world()
     await harness.reserve("a")
     harness.clock.step_wall(3600.0)

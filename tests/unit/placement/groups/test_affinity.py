@@ -30,7 +30,7 @@ constraints = pytest.mark.parametrize(
 
 
 async def reserved(kind: Members, constraint: Json, rooms: tuple[int, int]) -> Harness:
-    """Reserve a gang in which the constraint of `b` holds at its turn, and no longer once `c` is placed."""
+    """Reserve a gang in which `b`'s constraint is satisfied when `b` is placed, but not after `c` is placed."""
     places = [*kind.place("p", rooms[0], rack="r1"), *kind.place("q", rooms[1], rack="r2")]
     harness = await stage(
         pod_group(), kind.member("b", labels=JOB, **constraint), kind.member("c", labels=JOB), *places
@@ -56,7 +56,7 @@ async def test_a_later_member_does_not_undo_an_earlier_one(
 
 @constraints
 async def test_other_filters_still_count(kind: Members, constraint: Json, rooms: tuple[int, int]) -> None:
-    """Another scheduler takes the room of the member with the constraint."""
+    """Another scheduler takes the capacity reserved for the member with the constraint."""
     harness = await reserved(kind, constraint, rooms)
     harness.put(kind.member("squatter", "other", on="p"))
     harness.pump()
@@ -64,7 +64,7 @@ async def test_other_filters_still_count(kind: Members, constraint: Json, rooms:
 
 
 async def test_trees_that_differ_in_what_a_sibling_selects_are_not_alike() -> None:
-    """The older tree needs two candidates, because its leader avoids its worker. It must not stand for the younger."""
+    """The older tree needs two candidates, as its leader avoids its worker. It must not block the younger tree."""
     things = []
     for name, age, labels in (("old", 90, JOB), ("new", 30, {})):
         things += [composite(name, age=age), *(pod_group(f"{name}-{n}", 1, parent=name) for n in range(2))]

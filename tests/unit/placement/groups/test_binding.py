@@ -1,4 +1,4 @@
-"""From the room of a group to its assignments: failures of some members, lost attempts, and groups that compete."""
+"""Binding a reserved group: failures of single members, expired attempts, and competing groups."""
 
 from typing import Any
 
@@ -29,7 +29,7 @@ GROUP = GroupRef("PodGroup", "ns", "g")
     ids=lambda error: type(error).__name__,
 )
 async def test_a_member_whose_bind_fails_is_tried_again(failure: Exception) -> None:
-    """The others stay where they are, and count."""
+    """The other members stay bound and count towards the minimum."""
     harness = await stage(pod_group(minimum=4), *gang(4), room(4))
     harness.store.failures = [failure]
     await harness.driver.step(wait=0)
@@ -45,7 +45,7 @@ async def test_a_member_whose_bind_fails_is_tried_again(failure: Exception) -> N
 
 
 async def test_an_attempt_that_is_over_changes_nothing() -> None:
-    """What it held is given back when its lease ends, and its late bind is refused."""
+    """When the lease expires, the attempt's reservations are released and its late bind is refused."""
     harness = await stage(pod_group(minimum=2), *gang(2), room(2))
     (popped,) = await harness.service.pop(max_items=9, wait=0, lease=5)
     answer = await harness.service.reserve_group(ReserveGroupRequest(GROUP, "driver", attempt_id=popped.attempt_id))
@@ -62,7 +62,7 @@ async def test_an_attempt_that_is_over_changes_nothing() -> None:
 
 
 async def test_of_two_gangs_one_is_whole() -> None:
-    """Each could take half of the room: one goes, the other waits with nothing."""
+    """Each gang could take half of the capacity. Instead one is placed and the other waits with no reservation."""
     harness = await stage(
         pod_group("g", 4, age=60), pod_group("h", 4, age=30), *gang(4), *gang(4, "h"), room(2), room(2, "p2")
     )
@@ -75,7 +75,7 @@ async def test_of_two_gangs_one_is_whole() -> None:
 
 
 async def test_room_that_is_taken_between_decision_and_reservation(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The decision is made anew on what is there."""
+    """The group is evaluated again on the current state."""
     harness = await stage(pod_group(minimum=2), *gang(2), room(2), room(2, "p2"))
 
     async def late(*arguments: Any) -> Outcome:
@@ -90,7 +90,7 @@ async def test_room_that_is_taken_between_decision_and_reservation(monkeypatch: 
 
 
 async def test_two_groups_that_are_partly_bound() -> None:
-    """Vector 25: a leader died between binds. The younger gang gives back what it has, and the older one is whole."""
+    """Vector 25: a leader died between binds. The younger gang is unassigned, so the older one can complete."""
     pods = [room(2), room(2, "p2")]
     halves = [run for group, on in (("g", pods[0]), ("h", pods[1])) for run in scheduled(2, group, on)]
     rest = [*gang(4), *gang(4, "h")]
@@ -116,7 +116,7 @@ async def test_two_groups_that_are_partly_bound() -> None:
 
 
 async def test_members_that_were_begun_are_not_given_back() -> None:
-    """A claim that comes first wins; the group is then degraded, and no longer partly bound."""
+    """A member that runtimed claims first stays assigned. The group is then degraded instead of partly bound."""
     harness = await stage(pod_group(minimum=4), room(2), *scheduled(2, "g", room(2)), *gang(4)[2:])
     partial = harness.service.partial_groups
     partial.check()
@@ -129,7 +129,7 @@ async def test_members_that_were_begun_are_not_given_back() -> None:
 
 
 async def test_a_group_that_becomes_whole_gives_nothing_more_back(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Room comes while the first member is being given back."""
+    """Capacity appears while the first member is being unassigned."""
     monkeypatch.setattr("berth_server.placement.recovery.partial.MOST_AT_ONCE", 1)
     harness = await stage(pod_group(minimum=4), room(2), *scheduled(2, "g", room(2)), *gang(5)[2:])
     partial = harness.service.partial_groups
@@ -150,5 +150,5 @@ async def test_a_group_that_becomes_whole_gives_nothing_more_back(monkeypatch: p
 
 
 def scheduled(count: int, group: str, on: Json) -> list[Json]:
-    """Build members that are assigned, and that nobody has begun."""
+    """Build members that are assigned but have not started."""
     return [member_run(f"{group}-{number}", group, on=on, phase="Scheduled") for number in range(count)]

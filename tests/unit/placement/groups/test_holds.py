@@ -1,4 +1,4 @@
-"""ReserveGroup, BindGroup and ReleaseGroup for a caller that takes its time: the hold stands or falls as one."""
+"""ReserveGroup, BindGroup and ReleaseGroup for a slow caller: a group's hold is kept or dropped as a whole."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -35,24 +35,21 @@ Step = Callable[[Harness], Awaitable[object]]
 
 
 async def reserve(harness: Harness, owner: str = ME, name: str = "g", **more: Any) -> ReserveGroupResult:
-    """Reserve a PodGroup."""
     question = ReserveGroupRequest(GroupRef("PodGroup", "ns", name), owner, explained=True, **more)
     return await harness.service.reserve_group(question)
 
 
 async def bind(harness: Harness, owner: str = ME) -> list[BindOutcome | Reason]:
-    """Bind the group, and return what became of each member."""
+    """Bind the group, and return each member's outcome."""
     results = [each.result for each in (await harness.service.bind_group(BindGroupRequest(GROUP, owner))).members]
     return [each.reason if isinstance(each, Failure) else each.outcome for each in results]
 
 
 async def release(harness: Harness, owner: str = ME, *, of_others: bool = False) -> int:
-    """Release the group."""
     return await harness.service.release_group(ReleaseGroupRequest(GROUP, owner, of_others))
 
 
 async def refusal(call: Awaitable[object]) -> Reason:
-    """Return why a call fails."""
     with pytest.raises(PlacementError) as caught:
         await call
     return caught.value.reason
@@ -60,7 +57,7 @@ async def refusal(call: Awaitable[object]) -> Reason:
 
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.kind)
 async def test_every_call_can_be_repeated(kind: Members) -> None:
-    """A retry renews, or reports what is done, before and after the watch shows it. Unrelated changes undo nothing."""
+    """A retry renews the hold or reports the bind, before and after the watch shows it, despite unrelated changes."""
     harness = await stage(pod_group(key=RACK), kind.member("a"), kind.member("b"), *kind.place("p", 2, rack="r"))
     await reserve(harness)
     assert (await release(harness), await release(harness)) == (2, 0)
@@ -82,12 +79,12 @@ async def test_every_call_can_be_repeated(kind: Members) -> None:
 
 
 async def squatter(harness: Harness) -> None:
-    """Let another scheduler take the room of the last member."""
+    """Let another scheduler take the capacity reserved for the last member."""
     harness.put(pod_json("squatter", on="n3"))
 
 
 async def held_tree() -> Harness:
-    """Hold room for a tree: of `g` one member runs and one goes to n2, of `h` the only one goes to n3."""
+    """Reserve a tree: `g` has one running member and one reserved on n2, and `h` has one reserved on n3."""
     nodes = [node_json(name, cpu="1", labels={RACK: "r"}) for name in ("n1", "n2", "n3")]
     groups = [composite("c", 2, key=RACK), pod_group("g", 2, parent="c"), pod_group("h", 1, parent="c")]
     harness = await stage(*nodes, *groups, member_pod("runs", on="n1"), member_pod("a"), member_pod("b", "h"))
@@ -105,7 +102,7 @@ async def held_tree() -> Harness:
     ],
 )
 async def test_what_ends_one_reservation_ends_all(event: Step) -> None:
-    """At once, so the rest can neither be bound nor keep room from others."""
+    """They end immediately, so the remaining members can neither be bound nor block capacity."""
     harness = await held_tree()
     await event(harness)
     harness.pump()
@@ -131,7 +128,7 @@ async def test_what_ends_one_reservation_ends_all(event: Step) -> None:
 async def test_an_outdated_hold_binds_nobody(event: Step, call: Step) -> None:
     """The whole hold is checked before the first write, and before a renewal."""
     harness = await held_tree()
-    harness.put(member_pod("spare"))  # enough members exist whatever happens; this one has no room
+    harness.put(member_pod("spare"))  # enough members exist in every case; this one does not fit
     await event(harness)
     harness.pump()
     assert await refusal(call(harness)) is Reason.RESERVATION_CONFLICT
@@ -140,7 +137,7 @@ async def test_an_outdated_hold_binds_nobody(event: Step, call: Step) -> None:
 
 
 async def test_a_member_is_never_bound_or_released_alone() -> None:
-    """Not even by the owner of the hold, who knows the ids."""
+    """This applies even to the owner of the hold, which knows the reservation ids."""
     harness = await stage(pod_group(), *gang(2), room(2))
     held = (await reserve(harness)).reservations[0]
     by_name = BindRequest((harness.run(held.name), held.candidate), ME)
@@ -159,7 +156,7 @@ async def test_a_member_is_never_bound_or_released_alone() -> None:
     ],
 )
 async def test_a_hold_keeps_other_owners_out(ending: Step) -> None:
-    """The driver does not bind a late member on the strength of it, and places the rest however it ends."""
+    """The driver does not count the held members to bind a late one. However the hold ends, it places the rest."""
     harness = await stage(pod_group(), *gang(2), room(3))
     await reserve(harness)
     for call in (reserve, bind, release):
@@ -194,7 +191,7 @@ async def test_two_calls_at_once_make_one_hold(second: str, monkeypatch: pytest.
 
 
 async def test_binding_outlasts_the_call_and_the_hold() -> None:
-    """Members that wait for their turn keep their room; the next call joins, and nobody is written twice."""
+    """Members whose write is queued stay reserved. The next call joins the bind, and no member is written twice."""
     size = AT_ONCE + 3
     harness = await stage(pod_group(minimum=size), *gang(size), room(size), held=True)
     await reserve(harness, hold=1)
@@ -214,7 +211,7 @@ async def test_binding_outlasts_the_call_and_the_hold() -> None:
 
 
 async def test_a_failed_write_is_repaired_by_reserving_again() -> None:
-    """Until then a repeated bind does not claim success."""
+    """Until the group is reserved again, a repeated bind does not report success."""
     harness = await stage(pod_group(), *gang(2), room(2))
     await reserve(harness)
     harness.store.failures = [RefusedError("no", code=422, reason="Invalid")]
@@ -240,7 +237,7 @@ async def test_a_group_counts_once_against_the_quota_and_with_all_its_room() -> 
 
 
 async def test_an_attempt_lifts_the_quota_for_its_own_group_only() -> None:
-    """A driver places whatever the queue hands it."""
+    """A driver must be able to place any group that it pops."""
     harness = await stage(pod_group("g", age=90), *gang(2), pod_group("h"), *gang(2, "h"), run("single"), room(5))
     await harness.plan("single", owner=ME)
     popped = next(each for each in await harness.service.pop(max_items=9, wait=0) if each.item.name == "g")
@@ -250,7 +247,7 @@ async def test_an_attempt_lifts_the_quota_for_its_own_group_only() -> None:
 
 @pytest.mark.parametrize("first", ["default-scheduler", "berth"], ids=["all members", "one member"])
 async def test_a_group_of_another_scheduler_is_planned_and_never_placed(first: str) -> None:
-    """Neither a caller nor the driver takes room for it."""
+    """Neither a caller nor the driver reserves capacity for the group."""
     members = [member_pod("a", schedulerName=first), member_pod("b", schedulerName="default-scheduler")]
     harness = await stage(pod_group(), *members, node_json("n", cpu="2"))
     assert (await harness.service.plan_group(PlanGroupRequest(GROUP))).outcome is GroupOutcome.FITS

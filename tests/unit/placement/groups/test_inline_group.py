@@ -1,4 +1,4 @@
-"""PlanGroup on manifests, from the SDK's request to the answer: it foretells what applying them comes to."""
+"""PlanGroup on manifests, from the SDK's request to the response: it predicts the result of applying them."""
 
 from typing import Any
 
@@ -23,7 +23,7 @@ GANG: Json = {"schedulingPolicy": {"gang": {}}}
 
 
 async def asked(harness: Harness, *objects: Any) -> PlanGroupResult:
-    """Ask, and check that the state is untouched."""
+    """Call PlanGroup, and check that the state is unchanged."""
     state = harness.service.state
     before = canonical(state), list(state.groups), state.generation
     answer = await harness.service.plan_group(plan_group_question(berth.inline_group(*objects), deadline=None))
@@ -32,7 +32,7 @@ async def asked(harness: Harness, *objects: Any) -> PlanGroupResult:
 
 
 def owner(kind: str, *, linked: bool = True, **spec: Any) -> Json:
-    """Build an object with a template of Pods."""
+    """Build a workload object with a Pod template."""
     spec["template"] = {"spec": (member_pod if linked else pod_json)("w")["spec"]}
     spec = {"jobTemplate": {"spec": spec}} if kind == "CronJob" else spec
     return {"kind": kind, "metadata": {"name": "w", "namespace": "ns"}, "spec": spec}
@@ -41,7 +41,7 @@ def owner(kind: str, *, linked: bool = True, **spec: Any) -> Json:
 @both_kinds
 @pytest.mark.parametrize(("size", "want_placed"), [(2, 3), (4, 5), (6, 0)])
 async def test_the_answer_is_what_then_happens(kind: Members, size: int, want_placed: int) -> None:
-    """Every member goes where it was said to go, or nobody does."""
+    """Every member is bound to the predicted candidate, or no member is bound."""
     harness = await stage(*kind.place("p", 3, rack="a"), *kind.place("q", 3, rack="b"), *kind.place("r", 2, rack="b"))
     groups = [composite("c", 2), pod_group("g", size, parent="c", key=RACK), pod_group("h", 1, parent="c")]
     workload = {"kind": "Workload"}
@@ -68,7 +68,7 @@ async def test_the_answer_is_what_then_happens(kind: Members, size: int, want_pl
     ],
 )
 async def test_templates(objects: list[Any], want_minimum: int, want_members: int) -> None:
-    """A template stands for as many Pods as its controller would create at once."""
+    """A template expands to as many Pods as its controller would create at once."""
     answer = await asked(await stage(node_json("n", cpu="9")), *objects)
     assert answer.root is not None
     assert (answer.root.counts.minimum, list(goes(answer))) == (want_minimum, [f"w-{n}" for n in range(want_members)])
@@ -76,7 +76,7 @@ async def test_templates(objects: list[Any], want_minimum: int, want_members: in
 
 @both_kinds
 async def test_manifests_are_laid_over_the_cluster(kind: Members) -> None:
-    """They add to a tree or replace a part of it; a member that runs stays and pins the domain."""
+    """Manifests add to a tree or replace part of it. A running member stays and pins the domain."""
     harness = await stage(
         *kind.place("p", 3, rack="a"),
         *kind.place("q", 9, rack="b"),
@@ -135,7 +135,7 @@ async def test_bad_input(objects: list[Any], want_field: str) -> None:
 
 
 async def test_mangled_manifests_get_an_answer_or_a_violation() -> None:
-    """A value of any JSON type at any place is the caller's mistake, never an internal error."""
+    """A value of any JSON type in any position never causes an internal error."""
     harness, fuzzer = await stage(node_json("n", labels={"zone": "a"})), Fuzzer(1)
     seen: set[object] = set()
     for number in range(1500):
@@ -149,7 +149,7 @@ async def test_mangled_manifests_get_an_answer_or_a_violation() -> None:
 
 @pytest.mark.parametrize(("priority", "own", "want_miss"), [(10, 0, None), (5, 10, "lacks 1 member: cpu 1 of 2 free")])
 async def test_room_that_is_kept_for_a_nominated_pod(priority: int, own: int, want_miss: str | None) -> None:
-    """The priority of the group decides whether that room is free, in the verdict and in the nearest miss."""
+    """The group's priority decides whether the nominated capacity is free, in the outcome and in the nearest miss."""
     harness = await stage(node_json(cpu="2"), pod_json("rival", priority=7, status={"nominatedNodeName": "n1"}))
     root = (await asked(harness, pod_group(priority=priority), (member_pod("a", priority=own), 2))).root
     assert root is not None

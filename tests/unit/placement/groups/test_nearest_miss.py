@@ -1,4 +1,4 @@
-"""What PlanGroup says a group lacks, for each domain and for the one that comes closest."""
+"""What PlanGroup reports that a group lacks, for each domain and for the domain closest to fitting."""
 
 import pytest
 
@@ -71,7 +71,7 @@ def rack(name: str, *cpus: int) -> list[Json]:
     ],
 )
 async def test_the_sentence(things: list[Json], want: str | None) -> None:
-    """It counts the members that the minimum needs and the room that they could use."""
+    """The message counts the members needed for the minimum and the capacity that they could use."""
     root = (await asked(await stage(*things))).root
     assert root is not None
     assert (root.nearest_miss and root.nearest_miss.message) == want
@@ -79,7 +79,7 @@ async def test_the_sentence(things: list[Json], want: str | None) -> None:
 
 @pytest.mark.parametrize(("kind", "resource", "unit"), [(KINDS[0], "runs", 1), (KINDS[1], "cpu", 1000)])
 async def test_adding_what_is_lacking_makes_it_fit(kind: Members, resource: str, unit: int) -> None:
-    """Each domain has its own miss, and the numbers are exact: one less is not enough."""
+    """Each domain has its own nearest miss, and the amounts are exact: one unit less is not enough."""
     places = [*kind.place("p", 1, rack="r1"), *kind.place("q", 3, rack="r2")]
     harness = await stage(*places, pod_group("g", 5, key=RACK), *(kind.member(f"m{n}") for n in range(5)))
     root = (await asked(harness)).root

@@ -1,4 +1,4 @@
-"""PlanGroup over the whole service: groups and members as objects, whichever kind they are of."""
+"""PlanGroup through the whole service, on groups and members that exist in the cluster, for Pods and Runs."""
 
 from collections.abc import Callable
 from typing import Any
@@ -22,7 +22,7 @@ GROUP = GroupRef("PodGroup", "ns", "g")
 
 
 async def asked(harness: Harness, what: GroupRef | ExistingItem = GROUP) -> PlanGroupResult:
-    """Ask, and check that nothing came of it."""
+    """Call PlanGroup, and check that it changed and reserved nothing."""
     before = canonical(harness.service.state)
     answer = await harness.service.plan_group(PlanGroupRequest(what))
     assert canonical(harness.service.state) == before
@@ -31,19 +31,18 @@ async def asked(harness: Harness, what: GroupRef | ExistingItem = GROUP) -> Plan
 
 
 def goes(answer: PlanGroupResult) -> dict[str, str]:
-    """Return where the members of a PodGroup that is a root go; those that go nowhere are left out."""
+    """Return the candidate of each member of a root PodGroup, omitting members that have none."""
     assert answer.root is not None
     return {each.name: each.candidate.name for each in answer.root.members if each.candidate is not None}
 
 
 def member_of(answer: PlanGroupResult, name: str) -> MemberResult:
-    """Return one member's answer."""
     assert answer.root is not None
     return next(each for each in answer.root.members if each.name == name)
 
 
 def pods_world(*more: Json) -> list[Json]:
-    """Build two racks of Nodes, a gang of two Pods in one rack."""
+    """Build two racks of Nodes, and a PodGroup that needs two Pods in one rack."""
     nodes = [
         node_json(name, cpu=cpu, labels={RACK: rack})
         for name, rack, cpu in (("n1", "r1", "1"), ("n2", "r2", "1"), ("n3", "r2", "1"))
@@ -52,7 +51,7 @@ def pods_world(*more: Json) -> list[Json]:
 
 
 def runs_world(*more: Json) -> list[Json]:
-    """Build two racks of Runtime Pods, by the labels of their Nodes, a gang of two Runs in one rack."""
+    """Build two racks of Runtime Pods, labelled through their Nodes, and a PodGroup that needs two Runs in one rack."""
     nodes = [node(name, labels={RACK: rack}) for name, rack in (("m1", "r1"), ("m2", "r2"))]
     pods = [pod(name, node=on, capacity={"runs": 1}) for name, on in (("n1", "m1"), ("n2", "m2"), ("n3", "m2"))]
     return [*nodes, *pods, pod_group("g", 2, key=RACK), *more]
@@ -63,7 +62,7 @@ def runs_world(*more: Json) -> list[Json]:
     [pytest.param(pods_world, member_pod, id="Pods"), pytest.param(runs_world, member_run, id="Runs")],
 )
 async def test_a_gang_in_one_rack(world: Callable[..., list[Json]], member: Callable[..., Json]) -> None:
-    """Both kinds alike: the rack that takes both, what the other lacked, and who is in it already."""
+    """For Pods and Runs, the response names the rack that fits both members and diagnoses the other rack."""
     harness = await stage(*world(member("a"), member("b")))
     answer = await asked(harness)
     assert (answer.outcome, answer.reason, answer.message) == (GroupOutcome.FITS, "", "")
@@ -78,7 +77,7 @@ async def test_a_gang_in_one_rack(world: Callable[..., list[Json]], member: Call
 
 
 async def test_the_labels_of_a_node_are_followed() -> None:
-    """Whoever comes first, and when they change: the domains of what is on it are those of now."""
+    """The domain of a Runtime Pod follows the current labels of its Node."""
     harness = await stage(*runs_world(member_run("a"), member_run("b")))
     await asked(harness)
     await harness.label("Node", "m2", "", **{RACK: ""})
@@ -94,7 +93,7 @@ async def test_the_labels_of_a_node_are_followed() -> None:
 
 
 async def test_a_member_is_asked_about() -> None:
-    """The whole tree that it is in is decided, from its root."""
+    """PlanGroup evaluates the member's whole tree, from the root."""
     things = [composite("c", 1), pod_group("g", 1, parent="c"), pod_group("h", 5, parent="c"), node_json("n1", cpu="9")]
     harness = await stage(*things, member_pod("a"), *(member_pod(f"h{number}", "h") for number in range(4)))
     answer = await asked(harness, ExistingItem("Pod", "ns", "a"))
@@ -109,7 +108,7 @@ async def test_a_member_is_asked_about() -> None:
 
 
 async def test_why_a_gang_waits() -> None:
-    """Each member says its own part: the room it lacks, that it would fit, or that nobody tried it."""
+    """Each member has its own message: what it lacks, that it would fit, or that it was not tried."""
     world = [node_json("n1", cpu="2"), pod_group("g", 4), *(member_pod(name) for name in "abcd")]
     answer = await asked(await stage(*world))
     assert (answer.outcome, answer.reason) == (GroupOutcome.UNSCHEDULABLE, "Unschedulable")
@@ -123,7 +122,7 @@ async def test_why_a_gang_waits() -> None:
 
 
 async def test_members_that_are_somewhere() -> None:
-    """They count, they are named first, and a surplus that does not fit is a matter of its own."""
+    """Assigned members count and are listed first. A surplus member that does not fit gets its own diagnosis."""
     world = [node_json("n1", cpu="2"), pod_group("g", 2), member_pod("a", on="n1"), member_pod("b"), member_pod("c")]
     answer = await asked(await stage(*world))
     assert answer.outcome is GroupOutcome.FITS
@@ -143,14 +142,14 @@ def _root(answer: PlanGroupResult) -> GroupResult:
 
 
 async def test_members_of_another_scheduler() -> None:
-    """Beside kube-scheduler nothing is placed, and everything can be asked."""
+    """Berth does not place the members of other schedulers, but PlanGroup still evaluates them."""
     world = [*pods_world(), member_pod("a", scheduler="default-scheduler"), member_pod("b", scheduler="x")]
     answer = await asked(await stage(*world, claims=Ownership()))
     assert goes(answer) == {"a": "n2", "b": "n3"}
 
 
 async def test_what_is_not_judged_is_said() -> None:
-    """A claim that nobody has bound bears on where its Pod may go: it fits as far as can be told."""
+    """An unbound claim affects placement but is not evaluated, so the member fits with a caveat."""
     volumes = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
     world = [node_json(), pod_group("g", 2), claim_json("data"), member_pod("a", volumes=volumes), member_pod("b")]
     answer = await asked(await stage(*world))
@@ -169,14 +168,14 @@ async def test_what_is_not_judged_is_said() -> None:
     ],
 )
 async def test_no_decision_yet(things: list[Json], reason: str) -> None:
-    """It says what it waits for, or what is wrong."""
+    """The response says what the group is waiting for, or why it is invalid."""
     answer = await asked(await stage(*things))
     assert (answer.reason, answer.root) == (reason, None)
     assert answer.message
 
 
 async def test_a_member_whose_group_is_not_there() -> None:
-    """It waits for it, and is not placed alone meanwhile."""
+    """The member waits for its group, and is not placed alone in the meantime."""
     answer = await asked(await stage(member_pod("a")), ExistingItem("Pod", "ns", "a"))
     assert (answer.outcome, answer.reason) == (GroupOutcome.HELD, "GroupNotFound")
     assert answer.message == "Pod ns/a names PodGroup ns/g, which does not exist"
@@ -192,7 +191,7 @@ async def test_a_member_whose_group_is_not_there() -> None:
     ],
 )
 async def test_what_cannot_be_asked(what: GroupRef | ExistingItem, reason: Reason) -> None:
-    """One clear error each."""
+    """Each invalid reference has its own error reason."""
     alone: dict[str, Any] = member_pod("alone")
     del alone["spec"]["schedulingGroup"]
     harness = await stage(pod_group("g", 1), alone)
@@ -202,14 +201,14 @@ async def test_what_cannot_be_asked(what: GroupRef | ExistingItem, reason: Reaso
 
 
 async def test_groups_that_are_not_followed() -> None:
-    """A server that does not read them says so, and where that is switched on."""
+    """A server that does not watch PodGroups says so, and names the setting that enables the watch."""
     harness = await stage(member_pod("a"), followed=False)
     with pytest.raises(PlacementError, match="does not watch PodGroups: see `groups`"):
         await asked(harness, ExistingItem("Pod", "ns", "a"))
 
 
 async def test_a_recreated_group() -> None:
-    """Another object of the same name, with other rules: it is that one from now on."""
+    """A new PodGroup with the same name and a different spec replaces the old one."""
     harness = await stage(*pods_world(member_pod("a"), member_pod("b")))
     await harness.delete("PodGroup", "g")
     harness.put(pod_group("g", 3, uid="new", key=RACK))
@@ -222,7 +221,7 @@ async def test_a_recreated_group() -> None:
 
 
 async def test_others_have_their_turn(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Members that are tried one by one see the state as it is after each pause: nobody goes to a Node that went."""
+    """Members tried one by one see the current state after each pause, so none is placed on a deleted Node."""
     monkeypatch.setattr("berth_server.groups.algorithm.shapes.MAX_SHAPES", 1)
     members = [member_pod(f"m{number}", cpu=f"{number + 1}") for number in range(4)]
     harness = await stage(node_json("n1", cpu="99"), node_json("n2", cpu="99"), pod_group("g", 4), *members)
@@ -244,7 +243,7 @@ async def test_others_have_their_turn(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def test_a_step_is_short() -> None:
-    """Time that passed is time for the others; until then nobody waits."""
+    """ShortSteps yields to the event loop only after STEP_SECONDS have passed."""
     clock = FakeClock(wall=NOW)
     steps = ShortSteps(clock)
     assert not await steps()

@@ -1,4 +1,4 @@
-"""Who gets contested room: priorities of groups and members, nominations, and groups that are below their minimum."""
+"""Who gets contested capacity: group and member priorities, nominations, and groups below their minimum."""
 
 import pytest
 
@@ -25,7 +25,7 @@ async def test_members_have_the_priority_of_their_group(priority: int, status: J
 
 
 async def test_room_is_kept_for_a_member_at_the_priority_of_its_group() -> None:
-    """Once the group is gone its own priority counts, and that wakes the rival."""
+    """Once the group is deleted, the member's own priority applies, and that wakes the rival."""
     things = (member_pod("a", status=NOMINATED), pod_json("rival", priority=7), node_json(cpu="1"))
     harness = await stage(pod_group(priority=10), *things)
     await harness.drive()
@@ -46,7 +46,7 @@ async def test_room_is_kept_for_a_member_at_the_priority_of_its_group() -> None:
     ],
 )
 async def test_the_nominated_domain_comes_first(nominated: tuple[str, str], parent: str, want: str) -> None:
-    """As in kube-scheduler 1.38, that holds for a PodGroup without a parent whose nominations agree."""
+    """As in kube-scheduler 1.38, this applies to a PodGroup without a parent whose nominations agree."""
     nodes = [
         node_json(name, cpu=cpu, labels={RACK: name}) for name, cpu in (("small", "1"), ("tight", "2"), ("wide", "8"))
     ]
@@ -97,7 +97,7 @@ async def test_who_gives_back(others: list[Json], want: set[str]) -> None:
 
 
 async def test_the_gang_that_keeps_its_half_is_tried_at_once() -> None:
-    """Its backoff outlasts its turn. If it waited that out, it would give back its half as well."""
+    """Its backoff outlasts its turn. If it waited for the backoff, its bound half would be unassigned as well."""
     pods = {"g": room(8), "h": room(8, "p2")}
     members = [each for name, on in pods.items() for each in (*scheduled(8, name, on), *gang(16, name)[8:])]
     harness = await stage(pod_group("g", 16, age=60), pod_group("h", 16, age=30), *pods.values(), *members)

@@ -1,4 +1,4 @@
-"""How a tree of groups waits: what holds it, what wakes it, and what it costs."""
+"""How a tree of groups waits in the queue: what blocks it, what wakes it, and how many attempts it costs."""
 
 from typing import Any
 
@@ -15,29 +15,29 @@ G = "PodGroup/ns/g"
 
 
 def gang(count: int, group: str = "g", **more: Any) -> list[Json]:
-    """Build so many Runs of a group."""
+    """Build `count` member Runs of a group."""
     return [member_run(f"{group}-{number}", group, **more) for number in range(count)]
 
 
 def room(count: int, name: str = "p1") -> Json:
-    """Build a Runtime Pod that takes so many Runs."""
+    """Build a Runtime Pod with `count` slots."""
     return pod(name, capacity={"runs": count})
 
 
 def state(harness: Harness, uid: str = G) -> PendingState | None:
-    """Return where a key is."""
+    """Run the due timers, and return the queue state of a key."""
     harness.service.run_due_timers()
     return harness.service.queue.state_of(uid)
 
 
 async def reasons(harness: Harness, uid: str = G) -> list[str]:
-    """Return why a key waits, as the list of pending items says it."""
+    """Return the reasons that ListPending gives for a key."""
     page = await harness.inspector.list_pending(namespace="", page_size=100, page_token="")
     return [word for row in page.rows if row.uid == uid for word in row.reasons]
 
 
 async def test_members_that_are_missing_hold_the_others_without_an_attempt() -> None:
-    """Nobody is taken from the queue before the last one is there."""
+    """The group is not popped until its last member exists."""
     harness = await stage(pod_group(minimum=3), *gang(2), room(9))
     assert await harness.drive() == 0
     assert await reasons(harness) == ["WaitingForGroupMembers"]
@@ -48,7 +48,7 @@ async def test_members_that_are_missing_hold_the_others_without_an_attempt() -> 
 
 
 async def test_members_come_before_their_group() -> None:
-    """They wait by themselves, and as one as soon as it is there."""
+    """Members wait under their own keys, and are queued as one group once the PodGroup exists."""
     harness = await stage(*gang(2), room(9))
     await harness.drive()
     assert harness.placements() == {}
@@ -60,7 +60,7 @@ async def test_members_come_before_their_group() -> None:
 
 
 async def test_a_missing_parent_holds_its_children() -> None:
-    """The tree waits under what is there of it, and then as a whole."""
+    """The incomplete tree waits under its topmost existing groups, and is placed once the root exists."""
     children = [pod_group(name, 1, parent="root") for name in ("g", "h")]
     harness = await stage(*children, *gang(1), *gang(1, "h"), room(9))
     assert await harness.drive() == 0
@@ -83,7 +83,7 @@ async def test_a_missing_parent_holds_its_children() -> None:
     ],
 )
 async def test_a_lower_minimum_wakes(objects: list[Json], lowered: Json) -> None:
-    """A gang that waits for members goes when it needs fewer."""
+    """A gang that waits for members is placed when its minimum is lowered."""
     harness = await stage(*objects, *gang(2), room(9))
     assert await harness.drive() == 0
     await harness.change(lowered["kind"], lowered["metadata"]["name"], {"spec": lowered["spec"]})
@@ -93,7 +93,7 @@ async def test_a_lower_minimum_wakes(objects: list[Json], lowered: Json) -> None
 
 
 async def test_a_gated_member_holds_all() -> None:
-    """Vector 24: the group goes once the gate is off."""
+    """Vector 24: the group is placed once the scheduling gate is removed."""
     gated = member_pod("x", gates=["wait"])
     harness = await stage(pod_group(minimum=2), member_pod("a"), member_pod("b"), gated, node_json(cpu="9"))
     await harness.drive()
@@ -105,7 +105,7 @@ async def test_a_gated_member_holds_all() -> None:
 
 
 async def test_a_group_that_waits_holds_up_nobody() -> None:
-    """Later Runs of the same pool go on."""
+    """Later Runs in the same pool are still placed."""
     harness = await stage(pod_group(minimum=4), *gang(4), run("alone"), room(3))
     await harness.drive()
     assert set(harness.placements()) == {"ns/alone"}
@@ -113,7 +113,7 @@ async def test_a_group_that_waits_holds_up_nobody() -> None:
 
 
 async def test_alike_gangs_cost_one_attempt_a_cure() -> None:
-    """A hundred gangs wait for room: each is tried once, and from then on one for each cure."""
+    """Each of a hundred waiting gangs is tried once. After that, new capacity retries them one at a time."""
     groups = [thing for number in range(100) for thing in (pod_group(f"g{number}", 2), *gang(2, f"g{number}"))]
     harness = await stage(*groups, room(1))
     assert await harness.drive() == 100
@@ -126,7 +126,7 @@ async def test_alike_gangs_cost_one_attempt_a_cure() -> None:
 
 
 async def test_members_that_come_during_a_cycle_wait_for_its_end() -> None:
-    """They are placed by the next one, with those before counted."""
+    """The next cycle places them, and counts the members that are already bound."""
     harness = await stage(pod_group(minimum=2), *gang(2), room(3))
     (popped,) = await harness.service.pop(max_items=9, wait=0)
     group = GroupRef("PodGroup", "ns", "g")
@@ -142,7 +142,7 @@ async def test_members_that_come_during_a_cycle_wait_for_its_end() -> None:
 
 
 async def test_a_group_that_is_gone_leaves_its_members_held() -> None:
-    """They are never placed alone."""
+    """The members are never placed individually."""
     harness = await stage(pod_group(minimum=2), *gang(2), room(1))
     await harness.drive()
     await harness.delete("PodGroup", "g")

@@ -41,7 +41,7 @@ async def test_refused_members_wake_their_new_tree(members: Members, groups: lis
 @pytest.mark.parametrize("failed_ago", [pytest.param(0, id="delay lasts"), pytest.param(30, id="delay was over")])
 @pytest.mark.parametrize("step", [-3600, 3600])
 async def test_a_retry_delay_ends_whatever_the_wall_clock_does(failed_ago: int, step: int) -> None:
-    """A step back can revive a delay that was over. The gang is then short of a member, and must be woken again."""
+    """A backward step can revive an expired delay. The gang then lacks a member, and must be woken again."""
     failed = {"type": "Running", "status": "False", "lastTransitionTime": ago(failed_ago)}
     retried = member_run("b", status={"attempt": 2, "conditions": [failed]})
     harness = await stage(pod_group(), member_run("a"), retried, pod())

@@ -1,4 +1,4 @@
-"""A large tree is decided and reserved in many steps. Whatever happens between two of them, it is whole or nothing."""
+"""A large tree is evaluated and reserved in steps. Whatever happens between them, all or none of it is reserved."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -82,7 +82,7 @@ async def test_a_running_member_leaves_the_domain_at_every_pause(monkeypatch: py
 
 
 async def _reserve_with(harness: Harness, event: Event, at: int, monkeypatch: pytest.MonkeyPatch) -> int | None:
-    """Return how many members were reserved when the event came; None: there are not that many pauses."""
+    """Return how many members were reserved when the event fired, or None if there are too few pauses."""
     pauses, held = count(), None
 
     async def pause(_: object) -> bool:
@@ -100,7 +100,7 @@ async def _reserve_with(harness: Harness, event: Event, at: int, monkeypatch: py
 
 
 async def test_a_decision_that_outlasts_its_lease(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The time is the server's own, so the attempt goes on. Otherwise the gang would never be placed."""
+    """The server itself used the time, so the attempt continues. Otherwise the gang would never be placed."""
     harness = await stage(pod_group(minimum=SIZE), *gang(SIZE), room(SIZE))
 
     async def pause(_: object) -> bool:
@@ -114,7 +114,7 @@ async def test_a_decision_that_outlasts_its_lease(monkeypatch: pytest.MonkeyPatc
 
 
 async def test_binds_that_outlast_their_lease(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The last members keep their room for as long as writes are answered."""
+    """The last members stay reserved as long as the API server keeps responding to writes."""
     monkeypatch.setattr("berth_server.placement.binding.group_binder.AT_ONCE", 1)
     harness = await stage(pod_group(minimum=8), *gang(8), room(8), held=True)
     await harness.driver.step(wait=0)

@@ -1,4 +1,4 @@
-"""The vectors of the Workload API through the queue and the driver, for Runs and for Pods."""
+"""The Workload API's test vectors, run through the queue and the driver for Runs and for Pods."""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -17,9 +17,9 @@ Place = tuple[str, int, dict[str, str]]
 
 @dataclass(frozen=True)
 class Vector:
-    """Groups, places with room and labels, members as (name, group, where it runs); how many are on each place then.
+    """Groups, candidates as (name, slots, labels), and members as (name, group, current candidate).
 
-    `want_reasons`: of each group's InitiallyScheduled condition, where that is not Scheduled.
+    `want`: members per candidate afterwards. `want_reasons`: InitiallyScheduled reasons other than Scheduled.
     """
 
     groups: Sequence[Json]
@@ -30,12 +30,12 @@ class Vector:
 
 
 def gang(count: int, group: str = "g", on: str = "") -> list[tuple[str, str, str]]:
-    """Name so many members of a group."""
+    """Describe `count` members of a group."""
     return [(f"{group}{'-on' if on else ''}-{number}", group, on) for number in range(count)]
 
 
 def rack(name: str, room: int, value: str = "", zone: str = "") -> Place:
-    """Describe a place in a rack and a zone."""
+    """Describe a candidate in a rack and a zone."""
     return name, room, {key: found for key, found in (("rack", value), ("zone", zone)) if found}
 
 
@@ -120,7 +120,7 @@ VECTORS = {
 @pytest.mark.parametrize("members", KINDS, ids=lambda kind: kind.kind)
 @pytest.mark.parametrize("vector", VECTORS.values(), ids=VECTORS)
 async def test_where_members_go(members: Members, vector: Vector) -> None:
-    """Each group has the room that it needs, or none, and its condition says so."""
+    """Each group gets at least its minimum or nothing, and its condition reports which."""
     places = [thing for name, room, labels in vector.places for thing in members.place(name, room, **labels)]
     items = [members.member(name, group, on=on) for name, group, on in vector.members]
     harness = await stage(*vector.groups, *places, *items)

@@ -13,14 +13,14 @@ from tests.unit.placement.status.test_group_reporter import LEAF, conditions
 
 
 async def after(harness: Harness, seconds: float) -> int:
-    """Show the view what happened, let time pass and drive; return the number of attempts."""
+    """Deliver watch events, advance the clock and run the driver. Return the number of attempts."""
     harness.pump()
     await harness.advance(seconds)
     return await harness.drive()
 
 
 async def alike_gangs(count: int) -> Harness:
-    """Start with gangs of two, oldest first, that were tried and wait beside one free slot."""
+    """Start with `count` gangs of two, oldest first, that were tried and do not fit into the only free slot."""
     groups = [pod_group(f"g{number}", 2, age=100 - number) for number in range(count)]
     harness = await stage(*groups, *(each for number in range(count) for each in gang(2, f"g{number}")), room(1))
     assert await harness.drive() == count
@@ -28,7 +28,7 @@ async def alike_gangs(count: int) -> Harness:
 
 
 async def test_alike_gangs_share_one_backoff() -> None:
-    """Fifty cures in five seconds try the oldest gang twice and no other; it is the first to get room."""
+    """Fifty wake-up events in five seconds retry only the oldest gang, twice. It gets new capacity first."""
     harness = await alike_gangs(40)
     attempts = await after(harness, 30)
     for number in range(50):
@@ -78,7 +78,7 @@ async def test_a_runtime_pod_that_gets_its_node_joins_that_domain() -> None:
 
 
 async def test_every_change_can_be_counted_as_a_wake_up() -> None:
-    """Groups wait for changes that no single item of their kind waits for."""
+    """Groups wait for some changes that no ungrouped item of their kind waits for."""
     for kind in (await stage()).kinds:
         assert {*kind.MESSAGES.wakeups, *kind.MESSAGES.causes} == set(ChangeKind), kind.NAME
 
@@ -96,7 +96,7 @@ async def test_deleting_what_made_the_tree_invalid_wakes_it(depth: int) -> None:
 
 
 async def test_a_parent_that_closes_a_cycle() -> None:
-    """The former top of the tree is in the cycle, and is still looked at."""
+    """The former top of the tree is now part of the cycle, and is still checked."""
     harness = await stage(composite("a", 1, parent="b"), pod_group(parent="a"), *gang(2), room(2))
     await harness.drive()
     harness.put(composite("b", 1, parent="a"))
@@ -106,7 +106,7 @@ async def test_a_parent_that_closes_a_cycle() -> None:
 
 
 async def test_members_of_two_schedulers() -> None:
-    """Nobody is placed, and the group says why."""
+    """No member is placed, and the group's condition gives the reason."""
     harness = await stage(pod_group(), member_pod("a"), member_pod("b", scheduler="other"), node_json())
     await after(harness, 1)
     assert len(harness.service.state.occupancy.ledger) == 0
@@ -117,7 +117,7 @@ async def test_members_of_two_schedulers() -> None:
 
 
 async def test_the_sweep_finds_a_group_whose_wake_up_was_lost(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It leaves a group alone that does not fit, so sweeps never lengthen a backoff."""
+    """The sweep skips a group that does not fit, so sweeps never lengthen a backoff."""
     harness = await alike_gangs(1)
     assert await harness.service.group_sweeper.sweep() == 0
     monkeypatch.setattr(PendingQueue, "happened", lambda *_: 0)

@@ -1,4 +1,4 @@
-"""What waits for news ends when it is told to, also when both come at once."""
+"""A task that waits for a notification can be cancelled, even if the notification arrives at the same time."""
 
 import asyncio
 from collections.abc import Callable, Coroutine
@@ -22,7 +22,7 @@ Wait = Callable[[Harness], Coroutine[Any, Any, object]]
     ],
 )
 async def test_news_and_the_end_in_one_step(wait: Wait) -> None:
-    """The news does not outrun the cancellation: a server that is told to stop would wait for ever."""
+    """The notification must not swallow the cancellation, or server shutdown would hang."""
     harness = await Harness(pod("p1")).start()
     task = asyncio.create_task(wait(harness))
     await harness.rest()

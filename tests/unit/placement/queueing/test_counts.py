@@ -1,4 +1,4 @@
-"""What is counted of an attempt: once, by what it came to, whoever drives."""
+"""Attempt metrics: each attempt is counted once, by its result, whichever driver made it."""
 
 from typing import Any
 
@@ -18,7 +18,7 @@ RESULTS = ("scheduled", "no_pods", "selection_error", "invalid", "cancelled", "c
 
 
 def counted(harness: Harness) -> dict[str, float]:
-    """Return the results that were counted."""
+    """Return the nonzero result counters."""
     found = {result: harness.metric("kruntimes_scheduler_sync_total", result=result) for result in RESULTS}
     return {result: count for result, count in found.items() if count}
 
@@ -37,7 +37,7 @@ def counted(harness: Harness) -> dict[str, float]:
     ],
 )
 async def test_results(item: dict[str, Any], failure: Exception | None, want: dict[str, float]) -> None:
-    """Each attempt has one result, and `no_pods_total` counts those that found no room."""
+    """Each attempt has one result, and `no_pods_total` counts the attempts that found no capacity."""
     harness = await Harness(item, P1).start()
     harness.store.failures = [failure] if failure else []
     await harness.driver.step(wait=0)
@@ -47,7 +47,7 @@ async def test_results(item: dict[str, Any], failure: Exception | None, want: di
 
 
 async def test_a_plugin_that_fails() -> None:
-    """It is none of the cluster's errors."""
+    """A plugin failure counts as `selection_error`, separately from API errors."""
     harness = await Harness(run("a"), P1, engine=Engine(profile_of(FakeScore(failing="score")))).start()
     await harness.driver.step(wait=0)
     await harness.driver.settle()
@@ -55,7 +55,7 @@ async def test_a_plugin_that_fails() -> None:
 
 
 async def test_a_driver_that_plans_and_does_not_bind() -> None:
-    """Its attempt came to nothing, which is an error whoever's fault it is."""
+    """An attempt that reserves but never binds counts as an error, whatever the cause."""
     harness = await Harness(run("a"), P1).start()
     (popped,) = await harness.service.pop(max_items=1, wait=0)
     await harness.service.plan(PlanRequest(popped.item, "driver", attempt_id=popped.attempt_id))

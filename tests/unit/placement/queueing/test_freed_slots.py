@@ -21,7 +21,7 @@ Case = Callable[[Harness], Awaitable[list[str]]]
 
 
 async def waiting(**of_first: Any) -> Harness:
-    """Return a world in which they wait, the first of them with something of its own."""
+    """Return a harness in which all the Runs are unschedulable. `of_first` customizes the first Run."""
     holders = [run(f"holder{number}", on=FULL) for number in range(SLOTS)]
     first = run(NAMES[0], **of_first)
     harness = await Harness(FULL, *holders, first, *(run(name) for name in NAMES[1:])).start()
@@ -33,7 +33,7 @@ async def waiting(**of_first: Any) -> Harness:
 
 
 async def quiet(harness: Harness) -> None:
-    """Drive until there is nothing to try."""
+    """Run the driver until no key is active."""
     while await harness.drive() or harness.service.queue.counts()[PendingState.ACTIVE]:
         pass
 
@@ -45,14 +45,14 @@ async def end(harness: Harness, *numbers: int) -> None:
 
 
 async def _one_event(harness: Harness) -> list[str]:
-    """Three Runs end, and the view is told of nothing but the Pod that has room for three more."""
+    """A single event frees three slots: the Pod's capacity doubles."""
     await harness.set_capacity("p1", "ns", runs=2 * SLOTS)
     harness.pump()
     return NAMES[:SLOTS]
 
 
 async def _head_in_flight(harness: Harness) -> list[str]:
-    """The first one that ended lets the head be tried; it is taken by a driver that dies, and then the others end."""
+    """One Run ends, and a driver pops the head of the queue and dies. Then the other two Runs end."""
     await end(harness, 0)
     harness.pump()
     (head,) = await harness.service.pop(max_items=32, wait=0)
@@ -60,14 +60,14 @@ async def _head_in_flight(harness: Harness) -> list[str]:
     harness.pump()
     await end(harness, 2)
     harness.pump()
-    # Its driver is gone: nobody decides, and the others do not wait for the end of its lease.
+    # The driver never decides on the head, and the other Runs must not wait for its lease to expire.
     assert head.item.name == NAMES[0]
     await harness.clock.run_for(TURN_SECONDS)
     return NAMES[1 : SLOTS + 1]
 
 
 async def _head_refused(harness: Harness) -> list[str]:
-    """A webhook dislikes the head."""
+    """A webhook rejects the bind of the head."""
     harness.store.failures = [RefusedError("a webhook says no", code=422, reason="Invalid")]
     await end(harness, 0, 1, 2)
     harness.pump()
@@ -75,7 +75,7 @@ async def _head_refused(harness: Harness) -> list[str]:
 
 
 async def _head_reserved(harness: Harness) -> list[str]:
-    """A client takes room for the head, and keeps it: two slots are left for the next two."""
+    """A client holds a reservation for the head, which leaves two slots for the next two Runs."""
     await end(harness, 0, 1, 2)
     harness.pump("Run")
     held = await harness.reserve(NAMES[0], owner="client", hold=120.0)
@@ -86,7 +86,7 @@ async def _head_reserved(harness: Harness) -> list[str]:
 
 
 async def _head_in_backoff(harness: Harness) -> list[str]:
-    """The head was tried a moment ago: the capacity changed in vain. The slots do not wait for its backoff."""
+    """The head is in backoff after a capacity change that did not help. The freed slots do not wait for it."""
     await harness.set_capacity("p1", "ns", runs=SLOTS - 1)
     harness.pump()
     await harness.set_capacity("p1", "ns", runs=SLOTS)
@@ -99,7 +99,7 @@ async def _head_in_backoff(harness: Harness) -> list[str]:
 
 
 async def _driven_meanwhile(harness: Harness) -> list[str]:
-    """The same with a driver that goes on: the head is decided after all three."""
+    """Like `_head_in_flight`, but the driver survives and places the head after all three Runs have ended."""
     await end(harness, 0)
     harness.pump()
     (head,) = await harness.service.pop(max_items=32, wait=0)
@@ -122,7 +122,7 @@ async def _driven_meanwhile(harness: Harness) -> list[str]:
     ],
 )
 async def test_every_slot_is_used(free: Case) -> None:
-    """Whatever happens to the head, the next ones take what is free; no more are tried than that takes."""
+    """Whatever happens to the head, the next Runs take the free slots, with few failed attempts."""
     harness = await waiting()
     harness.metrics.sync["no_pods"].reset()
     want = await free(harness)
@@ -133,7 +133,7 @@ async def test_every_slot_is_used(free: Case) -> None:
 
 
 async def test_the_head_waits_for_its_retry_delay() -> None:
-    """It is Pending after a failed attempt, for a minute: three others take the slots."""
+    """The head waits out a one-minute retry delay after a failed execution, so three other Runs take the slots."""
     running = {"type": "Running", "status": "False", "lastTransitionTime": ago(0)}
     delayed = {"attempt": 8, "conditions": [running]}
     harness = await waiting(status=delayed)
@@ -144,5 +144,5 @@ async def test_the_head_waits_for_its_retry_delay() -> None:
 
 
 def placed(harness: Harness) -> list[str]:
-    """Return those of the waiting that are assigned, in queue order."""
+    """Return the names of the waiting Runs that are now assigned, in queue order."""
     return sorted(uid.removeprefix("ns/") for uid in harness.placements() if uid.startswith("ns/w"))

@@ -1,4 +1,4 @@
-"""Heartbeats by the thousand wake nobody; a verdict that changes with time alone is acted on at its moment."""
+"""Thousands of heartbeats wake no item. Availability that changes with time alone takes effect on time."""
 
 from berth_server.kinds.run.messages import Availability
 from berth_server.objects.candidate import PoolKey
@@ -11,20 +11,20 @@ PERIOD = 5
 
 
 def activations(harness: Harness) -> float:
-    """Return how many keys were woken, by whatever."""
+    """Return how many keys were woken, for any cause."""
     metrics = harness.metrics
     families = (*metrics.pending_run_wakeups.values(), *metrics.queue_activations.values())
     return sum(float(counter._value.get()) for counter in families)
 
 
 def available(harness: Harness) -> int:
-    """Return how many Pods take Runs, as decisions see them, without letting time pass by looking."""
+    """Return how many Pods are available in the pool's columns, without running timers."""
     columns = harness.service.state.pools[PoolKey("Run", "ns", "py")].columns()
     return int((columns.availability == Availability.AVAILABLE).sum())
 
 
 async def test_a_thousand_pods() -> None:
-    """Heartbeats activate no key; when they stop, all Pods are out within a second after the 15."""
+    """Heartbeats activate no key. When they stop, all Pods become unavailable within a second of the 15 s limit."""
     full = [pod(f"p{number}", capacity={"runs": 0}, stamp=ago(0)) for number in range(PODS)]
     harness = await Harness(run("a"), *full, standing=False).start()
     await harness.drive()
@@ -44,7 +44,7 @@ async def test_a_thousand_pods() -> None:
 
 
 async def test_a_clock_that_is_ahead_is_caught_up_with() -> None:
-    """The last heartbeat of the only Pod is 40 s ahead of us: ten seconds later, without a word, it takes the Run."""
+    """The only Pod's last heartbeat is 40 s in the future. Ten seconds later it accepts the Run, without any event."""
     harness = await Harness(pod("p1", stamp=ago(0)), standing=False).start()
     await harness.advance(1.0)
     await harness.set_ready("p1", stamp=ago(-41))

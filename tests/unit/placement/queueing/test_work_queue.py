@@ -1,4 +1,4 @@
-"""Pop and Done: the table that moves keys, leases, and attempts that end in the middle of something."""
+"""Pop and Done: queue transitions, leases, and attempts that are interrupted."""
 
 import asyncio
 
@@ -18,13 +18,13 @@ P1 = pod("p1", capacity={"runs": 1})
 
 
 async def pop(harness: Harness) -> PoppedItem:
-    """Take the one key there is."""
+    """Pop the only key."""
     (popped,) = await harness.service.pop(max_items=1, wait=0)
     return popped
 
 
 async def planned(harness: Harness) -> tuple[PoppedItem, str]:
-    """Take and plan the one key there is; return the reservation, too."""
+    """Pop and plan the only key. Return the popped item and the reservation id."""
     popped = await pop(harness)
     answer = await harness.service.plan(PlanRequest(popped.item, "driver", attempt_id=popped.attempt_id))
     assert isinstance(answer.result, Reserved)
@@ -32,7 +32,7 @@ async def planned(harness: Harness) -> tuple[PoppedItem, str]:
 
 
 def state(harness: Harness, name: str = "a") -> PendingState | None:
-    """Return where the key of a Run is."""
+    """Return the queue state of a Run's key."""
     return harness.service.queue.state_of(f"ns/{name}")
 
 
@@ -50,7 +50,7 @@ def state(harness: Harness, name: str = "a") -> PendingState | None:
     ],
 )
 async def test_after_bind(failure: Exception | None, want_state: PendingState | None, want_wait: float) -> None:
-    """Where the key goes, by what its bind came to."""
+    """The outcome of the bind determines the key's next queue state."""
     harness = await Harness(run("a"), P1).start()
     harness.store.failures = [failure] if failure else []
     await harness.driver.step(wait=0)
@@ -62,7 +62,7 @@ async def test_after_bind(failure: Exception | None, want_state: PendingState | 
 
 
 async def test_conflict_on_an_old_view_does_not_spin() -> None:
-    """409 while the view lags: no second write until the view has moved on, then at once."""
+    """After a 409 on a stale view, the retry waits for the view to catch up, and then happens immediately."""
     harness = await Harness(run("a"), P1).start()
     await harness.label("Run", "a", touched="yes")
     attempts = 0
@@ -78,7 +78,7 @@ async def test_conflict_on_an_old_view_does_not_spin() -> None:
 
 
 async def test_conflict_on_a_view_that_never_moves() -> None:
-    """An hour in which the view stands still costs a write every 10 s, not one a cycle."""
+    """If the view stays stale for an hour, Berth writes about every 10 s instead of in every cycle."""
     harness = await Harness(run("a"), P1).start()
     await harness.label("Run", "a", touched="yes")
     attempts = 0
@@ -90,7 +90,7 @@ async def test_conflict_on_a_view_that_never_moves() -> None:
 
 
 async def test_conflict_behind_a_view_that_has_moved() -> None:
-    """409, and the newer version arrives before Done: tried again at once."""
+    """After a 409, the key is retried immediately if the newer version arrives before Done."""
     harness = await Harness(run("a"), P1).start()
     popped, reservation = await planned(harness)
     await harness.label("Run", "a", touched="yes")
@@ -103,7 +103,7 @@ async def test_conflict_behind_a_view_that_has_moved() -> None:
 
 @pytest.mark.parametrize("end", ["candidate gone", "expired", "next attempt"])
 async def test_reservation_ends_between_plan_and_done(end: str) -> None:
-    """What was lost to a newer state is a conflict: active, without backoff."""
+    """A reservation lost to a state change counts as a conflict: the key becomes active without backoff."""
     harness = await Harness(run("a"), P1).start()
     popped, reservation = await planned(harness)
     if end == "candidate gone":
@@ -121,7 +121,7 @@ async def test_reservation_ends_between_plan_and_done(end: str) -> None:
 
 
 async def test_done_without_bind() -> None:
-    """Planned and not bound: the room is given back, the key backs off as from an error."""
+    """Done without Bind releases the reservation, and the key backs off as after an error."""
     harness = await Harness(run("a"), P1).start()
     popped, _ = await planned(harness)
     await harness.service.done(popped.attempt_id)
@@ -130,7 +130,7 @@ async def test_done_without_bind() -> None:
 
 
 async def test_released_between_plan_and_done() -> None:
-    """Who gives back what it planned does not get the key again at once."""
+    """A driver that releases its reservation does not get the key again immediately."""
     harness = await Harness(run("a"), P1).start()
     popped, reservation = await planned(harness)
     assert await harness.service.release(ReleaseRequest(reservation, "driver"))
@@ -139,7 +139,7 @@ async def test_released_between_plan_and_done() -> None:
 
 
 async def test_reserve_then_bind_in_an_attempt() -> None:
-    """A driver that goes by Filter, Score, Reserve, Bind has its attempt judged by what Bind said."""
+    """For a driver that calls Filter, Score, Reserve and Bind, the result of Bind is the result of the attempt."""
     harness = await Harness(run("a"), P1).start()
     popped = await pop(harness)
     answer = await harness.service.reserve(ReserveRequest(popped.item, harness.pod("p1"), "remote"))
@@ -149,7 +149,7 @@ async def test_reserve_then_bind_in_an_attempt() -> None:
 
 
 async def test_lost_at_reserve_in_an_attempt() -> None:
-    """Lost at Reserve: active again, backoff not grown."""
+    """After a conflict at Reserve, the key becomes active again without backoff."""
     harness = await Harness(run("a"), run("b", on=P1), P1).start()
     popped = await pop(harness)
     question = ReserveRequest(popped.item, harness.pod("p1"), "remote", attempt_id=popped.attempt_id)
@@ -164,7 +164,7 @@ class TestLease:
     """A lease that ends without Done."""
 
     async def test_while_held(self) -> None:
-        """HELD is dropped, the key backs off, a late Bind and Done change nothing."""
+        """The HELD reservation is dropped, the key backs off, and a late Done or Plan fails with ATTEMPT_OVER."""
         harness = await Harness(run("a"), P1).start()
         popped, _ = await planned(harness)
         await harness.reserve("a", hold=120.0)
@@ -181,7 +181,7 @@ class TestLease:
         assert not harness.reservations
 
     async def test_while_binding(self) -> None:
-        """BINDING goes on under the server; the next attempt joins the write, and its outcome is its own."""
+        """The server continues the write. The next attempt joins it and takes over its outcome."""
         harness = await Harness(run("a"), P1, held=True).start()
         popped, reservation = await planned(harness)
         first = asyncio.create_task(harness.service.bind(BindRequest(reservation, "driver", popped.attempt_id)))
@@ -199,7 +199,7 @@ class TestLease:
         assert harness.store.written == 1
 
     async def overtaken(self) -> tuple[Harness, PoppedItem, asyncio.Task[object]]:
-        """Let the lease end while the write is out, and plan in the next attempt."""
+        """Let the lease expire while the write is in flight, then plan in the next attempt."""
         harness = await Harness(run("a"), P1, held=True).start()
         popped, reservation = await planned(harness)
         question = BindRequest(reservation, "driver", popped.attempt_id)
@@ -212,7 +212,7 @@ class TestLease:
         return harness, again, first
 
     async def test_refused_under_the_next_attempt(self) -> None:
-        """What the write comes to is told to the attempt that planned last."""
+        """The outcome of the write is reported to the attempt that planned last."""
         harness, again, first = await self.overtaken()
         await harness.label("Run", "a", touched="yes")
         await harness.store.answer(harness.store.writes[0])
@@ -222,7 +222,7 @@ class TestLease:
         assert state(harness) is PendingState.ACTIVE
 
     async def test_unknown_before_the_next_attempt_binds(self) -> None:
-        """The next attempt finds the outcome unknown: its key waits for the settlement."""
+        """The next attempt finds the outcome unknown, so the key waits until the write is settled."""
         harness, again, first = await self.overtaken()
         (reservation,) = harness.reservations
         harness.service.reservations.adopt(reservation, "")
@@ -235,7 +235,7 @@ class TestLease:
         assert state(harness) is PendingState.UNSCHEDULABLE
 
     async def test_while_unknown(self) -> None:
-        """UNCONFIRMED: the next attempt waits for the settlement, and is not tried again and again."""
+        """While the reservation is UNCONFIRMED, the key is not retried until the write is settled."""
         harness = await Harness(run("a"), P1).start()
         harness.store.failures = [OutcomeUnknownError("lost")]
         await harness.driver.step(wait=0)
@@ -252,7 +252,7 @@ class TestLease:
 
 
 async def test_reset_seen_before_the_answer() -> None:
-    """The view jumps over the assignment to the next attempt while the bind is not answered: it is planned again."""
+    """The view skips the assignment and shows the Run's next attempt before Bind returns. The Run is planned again."""
     harness = await Harness(run("a"), P1, held=True).start()
     await harness.driver.step(wait=0)
     await harness.rest()
@@ -270,12 +270,12 @@ async def test_reset_seen_before_the_answer() -> None:
 
 
 class TestTerminalWrites:
-    """An item that will never be placed is made terminal, and no key stays in its attempt."""
+    """An item that can never be placed is made terminal, and its key never stays in flight."""
 
     INVALID = run("a", requests={"gpu": -1})
 
     async def test_written(self) -> None:
-        """Failed with the reason; forgotten."""
+        """The Run is marked Failed with the reason, and its key is removed."""
         harness = await Harness(self.INVALID, P1).start()
         await harness.drive()
         status = harness.status("a")
@@ -284,7 +284,7 @@ class TestTerminalWrites:
 
     @pytest.mark.parametrize("failure", [ConflictError("changed"), OutcomeUnknownError("lost"), TypeError("bug")])
     async def test_not_written(self, failure: Exception) -> None:
-        """Error backoff, and the next attempt writes it."""
+        """The key backs off as after an error, and the next attempt writes the status."""
         harness = await Harness(self.INVALID, P1).start()
         harness.store.failures = [failure]
         await harness.driver.step(wait=0)
@@ -294,7 +294,7 @@ class TestTerminalWrites:
         assert harness.status("a")["phase"] == "Failed"
 
     async def test_bug_on_the_way(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        """An exception of ours is logged, and the key leaves its attempt."""
+        """An internal exception is logged, and the key goes into backoff."""
         harness = await Harness(self.INVALID, P1).start()
         with monkeypatch.context() as patch:
             patch.setattr(harness.writer, "write", None)
@@ -303,7 +303,7 @@ class TestTerminalWrites:
         assert "internal error during an attempt" in [line for line, _ in harness.log.lines]
 
     async def test_cancelled_call(self) -> None:
-        """A Done that is cancelled while it writes leaves its key to be tried again."""
+        """If Done is cancelled during its write, the key is retried later."""
         harness = await Harness(self.INVALID, P1, held=True).start()
         popped = await pop(harness)
         await harness.service.plan(PlanRequest(popped.item, "driver", attempt_id=popped.attempt_id))
@@ -315,7 +315,7 @@ class TestTerminalWrites:
 
 
 async def test_retry_delay() -> None:
-    """A Run that waits for its retry is tried when that is over, and not before."""
+    """A Run is tried when its retry delay ends, and not before."""
     ended = [{"type": "Running", "status": "False", "lastTransitionTime": ago(0)}]
     again = run("a", retryPolicy={"backoff": "4s"}, status={"attempt": 2, "conditions": ended})
     harness = await Harness(again, P1).start()
@@ -339,7 +339,7 @@ async def test_pop_gives_nothing_twice() -> None:
 
 
 async def test_pop_waits_for_news() -> None:
-    """A long poll ends with the Run that comes."""
+    """A long poll returns as soon as a Run arrives."""
     harness = await Harness(P1).start()
     polling = asyncio.create_task(harness.service.pop(max_items=1, wait=3600.0))
     await harness.rest()
@@ -350,7 +350,7 @@ async def test_pop_waits_for_news() -> None:
 
 
 async def test_deleted_in_flight() -> None:
-    """A Run that is deleted in the middle of its attempt leaves nothing."""
+    """A Run that is deleted during its attempt leaves no state behind."""
     harness = await Harness(run("a"), P1).start()
     popped, _ = await planned(harness)
     await harness.delete("Run", "a")
@@ -360,10 +360,10 @@ async def test_deleted_in_flight() -> None:
 
 
 async def test_news_that_come_as_a_waiter_lies_down_wake_it() -> None:
-    """What happens before the loop turns once is not lost."""
+    """A notification that arrives before the event loop's next iteration is not lost."""
     harness = await Harness(pod()).start()
     popping = asyncio.create_task(harness.service.pop(max_items=1, wait=3600))
-    await asyncio.sleep(0)  # it has looked, and waits
+    await asyncio.sleep(0)  # Pop has found the queue empty and is waiting
     harness.put(run("a"))
     harness.pump()
     taken = await asyncio.wait_for(popping, 5)

@@ -1,4 +1,4 @@
-"""Runs that were assigned to a Runtime Pod which went before they began: taken back after a minute, and placed anew."""
+"""Runs whose Runtime Pod disappeared before they started are unassigned after a minute and placed again."""
 
 from typing import Any
 
@@ -13,7 +13,7 @@ GONE = pod("gone")
 
 
 async def looked(harness: Harness, seconds: float = 60.0) -> None:
-    """Look, let time pass, and look again."""
+    """Run the rescuer's check, advance the clock, and run the check again."""
     harness.service.rescuer.check()
     await harness.advance(seconds)
     harness.service.rescuer.check()
@@ -22,7 +22,7 @@ async def looked(harness: Harness, seconds: float = 60.0) -> None:
 
 
 async def test_it_is_placed_anew() -> None:
-    """The attempt is the same, the condition says why, and the Run goes where there is room."""
+    """The Run keeps its attempt number, its condition gives the reason, and it is placed on another Pod."""
     harness = await Harness(pod("p1"), run("a", on=GONE, phase="Scheduled", status={"attempt": 3})).start()
     await looked(harness)
     status = harness.status("a")
@@ -45,14 +45,14 @@ async def test_it_is_placed_anew() -> None:
     ],
 )
 async def test_others_are_left_alone(lives: dict[str, Any]) -> None:
-    """Whatever others have begun, or may still begin, is theirs."""
+    """The rescuer skips Runs that have started or can still start."""
     harness = await Harness(pod("p1"), lives).start()
     await looked(harness, 600.0)
     assert not harness.store.written
 
 
 async def test_not_before_a_minute() -> None:
-    """The view of Pods may lag behind that of Runs; what was lost for a moment begins a new minute."""
+    """The Pod view may lag behind the Run view. If the Pod reappears briefly, the minute restarts."""
     harness = await Harness(run("a", on=GONE, phase="Scheduled")).start()
     await looked(harness, 59.0)
     harness.put(GONE)
@@ -68,7 +68,7 @@ async def test_not_before_a_minute() -> None:
 
 
 async def test_not_while_the_view_is_older_than_the_loss() -> None:
-    """The API server is away: the Pod may be new, and not yet in the view."""
+    """While the API server is unreachable, the Pod may be new and not yet in the view."""
     harness = await Harness(run("a", on=GONE, phase="Scheduled")).start()
     harness.store.seconds_old = 1.0
     harness.service.rescuer.check()
@@ -82,7 +82,7 @@ async def test_not_while_the_view_is_older_than_the_loss() -> None:
 
 
 async def test_a_claim_wins() -> None:
-    """Runtimed sets it Running just before the write, which then is refused."""
+    """The Run starts just before the write that would unassign it, so that write conflicts."""
     harness = await Harness(run("a", on=GONE, phase="Scheduled")).start()
     harness.service.rescuer.check()
     await harness.advance(60.0)
@@ -93,7 +93,7 @@ async def test_a_claim_wins() -> None:
 
 
 async def test_a_write_that_fails_is_tried_again() -> None:
-    """With the next look, and the log says so."""
+    """The failure is logged, and the next check retries the write."""
     harness = await Harness(run("a", on=GONE, phase="Scheduled")).start()
     harness.store.failures = [RefusedError("no", code=403, reason="Forbidden")]
     await looked(harness)
@@ -104,7 +104,7 @@ async def test_a_write_that_fails_is_tried_again() -> None:
 
 
 async def test_a_follower_writes_nothing() -> None:
-    """It knows since when they are lost, and acts when it leads."""
+    """A follower tracks how long the Pod has been missing, and acts as soon as it becomes the leader."""
     harness = await Harness(run("a", on=GONE, phase="Scheduled"), leader=False).start()
     await looked(harness)
     assert not harness.store.written
@@ -114,7 +114,7 @@ async def test_a_follower_writes_nothing() -> None:
 
 
 async def test_many_are_taken_back_a_few_at_a_time() -> None:
-    """A Node that goes takes hundreds with it; assignments must not wait for all of them."""
+    """A lost Node can strand hundreds of Runs, and binds must not queue behind all of those writes."""
     names = [f"r{number:03}" for number in range(3 * MOST_AT_ONCE)]
     harness = await Harness(*(run(name, on=GONE, phase="Scheduled") for name in names), held=True).start()
     harness.service.rescuer.check()

@@ -1,4 +1,4 @@
-"""The safety net under the wake-ups: what it rescues, what it leaves alone, and that it counts."""
+"""The sweep, a safety net for lost wake-ups: what it requeues, what it skips, and what it counts."""
 
 import pytest
 
@@ -14,7 +14,7 @@ SWEPT = "berth_queue_activations_total"
 
 
 async def full_pod_and_one_waiting() -> Harness:
-    """Return a world where `b` waits because `a` fills the only Pod."""
+    """Return a harness in which `b` waits because `a` fills the only Pod."""
     first = pod(capacity={"runs": 1})
     harness = await Harness(first, run("a", on=first), run("b")).start()
     await harness.drive()
@@ -23,14 +23,14 @@ async def full_pod_and_one_waiting() -> Harness:
 
 
 async def test_nothing_is_rescued_where_nothing_fits() -> None:
-    """A Run that waits with good reason is left waiting, and nothing is counted."""
+    """A Run that does not fit stays unschedulable, and no activation is counted."""
     harness = await full_pod_and_one_waiting()
     assert harness.service.sweeper.sweep() == 0
     assert harness.metric(SWEPT, cause="sweep") == 0
 
 
 async def test_a_lost_wake_up_is_rescued_counted_and_logged() -> None:
-    """Room that came without an event is found by the next sweep, and said to be a bug."""
+    """The next sweep finds capacity that was freed without an event, and logs the lost wake-up."""
     harness = await full_pod_and_one_waiting()
     harness.service.state.remove_item(harness.item("a").uid)
     harness.service.state.take_events()  # the wake-up that is lost
@@ -43,7 +43,7 @@ async def test_a_lost_wake_up_is_rescued_counted_and_logged() -> None:
 
 
 async def test_a_sweep_goes_on_where_the_last_one_ended() -> None:
-    """Few keys are looked at a time, and all of them in the end."""
+    """Each sweep checks only a few keys, but successive sweeps cover all of them."""
     first = pod(capacity={"runs": 1})
     names = [f"w{number}" for number in range(5)]
     harness = await Harness(first, run("a", on=first), *(run(name) for name in names)).start()
@@ -57,7 +57,7 @@ async def test_a_sweep_goes_on_where_the_last_one_ended() -> None:
 @pytest.mark.parametrize("method", ["class_key", "prepare", "filter"])
 @pytest.mark.parametrize("sweeper", ["sweeper", "group_sweeper"])
 async def test_a_failing_plugin_does_not_end_a_sweep(sweeper, method, monkeypatch):
-    """An error that left the sweep would stop the server."""
+    """An exception that escaped the sweep would stop the server."""
     full = pod(capacity={"runs": 1})
     harness = await stage(full, run("a", on=full), run("b"), pod_group(minimum=1), member_run("c"))
     await harness.drive()

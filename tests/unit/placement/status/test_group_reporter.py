@@ -1,4 +1,4 @@
-"""The status of groups: what is written on them, by whom, and how seldom."""
+"""Group status: which conditions are written, by which scheduler and replica, and how often."""
 
 import itertools
 from math import inf
@@ -24,14 +24,14 @@ TOO_FEW = "scheduling policy's minimum threshold (2) cannot be satisfied: 1 sche
 
 
 async def quiet(harness: Harness, seconds: float = 1.0) -> None:
-    """Let time pass, and what is written by then be seen."""
+    """Advance the clock, finish the pending writes, and deliver their watch events."""
     await harness.advance(seconds)
     await harness.service.drain()
     harness.pump()
 
 
 async def attempt(harness: Harness, name: str = "g", kind: str = "PodGroup") -> None:
-    """Decide on a tree as an attempt does, and tell what it came to."""
+    """Evaluate a tree as an attempt does, and pass the outcome to the group reporter."""
     service = harness.service
     root = service.state.groups.named(kind, "ns", name)
     assert root is not None
@@ -43,13 +43,13 @@ async def attempt(harness: Harness, name: str = "g", kind: str = "PodGroup") -> 
 
 
 def conditions(harness: Harness, name: str = "g", kind: str = "PodGroup") -> dict[str, tuple[str, str, str]]:
-    """Return type -> status, reason and message, as the API has them."""
+    """Return the status, reason and message of each condition in the API, by type."""
     status = harness.api.get(harness.ref(kind, name)).get("status") or {}
     return {each["type"]: (each["status"], each["reason"], each["message"]) for each in status.get("conditions") or []}
 
 
 def events_of(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, str, str]]:
-    """Return a list that will have every Event: the object's name, the reason, the note."""
+    """Return a list that collects every Event as (object name, reason, note)."""
     found: list[tuple[str, str, str]] = []
 
     def record(regarding: Any, reason: str, note: str, **_: Any) -> None:
@@ -60,14 +60,14 @@ def events_of(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> list[tuple[s
 
 
 async def bind(harness: Harness, *names: str) -> None:
-    """Let members run, as if each had been placed."""
+    """Mark members as Running on p1, as if they had been placed."""
     for name in names:
         await harness.set_status("Run", name, phase="Running", assignedPod="p1", assignedPodUID=POD["metadata"]["uid"])
     harness.pump()
 
 
 async def test_from_waiting_to_scheduled(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Why it waits, in the words of kube-scheduler; then that it is scheduled, which stays when members are lost."""
+    """The condition gives the reason in kube-scheduler's words, then turns True and stays so if members are lost."""
     harness = await stage(POD, pod_group(), member_run("a"), member_run("b"))
     events = events_of(harness, monkeypatch)
     await quiet(harness)
@@ -92,7 +92,7 @@ async def test_from_waiting_to_scheduled(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 async def test_what_holds_is_written_once() -> None:
-    """Neither events of members nor time make another write, nor attempts that come to the same with other counts."""
+    """Member events, elapsed time, and attempts that differ only in their counts cause no further write."""
     harness = await stage(POD, pod_group("g", 3), *(member_run(name) for name in "abc"))
     await attempt(harness)
     await quiet(harness)
@@ -107,7 +107,7 @@ async def test_what_holds_is_written_once() -> None:
 
 
 async def test_a_text_changes_once_a_minute() -> None:
-    """Members that come and go one by one cost a write a minute; the last word is written."""
+    """Frequent member changes cause at most one write a minute, which carries the latest message."""
     members = [member_run(name, phase="Running", on=POD) for name in "abc"]
     harness = await stage(POD, pod_group("g", 4), *members)
     await quiet(harness)
@@ -139,7 +139,7 @@ async def test_whose_group_it_is(claims: Ownership, scheduler: str, want: int) -
 
 
 async def test_true_is_final() -> None:
-    """Somebody else said that it was scheduled: an attempt that failed on an older view does not take that back."""
+    """Another writer set the condition to True. An attempt that failed on an older view does not revert it."""
     harness = await stage(POD, pod_group(), member_run("a"), member_run("b"))
     await attempt(harness)
     scheduled = {"type": LEAF, "status": "True", "reason": "Scheduled", "message": "", "lastTransitionTime": None}
@@ -159,7 +159,7 @@ async def test_true_is_final() -> None:
     ],
 )
 async def test_a_write_that_failed(failure: Exception, want: int) -> None:
-    """It is tried again with what holds by then, and told to the operator, unless the group is gone."""
+    """The write is retried with the current condition. The failure is logged, unless it is a 404."""
     harness = await stage(POD, pod_group(), member_run("a"), member_run("b"))
     await attempt(harness)
     harness.store.failures = [failure]
@@ -171,7 +171,7 @@ async def test_a_write_that_failed(failure: Exception, want: int) -> None:
 
 
 async def test_only_the_leader_writes() -> None:
-    """Another replica knows all the same, and writes once it leads."""
+    """A follower tracks the same state, and writes once it becomes the leader."""
     harness = await stage(POD, pod_group("g", 1), member_run("a", phase="Running", on=POD))
     harness.service.reader.replica.leader = False
     await quiet(harness, 60.0)
@@ -189,7 +189,7 @@ async def test_only_the_leader_writes() -> None:
     ],
 )
 async def test_a_tree_that_is_not_valid(minor: int, leaf: str, tree: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each group of it says what is wrong, in the words that the API server's version has, once."""
+    """Each group in the tree reports the error once, with the reason that the API server's version uses."""
     monkeypatch.setattr("berth_server.kube.memory.store.MINOR", minor)
     harness = await stage(POD, composite("c", 1), pod_group("g", 1, parent="c", workload="x"), member_run("a"))
     await quiet(harness)
@@ -204,7 +204,7 @@ async def test_a_tree_that_is_not_valid(minor: int, leaf: str, tree: str, monkey
 
 
 async def test_a_circle_of_parents() -> None:
-    """It has no root, and its groups say so all the same."""
+    """The tree has no root, but its groups still report the error."""
     harness = await stage(composite("c", 1, parent="c"), pod_group("g", 1, parent="c"), member_run("a"))
     await quiet(harness)
     message = "its tree has more than 5 levels, or a cycle of parents"
@@ -214,7 +214,7 @@ async def test_a_circle_of_parents() -> None:
 
 
 async def test_many_groups_cost_no_more_than_the_budget() -> None:
-    """Two hundred groups that are scheduled at once wait for their turn, and each is written once."""
+    """Writes for two hundred groups scheduled at once are rate-limited, and each group is written once."""
     things: list[Json] = []
     for number in range(200):
         group = f"g{number}"
@@ -222,14 +222,14 @@ async def test_many_groups_cost_no_more_than_the_budget() -> None:
     harness = await stage(POD, *things)
     for second in range(3):
         await quiet(harness)
-        # Seconds are counted from some moment in the first one.
+        # The budget's one-second windows start partway through the first second.
         assert 0 < harness.store.written <= (second + 2) * MESSAGES_A_SECOND
     await quiet(harness, 10.0)
     assert harness.store.written == 200
 
 
 async def test_a_store_that_was_restored() -> None:
-    """Versions count from an older number again: the next condition is written all the same."""
+    """After a restore, resource versions are lower again, but the next condition is still written."""
     harness = await stage(POD, pod_group("g", 1), member_run("a"))
     await attempt(harness)
     await quiet(harness)
@@ -244,7 +244,7 @@ async def test_a_store_that_was_restored() -> None:
 
 
 async def test_a_group_that_is_gone_leaves_nothing() -> None:
-    """Groups that come and go cost no memory."""
+    """Deleted groups leak no memory."""
     harness = await stage(POD, pod_group(), member_run("a"), member_run("b"))
     await attempt(harness)
     await quiet(harness)
@@ -257,7 +257,7 @@ async def test_a_group_that_is_gone_leaves_nothing() -> None:
 
 
 async def test_on_a_clock_that_moves_between_two_readings(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A real one does. The condition and the members' messages are written, and then nothing is due."""
+    """A real clock advances between reads. The condition and member messages are written, and no timer remains."""
     harness = await stage(pod_group(), member_run("a"), member_run("b"), POD)
     standing, readings = harness.clock.monotonic, itertools.count()
     monkeypatch.setattr(harness.clock, "monotonic", lambda: standing() + next(readings) * 1e-6)
@@ -270,7 +270,7 @@ async def test_on_a_clock_that_moves_between_two_readings(monkeypatch: pytest.Mo
 
 
 async def test_a_change_while_a_write_is_unanswered() -> None:
-    """It is written after the answer, even if the echo came long before."""
+    """The change is written after the response arrives, even if the watch showed the first write long before."""
     harness = await stage(pod_group(), member_run("a", on=POD), member_run("b", on=POD), POD, held=True)
     await harness.advance(1)
     (write,) = harness.store.writes

@@ -1,4 +1,4 @@
-"""The message of a Run that waits: what it says, and how seldom it is written."""
+"""The status message of a waiting Run: its content, and how often it is written."""
 
 import asyncio
 from contextvars import ContextVar
@@ -16,7 +16,7 @@ FULL = pod("p1", capacity={"runs": 0})
 
 
 async def quiet(harness: Harness) -> None:
-    """Drive, and let the messages that are due by then be written."""
+    """Run the driver, and finish writing the messages that are due."""
     await harness.drive()
     await harness.advance(0.0)
     await harness.service.drain()
@@ -24,7 +24,7 @@ async def quiet(harness: Harness) -> None:
 
 
 async def test_says_why() -> None:
-    """Counts and reason words, nothing else of the status is touched."""
+    """The message has only counts and reasons, and no other status field changes."""
     harness = await Harness(run("a"), FULL).start()
     await quiet(harness)
     want_message = "0/1 runtime pods: 1 InsufficientCapacity"
@@ -32,7 +32,7 @@ async def test_says_why() -> None:
 
 
 async def test_belongs_to_no_call(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A message falls due in whatever step looks at the time: it is no part of that call, nor of its trace."""
+    """Any call may run the timer of a message, but the write must not inherit that call's context or trace."""
     call: ContextVar[str] = ContextVar("call", default="")
     harness = await Harness(run("a"), FULL).start()
     note, seen = harness.writer.note, list[str]()
@@ -50,7 +50,7 @@ async def test_belongs_to_no_call(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def test_counts_alone_are_no_news() -> None:
-    """Other numbers of the same reasons in the same order are not written."""
+    """A message is not rewritten if only its counts change and the reasons keep their order."""
     harness = await Harness(run("a"), FULL).start()
     await quiet(harness)
     version = harness.item("a").version
@@ -64,7 +64,7 @@ async def test_counts_alone_are_no_news() -> None:
 
 
 async def test_once_a_minute() -> None:
-    """What is news within a minute waits for its end, and then the last word is written."""
+    """Changes within a minute of the last write are deferred, and then only the latest message is written."""
     harness = await Harness(run("a", requests={"gpu": 1}), FULL).start()
     await quiet(harness)
     first = harness.item("a").message
@@ -99,7 +99,7 @@ async def test_no_message_over_an_assignment() -> None:
 
 
 async def test_many_that_wait_cost_no_more_than_the_budget() -> None:
-    """A thousand Runs that are alike get the one text of their class, fifty a second, and each gets it once."""
+    """A thousand Runs of one class each get the same message once, at fifty writes a second."""
     harness = await Harness(*(run(f"r{number:04}") for number in range(1000)), FULL).start()
     await harness.drive()
     for second in range(3):
@@ -128,7 +128,7 @@ async def test_the_budget_does_not_grow_with_the_queue() -> None:
 
 
 async def test_bind_supersedes_a_message_that_waits() -> None:
-    """While one write of a Run is out, its message gives way to its bind, which carries what came of the first."""
+    """With one write in flight, a bind replaces the queued message and uses the version that the write returns."""
     harness = await Harness(run("a"), pod("p1"), held=True).start()
     for message in ("0/1 runtime pods: 1 X", "0/1 runtime pods: 1 Y"):
         harness.service.reporter.waits(harness.item("a"), message)
@@ -161,7 +161,7 @@ async def test_bind_supersedes_a_message_that_waits() -> None:
     ],
 )
 async def test_a_message_whose_write_failed_is_owed(failure: Exception) -> None:
-    """Nothing else happens, and a minute later it is written, on whatever version is the newest then."""
+    """The write is retried a minute later on the latest version, without another attempt."""
     harness = await Harness(run("a"), FULL).start()
     harness.store.failures = [failure]
     await quiet(harness)
@@ -176,7 +176,7 @@ async def test_a_message_whose_write_failed_is_owed(failure: Exception) -> None:
 
 
 async def test_it_is_owed_for_as_long_as_it_fails() -> None:
-    """Once a minute, until it is written; then it is written no more."""
+    """The write is retried once a minute until it succeeds."""
     harness = await Harness(run("a"), FULL).start()
     harness.store.failures = [OutcomeUnknownError("down")] * 3
     await quiet(harness)
@@ -190,7 +190,7 @@ async def test_it_is_owed_for_as_long_as_it_fails() -> None:
 
 
 async def test_a_message_that_landed_unseen_is_not_written_twice() -> None:
-    """Its outcome was unknown, and the watch shows that it is there."""
+    """The write's outcome was unknown, but the watch shows that it was applied."""
     harness = await Harness(run("a"), FULL, held=True).start()
     await harness.driver.step(wait=0)
     await harness.advance(0.0)
@@ -204,7 +204,7 @@ async def test_a_message_that_landed_unseen_is_not_written_twice() -> None:
 
 @pytest.mark.parametrize("how", ["deleted", "fits", "another"])
 async def test_what_is_owed_is_dropped_when_it_is_true_no_more(how: str) -> None:
-    """The item is gone, or bound; or another message has taken its place."""
+    """A pending message is dropped when the item is deleted or bound, or when a newer message replaces it."""
     harness = await Harness(run("a"), FULL).start()
     harness.store.failures = [ConflictError("changed")]
     await quiet(harness)
@@ -226,7 +226,7 @@ async def test_what_is_owed_is_dropped_when_it_is_true_no_more(how: str) -> None
 
 
 async def test_a_message_that_fails_costs_its_run_nothing() -> None:
-    """It is bound as soon as it fits."""
+    """The Run is bound as soon as it fits."""
     harness = await Harness(run("a"), FULL).start()
     harness.store.failures = [ConflictError("changed")]
     await quiet(harness)
