@@ -1,4 +1,4 @@
-"""Sizes of files and functions: what fits a screen can be read, and what has one idea is short."""
+"""Size limits for files and functions, which keep them readable and focused."""
 
 import ast
 from pathlib import Path
@@ -13,18 +13,18 @@ TESTS = [path for folder in ("tests", "testkit") for path in sorted((ROOT / fold
 
 
 def written(paths: list[Path]) -> list[Path]:
-    """Leave out what a generator wrote."""
+    """Return the paths that are not generated code."""
     return [path for path in paths if GENERATED not in path.parents]
 
 
 def too_long(paths: list[Path], most: int) -> dict[str, int]:
-    """Count the lines of the files that have more than that many."""
+    """Return the line count of each file with more than `most` lines."""
     lines = {str(path.relative_to(ROOT)): len(path.read_text(encoding="utf-8").splitlines()) for path in paths}
     return {path: count for path, count in lines.items() if count > most}
 
 
 def long_functions(path: Path, most: int) -> dict[str, int]:
-    """Count the lines of a file's functions that have more than that many, decorators and docstring among them."""
+    """Return the line count of each function with more than `most` lines, including decorators and docstring."""
     found = {}
     for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
         if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef)) and node.end_lineno is not None:
@@ -57,7 +57,7 @@ def test_functions_are_short() -> None:
 
 
 def test_what_is_too_long_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The judge itself: exactly at the bound is short enough, one line more is not."""
+    """Tests the checks themselves: the limit is inclusive."""
     monkeypatch.setattr("tests.unit.test_sizes.ROOT", tmp_path)
     path = tmp_path / "a.py"
     path.write_text("@x\ndef f():\n    pass\n\nasync def g():\n    return\n", encoding="utf-8")

@@ -1,4 +1,4 @@
-"""Page tokens: opaque, bound to what they page through, refused in words otherwise."""
+"""Page tokens are opaque and tied to one listing. Any other token is rejected with a clear error."""
 
 import base64
 
@@ -12,7 +12,7 @@ KEYS = ["a", "b", "c", "d", "e"]
 
 @pytest.mark.parametrize("size", [1, 2, 3, 5, 99])
 def test_pages_join_to_the_whole(size: int) -> None:
-    """Every key once, in order; the last page has no token."""
+    """Every key appears once, in order, and the last page has no token."""
     seen: list[str] = []
     token, pages = "", 0
     while token or not pages:
@@ -25,12 +25,12 @@ def test_pages_join_to_the_whole(size: int) -> None:
 
 
 def test_nothing_to_page_through() -> None:
-    """One empty page."""
+    """The result is one empty page."""
     assert page([], 10, "", "7") == (range(0), "")
 
 
 def test_keys_that_go_do_not_shift_the_pages() -> None:
-    """A token names a key, not a position: what was removed in between neither repeats nor skips a row."""
+    """A token holds a key, not a position, so removals between pages neither repeat nor skip a row."""
     _, token = page(KEYS, 2, "", "7")
     left = ["a", "c", "d", "e"]
     positions, _ = page(left, 2, token, "7")
@@ -39,7 +39,6 @@ def test_keys_that_go_do_not_shift_the_pages() -> None:
 
 @pytest.mark.parametrize("after", ["x", "ns/a", "é", "\x1f", "名" * 80, ""])
 def test_round_trip(after: str) -> None:
-    """Any key comes back as it was."""
     assert decode(encode("7", after), "7") == after
 
 
@@ -57,7 +56,7 @@ def test_round_trip(after: str) -> None:
     ],
 )
 def test_what_is_no_token_is_refused(token: str) -> None:
-    """The field is named, with what would be right."""
+    """The error names the page_token field."""
     with pytest.raises(PlacementError) as caught:
         page(KEYS, 2, token, "7")
     assert caught.value.reason is Reason.INVALID_FIELD
@@ -65,7 +64,7 @@ def test_what_is_no_token_is_refused(token: str) -> None:
 
 
 def test_a_token_of_another_scope_is_stale() -> None:
-    """The rows have changed since: start again, and it may be done at once."""
+    """The rows have changed, so the caller must restart the listing, and can do so at once."""
     _, token = page(KEYS, 2, "", "7")
     with pytest.raises(PlacementError) as caught:
         page(KEYS, 2, token, "8")

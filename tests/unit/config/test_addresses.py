@@ -1,4 +1,4 @@
-"""Addresses as operators write them."""
+"""Parsing of listen addresses."""
 
 from pathlib import Path
 
@@ -17,7 +17,6 @@ from berth_server.config.addresses import ListenAddress, TcpAddress, UnixAddress
     ],
 )
 def test_reads_an_address_and_writes_it_back(text: str, want: ListenAddress) -> None:
-    """The text of an address is the address."""
     assert parse_listen_address(text) == want
     assert str(want) == text
 
@@ -40,7 +39,7 @@ def test_reads_an_address_and_writes_it_back(text: str, want: ListenAddress) -> 
     ],
 )
 def test_says_what_an_address_must_look_like(text: str, want: str) -> None:
-    """Anything else is refused with an example."""
+    """The error describes the expected format."""
     with pytest.raises(ValueError, match=r"^must ") as caught:
         parse_listen_address(text)
     assert str(caught.value).startswith(want)

@@ -1,4 +1,4 @@
-"""The settings of a driver outside: flags over variables, every fault at once."""
+"""Settings of an external driver: flags override variables, and all errors are reported together."""
 
 from pathlib import Path
 from typing import Any
@@ -12,17 +12,16 @@ NAMES = ("target", "lease", "log_format", "tls_ca_file", "tls_cert_file", "tls_k
 
 
 def resolved(variables: dict[str, str] | None = None, **flags: Any) -> DriveSettings:
-    """Resolve flags, those that are not given as click gives them."""
+    """Resolve the settings. Omitted flags are None, as click passes them."""
     return resolve({name: flags.get(name) for name in NAMES}, variables or {})
 
 
 def test_defaults() -> None:
-    """A server on this machine, without TLS."""
+    """The default target is a local server without TLS."""
     assert resolved() == DriveSettings("127.0.0.1:50051", 30.0, None)
 
 
 def test_flags_go_before_variables(tmp_path: Path) -> None:
-    """Each has a variable."""
     authority = tmp_path / "ca.pem"
     authority.touch()
     variables = {"BERTH_TARGET": "a:1", "BERTH_LEASE": "5", "BERTH_TLS_CA_FILE": str(authority)}
@@ -45,7 +44,7 @@ def test_flags_go_before_variables(tmp_path: Path) -> None:
     ],
 )
 def test_faults(flags: dict[str, Any], want: str) -> None:
-    """One sentence that names the flag."""
+    """The error is one sentence that names the flag."""
     with pytest.raises(ConfigError) as caught:
         resolved(**flags)
     (fault,) = caught.value.faults
@@ -53,7 +52,6 @@ def test_faults(flags: dict[str, Any], want: str) -> None:
 
 
 def test_all_faults_at_once() -> None:
-    """Nobody mends them one by one."""
     with pytest.raises(ConfigError) as caught:
         resolved(target="nowhere", lease="0", log_format="xml")
     assert len(caught.value.faults) == 3

@@ -1,4 +1,4 @@
-"""The configuration file: what it means, and every fault with its path."""
+"""The configuration file: parsing, and the path in each error."""
 
 import pytest
 
@@ -90,7 +90,7 @@ KNOWN_KEYS = (
     ],
 )
 def test_reads_a_file(text: str, want: Config) -> None:
-    """What is not said is as it comes; `off` is a word and a time is text."""
+    """Omitted keys get defaults. `off` and timestamps stay strings."""
     assert parse_config(text) == want
 
 
@@ -245,14 +245,14 @@ def _plugin(text: str) -> str:
     ],
 )
 def test_names_the_path_of_a_fault(text: str, want: str) -> None:
-    """One fault is one sentence that starts with where it is."""
+    """Each error is one sentence that starts with its location."""
     with pytest.raises(ConfigError) as caught:
         parse_config(text)
     assert caught.value.faults == (want,)
 
 
 def test_tells_all_faults_at_once() -> None:
-    """Faults do not hide each other; each has its line."""
+    """All errors are reported together, one per line."""
     with pytest.raises(ConfigError) as caught:
         parse_config("profiles: [{name: '', plugins: {A: {weight: 0}, B: {enabled: 1}}}]\nextra: 1")
     assert str(caught.value).splitlines() == [
@@ -284,5 +284,5 @@ def test_an_anchor_that_contains_itself_ends() -> None:
     ],
 )
 def test_reads_what_becomes_of_pods(text: str, want: PodsConfig) -> None:
-    """Pods are switched by one object of the file."""
+    """`kinds.pod` configures how Pods are handled."""
     assert parse_config(text).pods == want

@@ -1,4 +1,4 @@
-"""Flags over environment over file over defaults."""
+"""Server settings. The precedence is flags, environment, file, defaults."""
 
 import subprocess
 import sys
@@ -17,7 +17,7 @@ FILE = "cluster.yaml"
 
 
 def test_defaults() -> None:
-    """Nothing said: a scheduler of the Kubernetes cluster, on loopback."""
+    """By default the server schedules a Kubernetes cluster and listens on loopback."""
     settings, config = resolve({}, {})
     assert settings == Settings(
         cluster="kubernetes",
@@ -32,7 +32,7 @@ def test_defaults() -> None:
 @pytest.mark.parametrize("value", ["{a: 1}", "[[1]]"])
 @pytest.mark.parametrize("key", FILE_SETTINGS)
 def test_a_collection_in_place_of_a_setting_is_an_error(tmp_path: Path, key: str, value: str) -> None:
-    """It names the key."""
+    """The error names the key."""
     path = tmp_path / "config.yaml"
     path.write_text(f"{key}: {value}")
     with pytest.raises(ConfigError, match=f"config.yaml: {key}: must be"):
@@ -57,7 +57,6 @@ def test_a_flag_that_was_not_given_is_not_a_value() -> None:
 def test_the_strongest_source_wins(
     tmp_path: Path, flag: str | None, variable: str | None, in_file: str | None, want: str
 ) -> None:
-    """Each source beats the ones behind it."""
     path = tmp_path / "berth.yaml"
     path.write_text(f"role: {in_file}" if in_file else "")
     environ = {"BERTH_CONFIG": str(path)} | ({"BERTH_ROLE": variable} if variable else {})
@@ -120,12 +119,12 @@ def test_the_strongest_source_wins(
     ],
 )
 def test_reads_values(flags: dict[str, Any], environ: dict[str, str], want: dict[str, Any]) -> None:
-    """Each field has its own form; variables that Kubernetes sets for a Service named berth are not ours."""
+    """Each setting has its own format. Variables that Kubernetes sets for a Service named berth are ignored."""
     assert resolve(flags, environ)[0] == Settings(**want)
 
 
 def test_reads_values_of_the_file(tmp_path: Path) -> None:
-    """The file's own types are taken as they are."""
+    """YAML lists and booleans are accepted as values."""
     path = tmp_path / "berth.yaml"
     path.write_text("cluster: c.yaml\nlisten: ['127.0.0.1:1']\nplay: true\nlogFormat: json\nmetricsListen: off\n")
     settings, _ = resolve({"config": str(path)}, {})
@@ -242,7 +241,7 @@ def test_reads_values_of_the_file(tmp_path: Path) -> None:
     ],
 )
 def test_names_where_a_fault_is(flags: dict[str, Any], environ: dict[str, str], want: str) -> None:
-    """A fault names the flag or the variable that must be changed."""
+    """An error names the flag or variable that must be changed."""
     with pytest.raises(ConfigError) as caught:
         resolve(flags, environ)
     assert caught.value.faults == (want,)
@@ -260,7 +259,6 @@ def test_names_where_a_fault_is(flags: dict[str, Any], environ: dict[str, str], 
     ],
 )
 def test_names_the_file_and_the_path_in_it(tmp_path: Path, content: bytes, want: str) -> None:
-    """What comes from the file is mended in the file."""
     path = tmp_path / "berth.yaml"
     path.write_bytes(content)
     with pytest.raises(ConfigError) as caught:
@@ -269,7 +267,7 @@ def test_names_the_file_and_the_path_in_it(tmp_path: Path, content: bytes, want:
 
 
 def test_tells_faults_of_all_sources_at_once() -> None:
-    """One start shows all that must be mended."""
+    """One startup reports everything that must be fixed."""
     with pytest.raises(ConfigError) as caught:
         resolve({"role": "x", "config": "/no/such/file"}, {"BERTH_DRIVER": "y"})
     assert [fault.split(":")[0] for fault in caught.value.faults] == ["/no/such/file", "BERTH_DRIVER", "--role"]
@@ -286,7 +284,7 @@ def test_tells_faults_of_all_sources_at_once() -> None:
     ],
 )
 def test_who_asks_callers(flags: dict[str, Any], want: bool) -> None:  # noqa: FBT001 -- a column of the table
-    """The API server is asked where there may be strangers, without anybody saying so."""
+    """By default, callers are reviewed by the API server when TLS is on and the cluster is real."""
     assert resolve(flags, {})[0].reviews_callers is want
 
 

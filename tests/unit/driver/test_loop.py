@@ -1,4 +1,4 @@
-"""The loop: pop, plan, bind, done; whatever goes wrong with one item, its attempt is done and the others go on."""
+"""The driver loop: pop, plan, bind, done. If one item fails, its attempt still ends and the others continue."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -19,36 +19,33 @@ from testkit.harness import Harness
 
 @dataclass
 class Scripted:
-    """The service of a harness, with one call of one Run replaced by a failure. `calls`: what the driver did."""
+    """Wraps a harness's service to fail chosen calls for chosen Runs. `calls` records the driver's calls."""
 
     service: Any
     failures: dict[tuple[str, str], Exception] = field(default_factory=dict)
     calls: list[tuple[str, str]] = field(default_factory=list)
     distance: int = 0
-    """How many turns of the loop a plan takes."""
+    """The number of event loop turns that a Plan takes."""
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.service, name)
 
     async def pop(self, *, max_items: int, wait: float) -> list[PoppedItem]:
-        """Take keys, and remember whose attempt is whose."""
+        """Pop items, and record the item's name for each attempt."""
         popped: list[PoppedItem] = list(await self.service.pop(max_items=max_items, wait=wait))
         self.names = {**getattr(self, "names", {}), **{each.attempt_id: each.item.name for each in popped}}
         return popped
 
     async def plan(self, question: PlanRequest) -> PlanResult:
-        """Plan, or fail."""
         answer: PlanResult = await self._do("plan", question.attempt_id, lambda: self.service.plan(question))
         for _ in range(self.distance):
             await asyncio.sleep(0)
         return answer
 
     async def bind(self, question: BindRequest) -> object:
-        """Bind, or fail."""
         return await self._do("bind", question.attempt_id, lambda: self.service.bind(question))
 
     async def done(self, attempt_id: str) -> None:
-        """End an attempt, or fail."""
         await self._do("done", attempt_id, lambda: self.service.done(attempt_id))
 
     async def _do(self, what: str, attempt_id: str, call: Callable[[], Awaitable[Any]]) -> Any:
@@ -60,7 +57,7 @@ class Scripted:
 
 
 async def scripted(*objects: Any, **failures: Exception) -> tuple[Harness, Scripted, Driver]:
-    """Build a driver over a service that fails as told: `plan_a=ValueError()`."""
+    """Build a driver whose service fails the given calls, for example `plan_a=ValueError()`."""
     harness = await Harness(*objects).start()
     named = {(key.split("_")[0], key.split("_")[1]): failure for key, failure in failures.items()}
     service = Scripted(harness.service, named)
@@ -70,7 +67,7 @@ async def scripted(*objects: Any, **failures: Exception) -> tuple[Harness, Scrip
 
 
 async def test_order_of_calls() -> None:
-    """Plan, bind, done; where nothing fits, plan, done. The bind is sent before the next item is planned."""
+    """The calls are plan, bind, done, or plan, done if nothing fits. Bind is sent before the next plan."""
     _, service, driver = await scripted(run("a"), run("b"), pod("p1", capacity={"runs": 1}))
     assert await driver.step(wait=0) == 2
     await driver.settle()
@@ -78,7 +75,7 @@ async def test_order_of_calls() -> None:
 
 
 async def test_order_over_a_channel() -> None:
-    """Where a plan takes its time, the next one waits for it, and for its bind to be asked for; in queue order."""
+    """With a slow Plan, the next item still waits until the previous one is planned and its Bind is sent."""
     _, service, driver = await scripted(run("a"), run("b"), run("c"), pod("p1", capacity={"runs": 3}))
     service.distance = 3
     assert await driver.step(wait=0) == 3
@@ -134,7 +131,7 @@ async def test_failures(failures: dict[str, Exception], want_lines: list[str]) -
 
 
 async def test_seeds_in_one_batch() -> None:
-    """A Run that seeds its affinity is bound before a later one of the batch can become its target elsewhere."""
+    """A seed is bound before a later Run of the batch can become its affinity target on another Pod."""
     seed = run("a", labels={"app": "x"}, affinity=joins(term(app="x")), requests={"gpu": 1})
     target = run("b", labels={"app": "x"})
     harness = await Harness(seed, target, pod("p1"), pod("p2", capacity={"gpu": 1})).start()
@@ -155,7 +152,7 @@ async def test_batches() -> None:
 
 
 async def test_waits_while_too_many_bind() -> None:
-    """No more keys are taken while as many binds are in flight as may be; cancelled, they go on under the server."""
+    """The driver stops popping at MAX_BINDS binds in flight. If it is cancelled, those binds still complete."""
     runs = [run(f"r{number:03}") for number in range(3 * BATCH)]
     harness = await Harness(*runs, pod("p1", capacity={"runs": 100}), held=True).start()
     running = asyncio.create_task(harness.driver.run())

@@ -1,4 +1,4 @@
-"""The class cache: what is kept, for whom, and what is never taken for something else."""
+"""The class cache: what it stores, which items share an entry, and which never do."""
 
 from collections.abc import Hashable
 from typing import Any
@@ -17,36 +17,33 @@ from testkit.fakes.plugins import FakeFilter, profile_of
 
 
 class Picky(FakeFilter):
-    """Rejects the candidate that the item's label `avoids` names: row by row, but not by what is requested."""
+    """Rejects the candidate named by the item's `avoids` label. It is row-local, but does not depend on requests."""
 
     def prepare(self, item: Item, view: View) -> object | None:
-        """See Plugin."""
         return item.labels["avoids"]
 
     def class_key(self, item: Item) -> Hashable:
-        """See Plugin."""
         return item.labels["avoids"]
 
     def filter(self, prepared: object, view: View, rows: Rows | slice) -> Codes:
-        """See Filter."""
         super().filter(prepared, view, rows)
         return np.array([name == prepared for name in np.array(view.columns.names)[rows]], np.uint8)
 
 
 class Desk:
-    """Two candidates, and an engine that decides."""
+    """An engine and a state with two candidates."""
 
     def __init__(self, *plugins: Any) -> None:
         self.state = state_of(candidate("p1"), candidate("p2"))
         self.engine = Engine(profile_of(*plugins) if plugins else DEFAULT_PROFILE)
 
     def row(self, judged: Item) -> int:
-        """Decide."""
+        """Return the row chosen for the item."""
         return self.engine.decide(self.engine.cycle(judged, self.state.view(judged))).row
 
 
 def test_items_of_equal_requests_may_be_of_different_classes() -> None:
-    """What a plugin says it looks at tells them apart."""
+    """A plugin's class key separates them."""
     desk = Desk(Picky(ROW_LOCAL=True), LeastLoaded())
     for _ in range(2):
         assert desk.row(item("a", labels={"avoids": "p1"})) == 1
@@ -54,7 +51,7 @@ def test_items_of_equal_requests_may_be_of_different_classes() -> None:
 
 
 def test_only_rows_that_changed_are_asked_about_again() -> None:
-    """The second of a class is decided by what was kept, the third by that and one row."""
+    """The second item of a class uses cached results, and the third refilters only the changed row."""
     gate = FakeFilter(ROW_LOCAL=True)
     desk = Desk(gate, LeastLoaded())
     assert desk.row(item("a")) == desk.row(item("b")) == 0
@@ -64,7 +61,7 @@ def test_only_rows_that_changed_are_asked_about_again() -> None:
 
 
 def test_a_row_that_could_not_be_asked_about_is_asked_about_later() -> None:
-    """A plugin that fails on a changed row leaves what is known as it was, and that row to be looked at."""
+    """If a plugin fails on a changed row, the cache stays intact and the row is filtered again next time."""
     gate = FakeFilter(ROW_LOCAL=True)
     desk = Desk(gate, LeastLoaded())
     desk.row(item("a"))
@@ -84,7 +81,7 @@ def test_a_row_that_could_not_be_asked_about_is_asked_about_later() -> None:
     ],
 )
 def test_what_is_not_kept(judged: Item) -> None:
-    """Such items are computed each time, and leave nothing behind."""
+    """Such items are evaluated from scratch and are not cached."""
     desk = Desk()
     see(desk.state, judged)
     desk.row(judged)
@@ -92,7 +89,7 @@ def test_what_is_not_kept(judged: Item) -> None:
 
 
 def test_a_kept_class_follows_the_targets_of_its_preference() -> None:
-    """Verdicts and loads are kept; the preferred term is judged afresh, here after labels alone have changed."""
+    """Filter results and loads are cached, but the preferred term is evaluated again, here after a label change."""
     desk, judged = Desk(), item("a", affinity=joins(preferred=[(1, term(app="web"))]))
     see(desk.state, item("x", on="p1"), item("y", on="p2"))
     assert desk.row(judged) != 1
@@ -101,7 +98,7 @@ def test_a_kept_class_follows_the_targets_of_its_preference() -> None:
 
 
 def test_the_number_of_classes_is_bounded() -> None:
-    """Users choose requests; the least recently used class goes first."""
+    """Users control requests, so the cache needs a limit. It evicts the least recently used class."""
     desk = Desk()
     for number in range(classes.MAX_CLASSES + 50):
         desk.row(item("often"))
@@ -122,6 +119,6 @@ def test_classes_of_an_old_layout_are_dropped() -> None:
 
 
 def test_no_class_is_kept_for_an_empty_pool() -> None:
-    """Runs of a runtime without Pods must not push useful classes out."""
+    """Runs of a runtime without Pods must not evict useful classes."""
     desk = Desk()
     assert (desk.row(item("lost", runtime="none")), len(desk.engine.classes)) == (-1, 0)

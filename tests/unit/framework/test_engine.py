@@ -1,4 +1,4 @@
-"""The engine: first rejections, totals, the choice, and what becomes of a plugin that breaks its contract."""
+"""The engine: first rejections, score totals, the chosen row, and plugins that break their contract."""
 
 from collections.abc import Callable
 from typing import Any
@@ -24,7 +24,6 @@ def cycle_with(*plugins: Any) -> Cycle:
 
 
 def rows(*numbers: int) -> Any:
-    """Build an index of rows."""
     return np.array(numbers, np.intp)
 
 
@@ -32,7 +31,7 @@ def rows(*numbers: int) -> Any:
 
 
 def test_the_first_rejection_is_the_reason() -> None:
-    """Codes count through all plugins of the profile; a later plugin is asked about what is left alone."""
+    """Codes are numbered across all plugins of the profile. A plugin sees only the rows that earlier ones accepted."""
     first = FakeFilter("First", {"p1": 2})
     second = FakeFilter("Second", {"p1": 1, "p2": 1})
     third = FakeFilter("Third", {"p3": 2})
@@ -43,14 +42,14 @@ def test_the_first_rejection_is_the_reason() -> None:
 
 
 def test_a_plugin_with_nothing_to_say_is_not_asked() -> None:
-    """Its reasons keep their numbers all the same."""
+    """A skipped plugin's reasons still keep their codes."""
     silent, speaking = FakeFilter("Silent", {"p0": 1}, says=False), FakeFilter("Speaking", {"p0": 1})
     assert cycle_with(silent, speaking).filter().tolist() == [3, 0, 0, 0]
     assert silent.asked == []
 
 
 def test_without_filters_everything_is_feasible() -> None:
-    """No plugin rejects: zeros, one a row."""
+    """Every row gets code 0."""
     assert cycle_with().filter().tolist() == [0, 0, 0, 0]
 
 
@@ -64,27 +63,27 @@ def test_without_filters_everything_is_feasible() -> None:
     ],
 )
 def test_rows_are_judged_alike_alone_and_together(asked: tuple[int, ...]) -> None:
-    """What a row is told does not depend on the others that are asked about."""
+    """A row's result does not depend on which other rows are filtered with it."""
     cycle = cycle_with(FakeFilter("First", {"p1": 2}), FakeFilter("Second", {"p1": 1, "p2": 1}))
     assert cycle.filter(rows(*asked)).tolist() == cycle.filter()[list(asked)].tolist()
 
 
 def test_all_filters_can_be_asked_about_one_row() -> None:
-    """For people: every plugin's first reason, not the first plugin's alone."""
+    """For diagnostics, `filter_all` returns the first reason of every plugin."""
     cycle = cycle_with(FakeFilter("First", {"p1": 2}), FakeFilter("Mute", says=False), FakeFilter("Last", {"p1": 1}))
     assert cycle.filter_all(1) == [2, 5]
     assert cycle.filter_all(0) == []
 
 
 def test_details_come_from_the_plugin_of_the_code() -> None:
-    """It is asked with its own numbering."""
+    """The code is converted to the plugin's own numbering."""
     cycle = cycle_with(FakeFilter("First"), FakeFilter("Second"))
     assert cycle.detail(2, 4) == "Second p2 2"
     assert cycle.nearest(rows(0, 3), 1) == Nearest(3, "First 1")
 
 
 def test_a_code_of_a_silent_plugin_is_a_bug() -> None:
-    """Nothing can be said about it."""
+    """A skipped plugin cannot have produced a code, so there is no detail for it."""
     with pytest.raises(AssertionError, match="code 1"):
         cycle_with(FakeFilter(says=False)).detail(0, 1)
 
@@ -93,7 +92,7 @@ def test_a_code_of_a_silent_plugin_is_a_bug() -> None:
 
 
 def test_totals_are_weighted_sums() -> None:
-    """Normalised scores times weights; of equal totals the first in name order is best."""
+    """The total is the weighted sum of the normalized scores."""
     first, second = FakeScore("First", {"p0": 10, "p1": 100}), FakeScore("Second", {"p0": 100, "p2": 70})
     profile = profile_of(first, second, weights={"Second": 3})
     cycle = cycle_of(state_of(*map(candidate, NAMES)), item(), profile)
@@ -115,7 +114,7 @@ def test_equal_totals_go_by_name() -> None:
 
 
 def test_nothing_feasible_is_no_choice() -> None:
-    """No plugin is asked to rank nothing."""
+    """Score plugins are not called with an empty set of rows."""
     cycle = cycle_with(FakeFilter(codes=dict.fromkeys(NAMES, 1)), FakeScore(failing="score"))
     assert cycle.score(rows()).best() == -1
     assert cycle.choose() == -1
@@ -123,20 +122,20 @@ def test_nothing_feasible_is_no_choice() -> None:
 
 
 def test_a_silent_score_adds_nothing() -> None:
-    """Its column is 0, and so is its raw score."""
+    """A skipped plugin's normalized and raw scores are 0."""
     cycle = cycle_with(FakeScore("Mute", {"p0": 100}, says=False), FakeScore("Loud", {"p1": 9}))
     assert cycle.score(rows(0, 1)).total.tolist() == [0, 9]
     assert cycle.raw(1) == [0, 9]
 
 
 def test_a_zero_still_counts() -> None:
-    """Totals are sums, not averages over what is positive: a weak preference never loses to none."""
+    """Totals are sums, not averages of the positive scores, so a weak preference never loses to no preference."""
     cycle = cycle_with(FakeScore("First", {"p0": 50, "p1": 50}), FakeScore("Second", {"p0": 1}))
     assert cycle.choose() == 0
 
 
 def test_the_largest_weights_stay_exact() -> None:
-    """A million times 100, for every plugin, is far from where numbers lose digits."""
+    """The maximum weight of a million times a score of 100 loses no precision."""
     choices = [PluginConfig(name, weight=1_000_000) for name in ("PreferredRunAffinity", "LeastLoaded")]
     state = state_of(candidate("p1"), candidate("p2"), item("web", on="p1", labels={"app": "web"}))
     judged = item(affinity=joins(preferred=[(1, term(app="web"))]))
@@ -171,7 +170,7 @@ def _filled(value: Any, dtype: Any = np.int64) -> Callable[[int], Any]:
     ],
 )
 def test_a_score_that_is_none_aborts_the_cycle(normalized: Callable[[int], Any], want: str) -> None:
-    """Out of range or of another type: the error names the plugin that is at fault."""
+    """A score that is out of range or of the wrong type raises an error that names the plugin."""
     cycle = cycle_with(FakeScore("Fine"), FakeScore("Odd", normalized=normalized))
     with pytest.raises(PluginError, match=r"^plugin Odd: ") as caught:
         cycle.choose()
@@ -204,7 +203,7 @@ def test_a_plugin_that_raises_is_named(broken: Any, ask: Callable[[Cycle], objec
 
 
 def test_one_broken_cycle_leaves_the_others_alone() -> None:
-    """The same engine decides the next item as if nothing had been."""
+    """After a plugin error, the same engine handles the next item normally."""
     odd = FakeScore("Odd", {"p2": 5})
     engine = Engine(profile_of(odd))
     state = state_of(*map(candidate, NAMES))
@@ -219,7 +218,7 @@ def test_one_broken_cycle_leaves_the_others_alone() -> None:
 
 
 def test_plugins_are_asked_in_the_order_of_the_registry() -> None:
-    """A Pod that is wrong in several ways is rejected for the first of them."""
+    """A Pod that fails several filters is rejected by the first of them."""
     state = state_of(candidate("full"), candidate("free"), *(item(f"r{number}", on="full") for number in range(2)))
     judged = item(affinity=joins(term(app="web")), workspace="w")
     assert reasons_in(cycle_of(state, judged)) == {"free": "UnsatisfiedRunAffinity", "full": "InsufficientCapacity"}

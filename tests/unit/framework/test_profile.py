@@ -1,4 +1,4 @@
-"""Profiles: the operator's choice against the registry, and every fault with its path."""
+"""Profiles: the operator's configuration is validated against the plugin registry, and each error has a path."""
 
 from typing import Any
 
@@ -13,12 +13,12 @@ PATH = "profiles[0].plugins.X"
 
 
 def choice(name: str, **fields: Any) -> PluginConfig:
-    """Build what a file says about one plugin."""
+    """Build the configuration of one plugin."""
     return PluginConfig(name, path=PATH, **fields)
 
 
 def test_every_plugin_as_it_comes() -> None:
-    """Without a choice all plugins are on, in the order of the registry, with their own weights and arguments."""
+    """By default all plugins are enabled, in registry order, with their default weights and arguments."""
     profile = build("default", (), PLUGINS)
     assert [plugin.NAME for plugin in profile.filters] == [
         "RuntimePodAvailability",
@@ -35,7 +35,7 @@ def test_every_plugin_as_it_comes() -> None:
 
 
 def test_reasons_stand_in_filter_chain_order() -> None:
-    """Their order is the order of the codes, and of the words in a diagnosis; each has its cures."""
+    """This is also the order of the codes and of the reasons in a diagnosis. Each reason has queueing hints."""
     profile = build("default", (), PLUGINS)
     assert [reason for _, reason in profile.reasons] == [
         "RuntimePodTerminating",
@@ -59,7 +59,7 @@ def test_reasons_stand_in_filter_chain_order() -> None:
 
 
 def test_a_choice_switches_off_weighs_and_sets() -> None:
-    """What is not mentioned stays; the order of the choices does not matter."""
+    """Plugins that are not mentioned keep their defaults, and the order of the entries does not matter."""
     profile = build(
         "mine",
         [
@@ -128,13 +128,13 @@ def test_a_choice_switches_off_weighs_and_sets() -> None:
     ],
 )
 def test_what_is_wrong_is_named_with_its_path(wrong: PluginConfig, want: str) -> None:
-    """A wrong choice is an error at start, in one sentence with the place and what would be right."""
+    """Invalid configuration fails at startup, with one sentence that gives the path and the valid values."""
     with pytest.raises(ProfileError) as caught:
         build("default", [wrong], PLUGINS)
     assert str(caught.value) == want
 
 
 def test_a_plugin_is_registered_once() -> None:
-    """Twice would count twice: its scores could not be told from another weight."""
+    """A duplicate would be scored twice, which would silently double its weight."""
     with pytest.raises(ProfileError, match="twice"):
         build("default", (), [LeastLoaded, LeastLoaded])

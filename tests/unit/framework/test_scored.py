@@ -1,4 +1,4 @@
-"""Scores that are scaled by their ends, when a row with such an end joins or leaves those that are feasible."""
+"""Scores normalized over the feasible rows, when a row with the minimum or maximum joins or leaves that set."""
 
 import pytest
 
@@ -16,7 +16,7 @@ LIKES_THE_SECOND = {
         ]
     }
 }
-"""Worth 200 in the total. A taint more is worth 300 where one is the most, 150 of two, 100 of three."""
+"""Adds 200 to the total. Each taint costs 300, 150 or 100 when the worst feasible Node has 1, 2 or 3 taints."""
 
 
 @pytest.mark.parametrize(
@@ -33,7 +33,7 @@ LIKES_THE_SECOND = {
     ],
 )
 def test_what_is_kept_is_scaled_by_the_ends_of_those_that_are_feasible(full: str, then_full: str, want: str) -> None:
-    """The choice after the second look, at what was kept of the first, is that of an engine which has seen nothing."""
+    """An engine with cached results makes the same choice as a fresh engine."""
     state, engine, asked = state_of(), Engine(PROFILE), pod(affinity=LIKES_THE_SECOND)
     for number in range(3):
         labels = {"wanted": "yes"} if number == 1 else {}
@@ -48,7 +48,7 @@ def test_what_is_kept_is_scaled_by_the_ends_of_those_that_are_feasible(full: str
 
 
 def _fill(state: ClusterState, full: str) -> None:
-    """Let just these Nodes have a Pod, one after another."""
+    """Put a Pod on each named Node and empty the others, one Node at a time."""
     for number in range(3):
         name = f"mild-{number}"
         if name in full.split():

@@ -1,4 +1,4 @@
-"""The numbers that are read off the state now and then."""
+"""Gauges that are periodically computed from the state."""
 
 from dataclasses import replace
 
@@ -12,7 +12,7 @@ from testkit.pods import pod_json, stage
 
 
 async def test_gauges_tell_what_the_state_is() -> None:
-    """Each gauge shows the figure that the state has, after a refresh and not before."""
+    """Each gauge reflects the state after a refresh, and not before."""
     small, gone = pod("p1", capacity={"runs": 1}), pod("gone")
     harness = await Harness(
         small,
@@ -36,7 +36,7 @@ async def test_gauges_tell_what_the_state_is() -> None:
 
 
 async def test_too_much_for_a_moment_is_counted() -> None:
-    """A write of an old leader lands late, and the Run is over before anybody looks at the gauges."""
+    """A former leader's write arrives late, and the overcommit ends before the next refresh."""
     p1 = pod("p1", capacity={"runs": 1})
     harness = await Harness(p1, run("a", on=p1), run("b")).start()
     await harness.set_status("Run", "b", phase="Scheduled", assignedPod="p1", assignedPodUID="ns/p1")
@@ -49,7 +49,7 @@ async def test_too_much_for_a_moment_is_counted() -> None:
 
 
 async def test_what_a_list_shows_in_the_wrong_order_is_not_counted() -> None:
-    """The Run that took the place of another one is on a page before that of the other one's end."""
+    """A paged list shows the newly assigned Run before it shows that the previous Run has ended."""
     p1 = pod("p1", capacity={"runs": 1})
     harness = await Harness(p1, run("a"), run("b", on=p1)).start()
     await harness.set_status("Run", "b", phase="Succeeded")
@@ -67,7 +67,7 @@ async def test_what_a_list_shows_in_the_wrong_order_is_not_counted() -> None:
 
 
 async def test_the_oldest_reservation_has_an_age() -> None:
-    """The age rises with the clock while room is held, and is 0 when none is."""
+    """The age grows while a reservation exists, and is 0 when there is none."""
     harness = await Harness(pod(), run("a")).start()
     reservation = await harness.reserve("a", hold=60)
     await harness.advance(7)

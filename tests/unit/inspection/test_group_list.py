@@ -1,4 +1,4 @@
-"""The list of groups: the state of each through its life, and how long it has been in it."""
+"""ListGroups: the state of a group through its lifecycle, and the time spent in that state."""
 
 import pytest
 
@@ -68,13 +68,13 @@ async def test_partially_bound_has_its_age_on_any_replica() -> None:
     ],
 )
 async def test_broken_trees(groups: list[Json], want: GroupState) -> None:
-    """They are listed with the fault and their members."""
+    """They are listed with their error and their members."""
     found = await row(await stage(*groups, member_run("a"), member_run("b", "h")))
     assert (found.state, found.pending, bool(found.message)) == (want, 1, True)
 
 
 async def test_pages() -> None:
-    """By name, within the namespace; two kinds under one name are two rows."""
+    """Groups of the namespace are sorted by name. Two kinds with the same name are two rows."""
     harness = await stage(pod_group("a-1"), pod_group("a"), composite("a"), pod_group("a", namespace="other"))
     titles, token = [], ""
     for _ in range(3):

@@ -1,4 +1,4 @@
-"""Lists: in order, whole over their pages, and in steps between which others go on."""
+"""Lists are ordered, complete across pages, and built in steps that yield to other tasks."""
 
 import asyncio
 from collections.abc import Callable, Coroutine
@@ -40,7 +40,7 @@ async def _all(harness: Harness, listing: Listing) -> list[str]:
 
 @pytest.mark.parametrize("listing", [_runs, _pending, _candidates])
 async def test_pages_are_the_whole_in_order(listing: Listing) -> None:
-    """Every one once, also when pages end on a step."""
+    """Each row appears once, even if a page ends at a step boundary."""
     runs = [run(f"r{number:04}", runtime="none") for number in range(MANY)]
     pods = [pod(f"r{number:04}") for number in range(MANY)]
     harness = await Harness(*(pods if listing is _candidates else runs)).start()
@@ -48,7 +48,7 @@ async def test_pages_are_the_whole_in_order(listing: Listing) -> None:
 
 
 async def test_only_what_is_named() -> None:
-    """In whatever namespace, over pages; a token belongs to the names that it was given for."""
+    """The name filter works across namespaces and pages. A page token is valid only for the same names."""
     runs = [run(name, namespace=namespace) for namespace in ("a", "b") for name in ("x", "y", "z")]
     harness = await Harness(*runs, pod("x"), pod("y")).start()
     inspector = harness.inspector
@@ -64,7 +64,7 @@ async def test_only_what_is_named() -> None:
 
 @pytest.mark.parametrize("listing", [_runs, _pending])
 async def test_others_go_on_meanwhile(listing: Listing) -> None:
-    """A list of many takes several turns of the loop, and what changes in one of them does not break it."""
+    """A long list takes several turns of the event loop, and tolerates changes between them."""
     harness = await Harness(*(run(f"r{number:04}", runtime="none") for number in range(MANY))).start()
     task = asyncio.create_task(listing(harness, ""))
     await asyncio.sleep(0)
@@ -76,7 +76,7 @@ async def test_others_go_on_meanwhile(listing: Listing) -> None:
 
 
 async def test_the_waiting_are_listed_by_state_across_steps() -> None:
-    """Active ones first, then the others, each with its position in its state."""
+    """Positions count from 1 within each state, across pages."""
     harness = await Harness(*(run(f"r{number:04}") for number in range(1200))).start()
     await harness.driver.step(wait=0)
     await harness.driver.settle()

@@ -1,4 +1,4 @@
-"""What every kind must have a word for."""
+"""The metric labels that every kind must define."""
 
 import pytest
 
@@ -10,7 +10,7 @@ from testkit.harness import new_metrics
 
 @pytest.mark.parametrize("kind", [RunKind, PodKind])
 def test_every_change_is_counted_under_one_label(kind: type[RunKind | PodKind]) -> None:
-    """Groups wait for changes that no plugin of the kind names, and a wake-up without a label ends the watch."""
+    """Groups wait for changes that no plugin of the kind lists, and a wake-up without a label would end the watch."""
     words, metrics = kind.MESSAGES, new_metrics()
     assert sorted([*words.wakeups, *words.causes]) == sorted(ChangeKind)
     assert set(words.wakeups.values()) <= set(metrics.pending_run_wakeups)

@@ -1,4 +1,4 @@
-"""A kind that nobody thought of: wired beside Runs through the whole service, which asks nothing but the Protocol."""
+"""A toy kind runs alongside Runs through the whole service, which must rely only on the kind's Protocol."""
 
 import json
 from typing import Any
@@ -31,7 +31,6 @@ ENGINES = {"Run": Engine(PROFILE), ACTOR: Engine(build("default", (), ToyKind.PL
 
 
 def worker(name: str, seats: int = 1) -> Json:
-    """Build a Worker."""
     return {
         "apiVersion": "toys.dev/v1",
         "kind": "Worker",
@@ -41,13 +40,12 @@ def worker(name: str, seats: int = 1) -> Json:
 
 
 def actor(name: str, status: Json | None = None) -> Json:
-    """Build an Actor."""
     meta = metadata(name, "ns", f"a/{name}", 1)
     return {"apiVersion": "toys.dev/v1", "kind": "Actor", "metadata": meta, "status": status or {}}
 
 
 async def stage(*things: Json) -> Harness:
-    """Start a service with both kinds: Runs are there, too, on a Pod of a Worker's name."""
+    """Start a service with both kinds. It also has a Run, and a Runtime Pod with the same name as a Worker."""
     others = run("x"), pod("w1", capacity={"runs": 1})
     kinds = Kinds([ToyKind(), RunKind()])
     metrics = new_metrics(kinds, ENGINES[ACTOR].profile)
@@ -55,7 +53,7 @@ async def stage(*things: Json) -> Harness:
 
 
 def named(name: str) -> ExistingItem:
-    """Name an Actor."""
+    """Build a reference to an Actor."""
     return ExistingItem(ACTOR, "ns", name, f"a/{name}")
 
 
@@ -66,7 +64,7 @@ def where(harness: Harness, name: str) -> str:
 
 
 async def test_the_driver_places_both_kinds() -> None:
-    """Each on its own candidates; what does not fit waits with words of its own kind, and a freed seat wakes it."""
+    """Each kind has its own candidates and messages. A freed seat wakes the Actor that did not fit."""
     harness = await stage(worker("w1"), worker("w2"), actor("a"), actor("b"), actor("c"))
     await harness.drive()
     assert sorted(where(harness, name) for name in "abc") == ["", "w/w1", "w/w2"]
@@ -84,7 +82,7 @@ async def test_the_driver_places_both_kinds() -> None:
 
 
 async def test_it_is_asked_like_any_other() -> None:
-    """Filter, Score, a dry run of a hypothetical one, the lists and the server's counts."""
+    """Covers Filter, Score, a dry run of a manifest, the lists and the server's counts."""
     harness = await stage(worker("w1"), worker("w2", 3), actor("a", {"worker": "w1", "workerUID": "w/w1"}), actor("b"))
     service = harness.service
     rows = (await service.filter(FilterRequest(named("b")))).rows
@@ -108,7 +106,7 @@ async def test_it_is_asked_like_any_other() -> None:
 
 
 async def test_room_is_reserved_and_bound() -> None:
-    """By name, with the errors of the table in words of its own, and never twice."""
+    """Reserve takes a named candidate, errors use the kind's terms, and nothing is reserved or bound twice."""
     harness = await stage(worker("w1"), actor("a"), actor("b"))
     service = harness.service
     with pytest.raises(PlacementError, match="there is no Worker w9") as caught:
@@ -127,7 +125,7 @@ async def test_room_is_reserved_and_bound() -> None:
 
 @pytest.mark.parametrize("landed", [True, False], ids=["landed", "lost"])
 async def test_an_unknown_outcome_is_settled(landed: bool) -> None:  # noqa: FBT001
-    """By its own kind's fence; then a read tells what happened."""
+    """The settler uses the kind's own invalidating write, and a read shows whether the bind was applied."""
     harness = await stage(worker("w1"), actor("a"))
     planned = await harness.service.plan(PlanRequest(named("a"), "me"))
     assert isinstance(planned.result, Reserved)

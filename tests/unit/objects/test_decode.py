@@ -1,4 +1,4 @@
-"""Decoding: what structs get out of JSON, and how the error reads when they can't."""
+"""Decoding of JSON into structs, and the error messages when it fails."""
 
 import gc
 import json
@@ -20,7 +20,7 @@ RUN = b"""{"apiVersion": "kruntimes.io/v1alpha1", "kind": "Run", "future": [1],
 
 
 def test_decodes_a_run() -> None:
-    """Known fields arrive, unknown ones are skipped, the version is a number."""
+    """Known fields are decoded, unknown ones are skipped, and the version is a number."""
     run = KINDS.decoder.decode("Run", RUN)
     assert isinstance(run, Run)
     assert (run.metadata.name, run.metadata.labels, version_of(run)) == ("etl-1", {"app": "etl"}, 42)
@@ -31,7 +31,7 @@ def test_decodes_a_run() -> None:
 
 
 def test_conditions_are_kept_byte_for_byte() -> None:
-    """Foreign fields of foreign conditions must survive a rewrite of the list."""
+    """Unknown fields in other controllers' conditions must survive a rewrite of the list."""
     run = KINDS.decoder.decode("Run", RUN)
     assert isinstance(run, Run)
     assert run.status is not None
@@ -39,7 +39,7 @@ def test_conditions_are_kept_byte_for_byte() -> None:
 
 
 def test_does_not_keep_its_input_alive() -> None:
-    """A Raw that views its input would pin the whole list that one Run came in."""
+    """A Raw that references its input would keep the whole list response in memory."""
     data = RUN + b" " * 1000
     before = sys.getrefcount(data)
     run = KINDS.decoder.decode("Run", data)
@@ -84,7 +84,7 @@ def test_nulls_are_absent(kind: str) -> None:
     ],
 )
 def test_one_clear_error(kind: str, data: bytes, want: str) -> None:
-    """The object, the fault and its path, as far as they can be made out."""
+    """The error names the object, the problem and its path, as far as they can be determined."""
     with pytest.raises(DecodeError) as caught:
         KINDS.decoder.decode(kind, data)
     assert str(caught.value) == want
@@ -115,7 +115,7 @@ WHOLE = b'"name": "a", "namespace": "n", "uid": "u", "resourceVersion": "7"'
     ],
 )
 def test_an_error_says_which_object_it_is_about(data: bytes, want: Identity | None) -> None:
-    """The whole identity, read from nothing but what it is made of; or none."""
+    """The error carries the object's full identity if those metadata fields are valid, and otherwise None."""
     with pytest.raises(DecodeError) as caught:
         KINDS.decoder.decode("Run", data)
     assert caught.value.undecodable.metadata == want
@@ -123,7 +123,7 @@ def test_an_error_says_which_object_it_is_about(data: bytes, want: Identity | No
 
 
 def test_deep_nesting_is_an_error_like_any_other() -> None:
-    """An untyped spec may nest deeper than the decoder goes: it is said which object that is, and nothing ends."""
+    """A spec nested too deeply for the decoder raises a DecodeError that identifies the object."""
     depth = 100_000
     data = b'{"metadata":{%s},"spec":{"affinity":' % WHOLE + b"[" * depth + b"]" * depth + b"}}"
     with pytest.raises(DecodeError, match=r"^Run n/a: it is nested too deeply to be read$") as caught:
@@ -132,7 +132,7 @@ def test_deep_nesting_is_an_error_like_any_other() -> None:
 
 
 def test_an_unknown_kind_is_a_bug() -> None:
-    """Callers ask for kinds that have a struct."""
+    """Callers must only pass kinds that have a struct."""
     with pytest.raises(KeyError):
         KINDS.decoder.decode("ConfigMap", msgspec.Raw(b"{}"))
 
@@ -151,7 +151,7 @@ def test_an_unknown_kind_is_a_bug() -> None:
     ],
 )
 def test_conditions_are_a_list_of_objects(conditions: bytes, want: str) -> None:
-    """They stay raw, and yet their shape is known: a bind would fail on any other."""
+    """Conditions stay raw, but their shape is checked, because a bind would fail on any other."""
     data = b'{"metadata": {%s}, "status": {"conditions": %s}}' % (WHOLE, conditions)
     if not want:
         KINDS.decoder.decode("Run", data)
@@ -165,7 +165,7 @@ def test_conditions_are_a_list_of_objects(conditions: bytes, want: str) -> None:
     "version", ["x", "-3", "+3", " 3", "3 ", "\uff13", "1_000", "1e3", "0x1", "1" * 40, "1" * 5000, "\u0000"]
 )
 def test_a_version_is_a_decimal_number(version: str) -> None:
-    """As Kubernetes writes it (KEP-5504), of at most 128 bits; Python's int() takes more."""
+    """Only the Kubernetes format (KEP-5504) of at most 128 bits is valid, although Python's int() accepts more."""
     data = json.dumps({"metadata": {"name": "a", "uid": "u", "resourceVersion": version}}).encode()
     with pytest.raises(DecodeError, match="is not a number"):
         KINDS.decoder.decode("Run", data)
@@ -173,7 +173,7 @@ def test_a_version_is_a_decimal_number(version: str) -> None:
 
 @pytest.mark.parametrize(("levels", "want"), [(MAX_DEPTH, True), (MAX_DEPTH + 1, False)])
 def test_the_limit_of_depth_is_ours(levels: int, *, want: bool) -> None:
-    """Whatever the interpreter takes: exactly so many levels, the object among them, and not one more."""
+    """Exactly MAX_DEPTH levels are accepted, including the object itself, regardless of the interpreter's limit."""
     within = levels - 2
     data = b'{"metadata": {%s}, "spec": {"affinity": %s}}' % (WHOLE, b"[" * within + b"]" * within)
     try:

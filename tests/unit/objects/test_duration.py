@@ -44,17 +44,16 @@ from berth_server.objects.duration import parse_duration
     ],
 )
 def test_parse_duration(text: str, want: float | None) -> None:
-    """Seconds, or None for what Go refuses."""
+    """The result is in seconds, or None for text that Go rejects."""
     assert parse_duration(text) == want
 
 
 @given(st.integers(0, 10**5), st.integers(0, 59), st.integers(0, 59))
 def test_parts_add_up(hours: int, minutes: int, seconds: int) -> None:
-    """The canonical form gives its sum."""
     assert parse_duration(f"{hours}h{minutes}m{seconds}s") == hours * 3600 + minutes * 60 + seconds
 
 
 @given(st.text() | st.text("0123456789.+-hmsnu\u00b5\u03bc ", max_size=70))
 def test_any_text_has_an_answer(text: str) -> None:
-    """No text raises."""
+    """Parsing never raises."""
     assert parse_duration(text) is None or len(text) <= 64

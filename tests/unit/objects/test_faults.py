@@ -1,4 +1,4 @@
-"""Faults keep what weighs most, in messages of bounded size."""
+"""Faults keeps the error with the highest precedence, and limits the size of its message."""
 
 import pytest
 from hypothesis import given
@@ -16,12 +16,11 @@ from berth_server.objects.faults import (
 
 
 def test_no_fault() -> None:
-    """Nothing reported, nothing found."""
     assert Faults().first() is None
 
 
 def test_the_first_of_a_kind_stays() -> None:
-    """A user mends one thing at a time, from the top."""
+    """Users fix errors one at a time, from the top."""
     faults = Faults()
     faults.invalid(INVALID_AFFINITY, "spec.a", "is wrong")
     faults.invalid(INVALID_RESOURCES, "spec.b", "is wrong too")
@@ -42,7 +41,7 @@ def test_unsupported_outweighs_invalid() -> None:
 
 @pytest.mark.parametrize("letter", ["x", "é", "好", "😀"])
 def test_messages_are_cut_between_characters(letter: str) -> None:
-    """At most 1 KiB of UTF-8, and both the path and the value are still named."""
+    """The message has at most 1 KiB of UTF-8, and still shows both the path and the value."""
     faults = Faults()
     faults.unsupported("spec.resources.requests." + letter * 2000, letter * 2000)
     fault = faults.first()

@@ -1,10 +1,10 @@
-"""The heap with removal: order, and a bound on what it remembers of the removed."""
+"""LazyHeap: ordering, and the bound on stale entries."""
 
 from berth_server.objects.heap import LazyHeap
 
 
 def test_order_and_removal() -> None:
-    """By order, then by key; a moved key counts at its new place alone."""
+    """Entries are sorted by order and then by key. A moved key appears only at its new position."""
     heap = LazyHeap[str, int]()
     for key, order in [("c", 1), ("b", 2), ("a", 2), ("d", 0), ("e", 9)]:
         heap.push(key, order)
@@ -19,7 +19,7 @@ def test_order_and_removal() -> None:
 
 
 def test_a_key_that_left_and_came_back_is_there_once() -> None:
-    """Though the heap holds it twice with the same order."""
+    """The underlying heap holds two entries with the same order, but the key is popped once."""
     heap = LazyHeap[str, int]()
     heap.push("a", 1)
     heap.discard("a")
@@ -28,7 +28,7 @@ def test_a_key_that_left_and_came_back_is_there_once() -> None:
 
 
 def test_moving_a_key_leaves_bounded_garbage() -> None:
-    """A key that only ever moves is never discarded."""
+    """Stale entries must be cleaned up even if `discard` is never called."""
     heap = LazyHeap[str, int]()
     for turn in range(1000):
         heap.push("a", -turn)
@@ -37,7 +37,7 @@ def test_moving_a_key_leaves_bounded_garbage() -> None:
 
 
 def test_garbage_is_bounded() -> None:
-    """Keys that come and go, or move, forever cost no memory; so do those at the end, which no pop reaches."""
+    """Memory stays bounded as keys are added, moved and removed, even at the tail, which no pop reaches."""
     heap = LazyHeap[int, int]()
     heap.push(-1, -1)
     for turn in range(10_000):

@@ -1,4 +1,4 @@
-"""Cutting JSON at a level, whatever lies below."""
+"""Cutting off JSON at a nesting level, however deep it goes below that."""
 
 import json
 
@@ -23,12 +23,12 @@ DEPTH = 20_000
     ],
 )
 def test_containers(text: str, level: int, want: list[str]) -> None:
-    """Brackets in strings are none, and what is no JSON does no harm."""
+    """Brackets in strings are ignored, and invalid JSON does not raise."""
     assert [text.encode()[start:end].decode() for start, end in containers(text.encode(), level)] == want
 
 
 def test_without() -> None:
-    """What is cut is null, and the rest is as it was."""
+    """The removed containers become null, and the rest is unchanged."""
     data = b'{"a": {"b": [1]}, "c": [{}], "d": "{"}'
     assert json.loads(without(data, containers(data, 2))) == {"a": None, "c": None, "d": "{"}
 

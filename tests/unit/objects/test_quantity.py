@@ -19,7 +19,7 @@ TABLE = Path(__file__).parents[2] / "golden" / "quantities" / "quantities.jsonl"
 ROWS: list[dict[str, Any]] = [json.loads(line) for line in TABLE.read_text(encoding="utf-8").splitlines()]
 
 NO_DIGIT = "+ - . +. -. e5 E5 E Ki k +m -Ki .Ki .e3 +E+5 n u M P .Ti -.Gi".split()  # noqa: SIM905
-"""Kubernetes reads a number without a digit as 0; a request that says nothing is a mistake."""
+"""Kubernetes reads a number without a digit as 0. Berth treats it as a mistake."""
 
 TOO_LONG = [
     "0" * 62 + "1Ki",
@@ -29,7 +29,7 @@ TOO_LONG = [
     "1." + "0" * 63,
     "1e" + "0" * 62 + "5",
 ]
-"""More than 64 characters: the cost of a text has a bound."""
+"""More than 64 characters. The limit bounds the cost of parsing."""
 
 FAR_EXPONENT = """
     1e33 1e+33 1e-33 1e99 1e-99 0e33 0e99 0e-33 1e100 1e1000 1e2147483647 1e-2147483649 1e4294967296 1e4294967299
@@ -62,11 +62,11 @@ CAPPED: dict[str, int | Fraction] = {
     "+1234.5678Ei": Fraction(12345678, 10000) * 2**60,
     "-1234.5678Ei": Fraction(-12345678, 10000) * 2**60,
 }
-"""Kubernetes caps binary suffixes at 2^63-1; whoever asks for more must be told, not served less."""
+"""Kubernetes caps binary suffixes at 2^63-1. A larger request must be rejected, not silently reduced."""
 
 
 def kubernetes_value(row: dict[str, Any]) -> Fraction | None:
-    """The value in the table; those given with an exponent (beyond 100) are all exceptions."""
+    """Return the row's value. Values with an exponent (beyond 100) are all listed exceptions, and are returned as 0."""
     if not row["accepted"]:
         return None
     mantissa, _, exponent = row["value"].partition("e")
@@ -79,7 +79,7 @@ def rounded_to_nano(value: Fraction) -> Fraction:
 
 
 def test_the_table_is_the_whole_one() -> None:
-    """The table has its hundreds of rows, accepted, refused and hanging ones."""
+    """The table has hundreds of accepted and rejected rows, and some on which Kubernetes hangs."""
     assert len(ROWS) > 1000
     assert sum(row["accepted"] for row in ROWS) > 400
     assert sum(not row["accepted"] for row in ROWS) > 400
@@ -94,13 +94,13 @@ def test_differs_from_kubernetes_in_the_listed_texts_only() -> None:
 
 @pytest.mark.parametrize("text", [*NO_DIGIT, *TOO_LONG, *FAR_EXPONENT])
 def test_refuses_what_kubernetes_reads_by_accident(text: str) -> None:
-    """No digit, too long, and an exponent out of bounds are unparsable."""
+    """Text with no digit, too many characters or an out-of-range exponent is rejected."""
     assert parse_quantity(text) is None
 
 
 @pytest.mark.parametrize("text", ROUNDED)
 def test_does_not_round(text: str) -> None:
-    """The value is exact: finer than 10^-9, and Kubernetes' value is what rounding makes of it."""
+    """The value keeps digits below 10^-9, and rounding it gives Kubernetes' value."""
     theirs = next(kubernetes_value(row) for row in ROWS if row["text"] == text)
     ours = parse_quantity(text)
     assert isinstance(ours, Fraction)
@@ -139,7 +139,7 @@ def test_does_not_cap(text: str, want: int | Fraction) -> None:
     ],
 )
 def test_whole_units(text: str, want: int | None) -> None:
-    """Whole units are an int, rounded down; negative and unparsable text has none."""
+    """The result is an int, rounded down, or None for negative or unparsable text."""
     units = whole_units(text)
     assert units == want
     assert type(units) is type(want)
@@ -147,7 +147,7 @@ def test_whole_units(text: str, want: int | None) -> None:
 
 @pytest.mark.parametrize("text", ["9" * 10**6, "1e" + "9" * 10**6, "0." + "0" * 10**6 + "1", "k" * 10**6])
 def test_a_megabyte_costs_nothing(text: str) -> None:
-    """Length is judged first: int() would raise or take quadratic time."""
+    """The length is checked first, because int() would raise or take quadratic time."""
     assert parse_quantity(text) is None
 
 
@@ -185,7 +185,7 @@ def test_value_is_that_of_its_parts(sign: str, whole: str, decimals: str | None,
 @given(st.text() | st.text("0123456789.+-eEinumkKMGTP _\uff11", max_size=70))
 @example("1e" + "1" * 62)
 def test_any_text_has_an_answer(text: str) -> None:
-    """No text raises, and what is accepted is plain ASCII of at most 64 characters with a digit."""
+    """Parsing never raises, and accepted text is ASCII of at most 64 characters with at least one digit."""
     if parse_quantity(text) is not None:
         assert text.isascii()
         assert len(text) <= 64
@@ -206,5 +206,5 @@ def test_any_text_has_an_answer(text: str) -> None:
     ],
 )
 def test_amounts_are_exact(value: int, want_text: str) -> None:
-    """A suffix only where it divides evenly."""
+    """A suffix is used only if it divides the value evenly."""
     assert amount(value) == want_text

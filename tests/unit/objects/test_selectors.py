@@ -1,4 +1,4 @@
-"""Selectors select what Kubernetes' do, and tell unsupported values from invalid ones."""
+"""Selectors match as in Kubernetes, and distinguish unsupported values from invalid ones."""
 
 from typing import Any
 
@@ -15,7 +15,7 @@ VALUE_TOO_LONG = "a label value has at most 63 characters, not 64"
 
 
 def compiled(raw: object) -> Selector:
-    """The selector of JSON that has no fault."""
+    """Compile a selector that must be valid."""
     faults = Faults()
     selector = compile_selector(raw, "spec.selector", faults)
     assert faults.first() is None
@@ -130,7 +130,7 @@ ENTRY = f"{PATH}.matchExpressions[0]"
     ],
 )
 def test_unsupported(raw: object, want_path: str, want_value: str) -> None:
-    """What this version does not know is reported with its path and value, and nothing is compiled."""
+    """An unsupported value is reported with its path, and nothing is compiled."""
     faults = Faults()
     assert compile_selector(raw, PATH, faults) is None
     fault = faults.first()
@@ -184,7 +184,7 @@ def test_unsupported(raw: object, want_path: str, want_value: str) -> None:
     ],
 )
 def test_invalid(raw: object, want_path: str, want_problem: str) -> None:
-    """What is wrong by every rule known is reported with its path, and nothing is compiled."""
+    """A value that breaks a known rule is reported with its path, and nothing is compiled."""
     faults = Faults()
     assert compile_selector(raw, PATH, faults) is None
     assert faults.first() == InvalidSpec(INVALID_AFFINITY, want_path, f"{want_path}: {want_problem}")
@@ -200,7 +200,7 @@ VALUED = st.builds(expression, KEYS, st.sampled_from(["In", "NotIn"]), VALUES, V
 
 @given(st.lists(VALUED), LABELS, st.randoms(use_true_random=False))
 def test_the_order_of_writing_does_not_count(entries: list[Any], labels: dict[str, str], random: Any) -> None:
-    """Selectors that say the same in another order, or twice, are one value."""
+    """Selectors are equal regardless of the order or repetition of their requirements."""
     other = entries + entries[:1]
     random.shuffle(other)
     one, two = (
@@ -213,7 +213,6 @@ def test_the_order_of_writing_does_not_count(entries: list[Any], labels: dict[st
 
 @given(st.lists(VALUED), LABELS)
 def test_requirements_are_anded(entries: list[Any], labels: dict[str, str]) -> None:
-    """The whole selects what each part selects."""
     want = all(compiled(expressions(entry)).matches(labels) for entry in entries)
     assert compiled(expressions(*entries)).matches(labels) is want
 
@@ -230,7 +229,7 @@ def test_operators_come_in_opposites(key: str, values: frozenset[str], labels: d
 
 
 def test_the_two_ends() -> None:
-    """Null and {} have names, and are different values."""
+    """Null compiles to NOTHING and {} to EVERYTHING, which are different values."""
     assert compiled(None) == NOTHING
     assert compiled({}) == EVERYTHING
     assert NOTHING != EVERYTHING
@@ -245,7 +244,7 @@ def test_the_two_ends() -> None:
     ],
 )
 def test_as_long_as_kubernetes_takes(raw: object) -> None:
-    """63 characters of a name or a value, 253 of a prefix."""
+    """A name or value may have 63 characters, and a prefix 253."""
     assert compiled(raw).requirements
 
 

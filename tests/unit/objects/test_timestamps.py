@@ -1,4 +1,4 @@
-"""RFC 3339 instants: what is understood, what is refused, and that nothing is lost on the way."""
+"""RFC 3339 timestamps: what is accepted, what is rejected, and lossless round trips."""
 
 from datetime import UTC, datetime, timedelta, timezone
 
@@ -59,7 +59,7 @@ def test_parses_what_kubernetes_writes(text: str, want: datetime) -> None:
     ],
 )
 def test_refuses_the_rest(text: str) -> None:
-    """What is not strictly RFC 3339 is None, never a guess."""
+    """Text that is not strictly RFC 3339 gives None."""
     assert parse_time(text) is None
 
 
@@ -80,7 +80,7 @@ def test_formats_in_utc(instant: datetime, want: str) -> None:
 
 
 def test_refuses_a_naive_datetime() -> None:
-    """Without a zone there is no instant to write."""
+    """A datetime without a time zone does not identify an instant."""
     with pytest.raises(ValueError, match="naive"):
         format_time(datetime(2026, 1, 1))  # noqa: DTZ001 -- the very thing that is refused
 

@@ -25,7 +25,7 @@ class Cycle:
 
 @pytest.fixture
 def walked() -> Iterator[list[int]]:
-    """How many objects each full collection walks, with all of pytest frozen."""
+    """Record how many objects each full collection walks. Objects that already exist are frozen."""
     sizes: list[int] = []
 
     def count(phase: str, info: dict[str, int]) -> None:

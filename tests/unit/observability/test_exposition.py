@@ -1,4 +1,4 @@
-"""Metrics over HTTP and HTTPS, for everybody or for those who know the token."""
+"""Metrics over HTTP and HTTPS, with and without a bearer token."""
 
 import errno
 import socket
@@ -17,7 +17,7 @@ from berth_server.observability.exposition import MAX_CONNECTIONS, ExpositionErr
 
 
 def test_serves_the_registry_and_gives_the_port_back() -> None:
-    """Prometheus reads what was set; after close the port is free for the next server."""
+    """A scrape returns the value that was set, and `close` frees the port."""
     registry = CollectorRegistry()
     Gauge("berth_leader", "1 on the leader.", registry=registry).set(1)
     exposition = serve_metrics(registry, "127.0.0.1", 0)
@@ -65,7 +65,7 @@ def test_idle_connections_give_way(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_port_in_use_is_one_sentence() -> None:
-    """The operator reads which address, and why not."""
+    """The error names the address and the cause."""
     first = serve_metrics(CollectorRegistry(), "127.0.0.1", 0)
     try:
         with pytest.raises(ExpositionError) as caught:
@@ -76,7 +76,7 @@ def test_a_port_in_use_is_one_sentence() -> None:
 
 
 def test_an_address_of_another_machine_is_one_sentence() -> None:
-    """Whatever the system says, it is said with the address."""
+    """The operating system's error is reported together with the address."""
     with pytest.raises(ExpositionError) as caught:
         serve_metrics(CollectorRegistry(), "192.0.2.1", 0)
     assert str(caught.value) == "cannot serve metrics on 192.0.2.1:0: cannot assign requested address"
@@ -94,7 +94,7 @@ def test_an_address_of_another_machine_is_one_sentence() -> None:
     ],
 )
 def test_a_token_is_asked_for(tmp_path: Path, header: str, want: int) -> None:
-    """Nobody reads anything without it, and nobody learns what it is."""
+    """A request without the token gets no metrics, and no response reveals the token."""
     file = tmp_path / "token"
     file.write_text("s3cret\n")
     with exposed(token_file=file) as url:
@@ -105,7 +105,7 @@ def test_a_token_is_asked_for(tmp_path: Path, header: str, want: int) -> None:
 
 
 def test_the_token_can_be_replaced(tmp_path: Path) -> None:
-    """It is read at each scrape; while it is gone or empty nobody is let in."""
+    """The file is read at each scrape. While it is missing or empty, all requests are rejected."""
     file = tmp_path / "token"
     file.write_text("old")
     with exposed(token_file=file) as url:
@@ -126,7 +126,7 @@ def test_the_token_can_be_replaced(tmp_path: Path) -> None:
     ],
 )
 def test_a_start_without_a_token_is_one_sentence(tmp_path: Path, content: str | None, want: str) -> None:
-    """A mistake must not open the port to everybody."""
+    """A configuration mistake must not leave the metrics unprotected."""
     file = tmp_path / "token"
     if content is not None:
         file.write_text(content)
@@ -136,7 +136,7 @@ def test_a_start_without_a_token_is_one_sentence(tmp_path: Path, content: str | 
 
 
 def test_metrics_over_tls(tmp_path: Path) -> None:
-    """By the server's certificate, also a new one, for callers with a certificate of the right authority alone."""
+    """The server reloads its certificate, and accepts only clients with a certificate from the configured CA."""
     servers, callers = trustme.CA(), trustme.CA()
     pair = Pair(tmp_path / "tls.crt", tmp_path / "tls.key", tmp_path / "ca.crt")
     _write(pair, servers)
@@ -154,7 +154,7 @@ def test_metrics_over_tls(tmp_path: Path) -> None:
 
 
 def test_a_caller_that_says_nothing_holds_up_nobody(tmp_path: Path) -> None:
-    """Neither in plain text nor before a handshake."""
+    """An idle connection does not block scrapes, either in plain text or before the TLS handshake."""
     servers = trustme.CA()
     pair = Pair(tmp_path / "tls.crt", tmp_path / "tls.key")
     _write(pair, servers)
@@ -167,7 +167,7 @@ def test_a_caller_that_says_nothing_holds_up_nobody(tmp_path: Path) -> None:
 
 @contextmanager
 def exposed(token_file: Path | None = None, tls: Pair | None = None) -> Iterator[str]:
-    """Serve a metric; give where."""
+    """Serve one metric, and yield the URL."""
     registry = CollectorRegistry()
     Gauge("berth_leader", "1 on the leader.", registry=registry).set(1)
     exposition = serve_metrics(registry, "127.0.0.1", 0, token_file=token_file, tls=tls)

@@ -1,4 +1,4 @@
-"""Log lines: the same keys for machines and people."""
+"""Log lines have the same keys in JSON and in text."""
 
 import io
 import json
@@ -21,7 +21,7 @@ class _Terminal(io.StringIO):
 
 @pytest.fixture(autouse=True)
 def restored() -> Iterator[None]:
-    """Give the process its logging back."""
+    """Restore the logging configuration after the test."""
     root = logging.getLogger()
     handlers, level = root.handlers[:], root.level
     yield
@@ -35,7 +35,7 @@ def _lines(stream: io.StringIO) -> list[dict[str, Any]]:
 
 
 def test_a_line_is_json_with_the_keys_in_order() -> None:
-    """Key order is ts, level, msg, then what was said, on one line."""
+    """The keys are ts, level and msg, followed by the event's fields, on one line."""
     stream = io.StringIO()
     configure_logging("json", stream=stream)
     structlog.get_logger().warning("watch restarted", reason="gone", generation=7)
@@ -63,7 +63,7 @@ class _Login:
     ],
 )
 def test_any_value_gives_one_line_of_ascii(value: object, want: object) -> None:
-    """An object shows no more than its repr."""
+    """An object is logged only by its repr."""
     stream = io.StringIO()
     configure_logging("json", stream=stream)
     structlog.get_logger().info("call", value=value)
@@ -72,7 +72,7 @@ def test_any_value_gives_one_line_of_ascii(value: object, want: object) -> None:
 
 
 def test_an_exception_is_one_line() -> None:
-    """A trace back is a value, so that one event is one line."""
+    """The traceback is a field, so each event stays on one line."""
     stream = io.StringIO()
     configure_logging("json", stream=stream)
     structlog.get_logger().error("cycle failed", exc_info=ValueError("swordfish"))
@@ -81,7 +81,7 @@ def test_an_exception_is_one_line() -> None:
 
 
 def test_lines_of_libraries_have_the_same_form() -> None:
-    """What grpc or asyncio say goes the same way, from warnings up."""
+    """Warnings and errors from libraries such as grpc use the same format. Lower levels are dropped."""
     stream = io.StringIO()
     configure_logging("json", stream=stream)
     logging.getLogger("grpc").info("chatter")
@@ -95,7 +95,6 @@ def test_lines_of_libraries_have_the_same_form() -> None:
     [pytest.param("debug", ["a", "b", "c"], id="debug"), pytest.param("warning", ["c"], id="warning")],
 )
 def test_drops_what_is_below_the_level(level: str, want: list[str]) -> None:
-    """The level is the least that is written."""
     stream = io.StringIO()
     configure_logging("json", stream=stream, level=level)
     log = structlog.get_logger()
@@ -119,7 +118,7 @@ def test_text_for_people_and_json_for_machines(
     stream: io.StringIO,
     want_json: bool,  # noqa: FBT001
 ) -> None:
-    """A terminal gets text, everything else JSON, and a wish wins."""
+    """A terminal gets text and any other stream gets JSON, unless a format is set."""
     configure_logging(log_format, stream=stream)
     structlog.get_logger().info("hello", who="you")
     written = stream.getvalue()
@@ -164,7 +163,7 @@ def test_loggers_made_before_follow_the_configuration() -> None:
 
 @pytest.mark.parametrize("log_format", ["json", "text"])
 def test_a_line_names_the_trace_that_goes_on(log_format: LogFormat) -> None:
-    """Lines of libraries as well; outside of a trace the key is not there."""
+    """Lines from libraries get the trace id too. Outside a trace, the key is absent."""
     stream, trace = io.StringIO(), ""
     configure_logging(log_format, stream=stream, trace_id=lambda: trace)
     structlog.get_logger().info("before")

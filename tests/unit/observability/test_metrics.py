@@ -1,4 +1,4 @@
-"""Metrics: names that dashboards rely on, and label sets that can't grow."""
+"""Metrics: the names that dashboards rely on, and fixed label sets."""
 
 from typing import Any
 
@@ -41,13 +41,12 @@ WANT_FAMILIES = {
 
 @pytest.fixture
 def registry() -> CollectorRegistry:
-    """A registry of the test's own."""
     return CollectorRegistry()
 
 
 @pytest.fixture
 def metrics(registry: CollectorRegistry) -> Metrics:
-    """Metrics with one plugin's reasons and the build said."""
+    """Build metrics with one plugin's reasons and the build info set."""
     rejections = [("LeastLoaded", "Full"), ("LeastLoaded", "Stale")]
     metrics = Metrics(registry, rejections=rejections, resources={"Run": "runs", "Pod": "pods"})
     metrics.set_build("1.2.3", "abc")
@@ -56,7 +55,7 @@ def metrics(registry: CollectorRegistry) -> Metrics:
 
 @pytest.mark.usefixtures("metrics")
 def test_registers_every_family(registry: CollectorRegistry) -> None:
-    """Names and types are a promise to dashboards and alerts."""
+    """Dashboards and alerts depend on these names and types."""
     assert {family.name: family.type for family in registry.collect()} == WANT_FAMILIES
 
 
@@ -105,7 +104,7 @@ def test_registers_every_family(registry: CollectorRegistry) -> None:
 def test_labels_are_closed(
     registry: CollectorRegistry, metrics: Metrics, family: str, key: Any, series: str, labels: dict[str, str]
 ) -> None:
-    """Every allowed series exists from the start at 0 and counts; a value outside the set is a bug, not a series."""
+    """Every allowed series starts at 0. A label value outside the set raises KeyError and creates no series."""
     children = getattr(metrics, family)
     before = len(list(_samples(registry)))
     assert registry.get_sample_value(series, labels) == 0
@@ -125,7 +124,7 @@ def test_phases_of_a_cycle_are_timed(registry: CollectorRegistry, metrics: Metri
 
 
 def test_calls_are_counted_by_code(registry: CollectorRegistry, metrics: Metrics) -> None:
-    """A code makes its series when it first occurs."""
+    """The series for a status code is created on first use."""
     observe = metrics.call_observer("s", "m")
     labels = {"grpc_service": "s", "grpc_method": "m"}
     assert registry.get_sample_value("grpc_server_handled_total", labels | {"grpc_code": "OK"}) is None
@@ -137,7 +136,7 @@ def test_calls_are_counted_by_code(registry: CollectorRegistry, metrics: Metrics
 
 @pytest.mark.usefixtures("metrics")
 def test_tells_the_build(registry: CollectorRegistry) -> None:
-    """The info metric is 1, its labels say what runs."""
+    """The info metric has the value 1, and its labels identify the build."""
     (sample,) = [sample for sample in _samples(registry) if sample.name == "berth_build_info"]
     assert sample.value == 1
     assert (sample.labels["version"], sample.labels["revision"]) == ("1.2.3", "abc")

@@ -1,4 +1,4 @@
-"""Keys, a table of cures, and ways to bring a key into a state."""
+"""Queue test helpers: keys, a table of queueing hints, and functions that put a key into a given state."""
 
 from collections.abc import Callable
 
@@ -23,18 +23,17 @@ LONG = 30.0
 
 
 def key(uid: str, *, pool: str = "ns/py", priority: int = 0, arrival: int = 0) -> QueueKey:
-    """Build a key."""
     return QueueKey(uid, pool_of(pool), priority, arrival)
 
 
 def pool_of(path: str) -> PoolKey:
-    """Name the pool `namespace/runtime`."""
+    """Build a pool key from `namespace/runtime`."""
     namespace, runtime = path.split("/")
     return PoolKey("Run", namespace, runtime)
 
 
 def event(change: ChangeKind, pool: str = "ns/py") -> ClusterEvent:
-    """Build an event in a pool, or with `namespace/` in all of a namespace."""
+    """Build an event in one pool, or in a whole namespace if `pool` is `namespace/`."""
     return ClusterEvent(change, pool_of(pool))
 
 
@@ -58,13 +57,13 @@ def attempt(queue: PendingQueue, now: float, want_uid: str = "a") -> int:
 
 
 def fail(queue: PendingQueue, now: float, outcome: Requeue = FULL) -> None:
-    """Try the next key at `now`, in vain."""
+    """Pop the next key and end its attempt with `outcome`."""
     (popped,) = queue.pop(now)
     queue.done(popped.attempt, outcome, now)
 
 
 def queue_in(state: PendingState) -> tuple[PendingQueue, int]:
-    """Build a queue with key `a` in `state` at NOW, its backoff (if any) not over; and its last attempt."""
+    """Return a queue with key `a` in `state` at NOW, and its last attempt. Any backoff is still running."""
     queue = queue_of(key("a"))
     if state is PendingState.ACTIVE:
         return queue, 0

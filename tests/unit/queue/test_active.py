@@ -8,7 +8,6 @@ from tests.unit.queue.rig import key
 
 
 def active_of(*keys: QueueKey) -> ActiveQueue:
-    """Build one with `keys`."""
     active = ActiveQueue()
     for one in keys:
         active.push(one)
@@ -16,7 +15,6 @@ def active_of(*keys: QueueKey) -> ActiveQueue:
 
 
 def drain(active: ActiveQueue) -> list[str]:
-    """Pop everything."""
     uids = []
     while (uid := active.pop()) is not None:
         uids.append(uid)
@@ -59,7 +57,7 @@ def drain(active: ActiveQueue) -> list[str]:
     ],
 )
 def test_order(keys: list[QueueKey], want: list[str]) -> None:
-    """Popping follows it, and listing tells it without changing anything."""
+    """`pop` and `in_order` give the same order, and `in_order` does not change the queue."""
     active = active_of(*keys)
     assert list(active.in_order()) == want
     assert len(active) == len(want)
@@ -81,14 +79,14 @@ def test_a_key_that_returns_waits_for_the_next_round() -> None:
 
 
 def test_listing_goes_on_within_the_round() -> None:
-    """The pool that has just had its turn is last, though its head is the oldest."""
+    """The pool that just had its turn is listed last, although its head is the oldest."""
     active = active_of(key("a1", arrival=1), key("a2", arrival=2), key("b", pool="ns/js", arrival=9))
     assert active.pop() == "a1"
     assert list(active.in_order()) == ["b", "a2"]
 
 
 def test_a_pool_that_emptied_loses_its_turn_alone() -> None:
-    """A turn of nobody is skipped."""
+    """The empty pool's turn is skipped, and the other pools keep their order."""
     gone = key("gone", pool="ns/b", arrival=2)
     active = active_of(key("a1", arrival=1), key("a2", arrival=4), gone, key("c", pool="ns/c", arrival=3))
     assert active.pop() == "a1"
@@ -98,7 +96,7 @@ def test_a_pool_that_emptied_loses_its_turn_alone() -> None:
 
 
 def test_a_discarded_priority_is_forgotten() -> None:
-    """Nothing stays of a level without keys."""
+    """A priority level is dropped with its last key."""
     urgent = key("urgent", priority=7)
     active = active_of(urgent, key("a"))
     active.discard(urgent)

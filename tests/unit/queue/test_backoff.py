@@ -1,4 +1,4 @@
-"""How long a key stays away, what ends that, and what does not."""
+"""Backoff: how long it lasts, what ends it and what does not."""
 
 from collections.abc import Callable
 from math import inf
@@ -24,20 +24,20 @@ def only_row(queue: PendingQueue) -> PendingRow:
     ("jitter", "want_share"), [pytest.param(0.0, 1.0, id="none"), pytest.param(0.999, 0.9001, id="most")]
 )
 def test_figures(jitter: float, want_share: float) -> None:
-    """Doubles up to the limit, less up to a tenth."""
+    """The backoff doubles up to the limit, and jitter subtracts up to a tenth."""
     got = [backoff(n, lambda: jitter) for n in range(1, 11)]
     assert got == pytest.approx([full * want_share for full in FIGURES])
 
 
 def test_the_count_has_no_limit() -> None:
-    """An item that waits for a day fails thousands of times, more than a float has powers of two."""
+    """An item that waits for a day fails thousands of times, and 2 to that power would overflow a float."""
     assert backoff(100_000, lambda: 0.0) == 10.0
 
 
 @pytest.mark.parametrize("jitter", [0.0, 0.999])
 @pytest.mark.parametrize("outcome", [FULL, Error()], ids=["unschedulable", "error"])
 def test_backoff_grows_across_jumps_of_the_clock(outcome: Requeue, jitter: float) -> None:
-    """However long a pass over the queue takes, it is not forgotten; it begins at the end of the attempt."""
+    """The failure count survives long gaps between attempts, and the backoff starts when the attempt ends."""
     queue = queue_of(key("a"), jitter=lambda: jitter)
     now = NOW
     got = []
@@ -53,7 +53,7 @@ def test_backoff_grows_across_jumps_of_the_clock(outcome: Requeue, jitter: float
 
 
 def test_a_stream_of_wakeups_ends_no_backoff() -> None:
-    """Events end the waiting for a cure, and nothing more."""
+    """An event moves a key from unschedulable to backoff, but does not shorten the backoff."""
     queue, _ = queue_in(PendingState.UNSCHEDULABLE)
     due = NOW + 1.0
     assert queue.happened(RELEASED, NOW) == 1
@@ -76,7 +76,7 @@ def test_backoff_ends_inclusively_at_its_time() -> None:
 
 
 def test_goes_early_when_nothing_else_is_active() -> None:
-    """An idle scheduler wastes no time; the count stays, and the backoff that follows is the next."""
+    """An idle scheduler pops a key during its backoff. The count is kept, so the next backoff is longer."""
     queue, _ = queue_in(PendingState.BACKOFF)
     assert queue.ready(NOW)
     number = attempt(queue, NOW)
@@ -86,7 +86,7 @@ def test_goes_early_when_nothing_else_is_active() -> None:
 
 
 def test_the_earliest_goes_early_and_only_after_the_active() -> None:
-    """One call is as many calls for one."""
+    """One pop with a limit gives the same order as repeated single pops."""
     queue = queue_of(key("long"))
     fail(queue, NOW)
     queue.activate("long", NOW)
@@ -103,7 +103,7 @@ def test_the_earliest_goes_early_and_only_after_the_active() -> None:
 
 
 def test_a_failing_server_is_not_hurried() -> None:
-    """Early tries are for those that may fit, not for those whose last try broke."""
+    """Only keys that may now fit are popped early, not those whose last attempt had an error."""
     queue = queue_of(key("a"))
     fail(queue, NOW, Error())
     queue.activate("a", NOW)
@@ -113,7 +113,7 @@ def test_a_failing_server_is_not_hurried() -> None:
 
 
 def test_errors_and_verdicts_count_apart() -> None:
-    """An outage does not make an item wait as if it had not fit, nor the other way round."""
+    """Errors and unschedulable results have separate backoff counts."""
     queue = queue_of(key("a"))
     now = NOW
     got = []
@@ -132,7 +132,7 @@ def test_errors_and_verdicts_count_apart() -> None:
     "outcome", [Held("x", ""), ReservedForOther(), Conflict(), RetryAt(NOW)], ids=lambda o: type(o).__name__
 )
 def test_other_outcomes_end_a_row_of_errors_only(outcome: Requeue) -> None:
-    """They say that the servers answer, not that the item fits."""
+    """These outcomes show that the servers respond, but not that the item fits."""
     queue = queue_of(key("a"))
     fail(queue, NOW)
     queue.activate("a", NOW)
@@ -144,7 +144,7 @@ def test_other_outcomes_end_a_row_of_errors_only(outcome: Requeue) -> None:
 
 @pytest.mark.parametrize("outcome", [Held("x", ""), ReservedForOther()], ids=lambda o: type(o).__name__)
 def test_an_earlier_backoff_still_counts(outcome: Requeue) -> None:
-    """A key that went early and met something else waits no longer, and no shorter, than before."""
+    """A key that was popped early and then held or reserved for another caller keeps its original backoff."""
     queue, _ = queue_in(PendingState.BACKOFF)
     queue.done(attempt(queue, NOW), outcome, NOW)
     queue.activate("a", NOW)
@@ -153,7 +153,7 @@ def test_an_earlier_backoff_still_counts(outcome: Requeue) -> None:
 
 @pytest.mark.parametrize("outcome", [Conflict(), RetryAt(NOW + LONG)], ids=lambda o: type(o).__name__)
 def test_an_earlier_backoff_holds_back_no_other_wait(outcome: Requeue) -> None:
-    """A lost race is run again at once, and a retry delay has its own rule."""
+    """A conflict is retried at once, and a retry delay has its own timing."""
     queue, _ = queue_in(PendingState.BACKOFF)
     queue.done(attempt(queue, NOW), outcome, NOW)
     queue.activate("a", NOW)
@@ -171,7 +171,7 @@ def _by_activate(queue: PendingQueue) -> None:
 @pytest.mark.parametrize("change", [_by_add, _by_activate])
 @pytest.mark.parametrize("outcome", [FULL, Error()], ids=["unschedulable", "error"])
 def test_a_new_spec_starts_anew(outcome: Requeue, change: Callable[[PendingQueue], None]) -> None:
-    """Counters and backoff speak of a spec that is no more."""
+    """The counters and the backoff belonged to the old spec, so they are reset."""
     queue = queue_of(key("a"))
     fail(queue, NOW, outcome)
     change(queue)
@@ -181,7 +181,7 @@ def test_a_new_spec_starts_anew(outcome: Requeue, change: Callable[[PendingQueue
 
 
 def test_success_starts_anew() -> None:
-    """A Run that is bound, fails and comes again has no backoff from before."""
+    """A Run that is bound, fails and is queued again does not inherit its earlier backoff."""
     queue, _ = queue_in(PendingState.BACKOFF)
     queue.done(attempt(queue, NOW), Forget(), NOW)
     queue.add(key("a"), NOW)

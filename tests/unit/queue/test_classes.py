@@ -1,4 +1,4 @@
-"""Keys that are alike wait as one: one of them is tried for all, in queue order, and whoever can't be steps aside."""
+"""The keys of a class wait together. One is tried for all, in queue order; a key that cannot be tried is skipped."""
 
 from collections.abc import Callable
 
@@ -17,7 +17,7 @@ HELD = Held("MemberOfGroup", "waits for its group")
 
 
 def alike(*uids: str, unlike: tuple[str, ...] = ()) -> PendingQueue:
-    """Build a queue of keys that are alike, in that order, after which those `unlike` came."""
+    """Build a queue with `uids` in one class, in that order, followed by the `unlike` keys, which are not in it."""
     queue = PendingQueue(HINTS, lambda: 0.0, signature=lambda uid: None if uid in unlike else ("runs", 1))
     for arrival, uid in enumerate((*uids, *unlike)):
         queue.add(key(uid, arrival=arrival), NOW)
@@ -25,7 +25,7 @@ def alike(*uids: str, unlike: tuple[str, ...] = ()) -> PendingQueue:
 
 
 def full(*uids: str, unlike: tuple[str, ...] = ()) -> PendingQueue:
-    """Build such a queue in which all of them wait for capacity, the first one's verdict being that of all."""
+    """Build the same queue with every key waiting for capacity. Only the first key of the class was tried."""
     queue = alike(*uids, unlike=unlike)
     assert attempt(queue, NOW, FULL) == uids[0]
     while queue.ready(NOW):
@@ -34,7 +34,7 @@ def full(*uids: str, unlike: tuple[str, ...] = ()) -> PendingQueue:
 
 
 def attempt(queue: PendingQueue, now: float, outcome: Requeue) -> str | None:
-    """Try what is next and return its UID; None: there is nothing. `Forget`: it got room before."""
+    """Try the next key and return its UID, or None if there is none. For `Forget`, capacity is reserved first."""
     popped = queue.pop(now)
     if not popped:
         return None
@@ -47,7 +47,7 @@ def attempt(queue: PendingQueue, now: float, outcome: Requeue) -> str | None:
 
 
 def told(queue: PendingQueue) -> list[str]:
-    """Take all who are to be told."""
+    """Take the UIDs of all keys whose result has not been reported yet."""
     found = []
     while queue.has_unreported:
         one = queue.take_unreported()
@@ -57,7 +57,7 @@ def told(queue: PendingQueue) -> list[str]:
 
 
 def test_one_verdict_is_that_of_all() -> None:
-    """The others are not tried, wait with the same words, and are to be told."""
+    """The other keys are not tried. They get the same reasons, and their results are queued for reporting."""
     queue = full("a", "b", "c")
     assert [(row.key.uid, row.state, row.reasons, row.attempts) for row in queue.rows()] == [
         ("a", PendingState.UNSCHEDULABLE, ("Full",), 1),
@@ -69,7 +69,7 @@ def test_one_verdict_is_that_of_all() -> None:
 
 
 def test_a_cure_lets_them_be_tried_one_after_the_other_until_a_verdict() -> None:
-    """In queue order; the first one that does not fit speaks for the rest."""
+    """Keys are tried in queue order, and the result of the first one that does not fit applies to the rest."""
     queue = full("a", "b", "c", "d", "e")
     assert queue.happened(RELEASED, LATER) == 1
     assert attempt(queue, LATER, Forget()) == "a"
@@ -80,7 +80,7 @@ def test_a_cure_lets_them_be_tried_one_after_the_other_until_a_verdict() -> None
 
 
 def test_the_next_one_waits_for_no_bind() -> None:
-    """Once room was reserved the next one is tried: only the decision is one at a time."""
+    """The next key is popped as soon as the previous one is reserved. Only the decisions are serialized."""
     queue = full("a", "b", "c")
     queue.happened(RELEASED, LATER)
     (first,) = queue.pop(LATER, limit=3)
@@ -101,7 +101,7 @@ def test_the_next_one_waits_for_no_bind() -> None:
     ],
 )
 def test_whoever_cannot_be_tried_steps_aside(outcome: Requeue) -> None:
-    """Only a verdict of the filters speaks for others."""
+    """Only a filter result applies to the rest of the class."""
     queue = full("a", "b", "c")
     queue.happened(RELEASED, LATER)
     assert attempt(queue, LATER, outcome) == "a"
@@ -109,7 +109,7 @@ def test_whoever_cannot_be_tried_steps_aside(outcome: Requeue) -> None:
 
 
 def test_a_backoff_steps_aside_for_one_that_has_none() -> None:
-    """The head was tried a moment ago; when its backoff is over it is first again."""
+    """The head is skipped during its backoff, and is first again afterwards."""
     queue = full("a", "b", "c")
     queue.happened(RELEASED, NOW + 0.5)
     assert attempt(queue, NOW + 0.5, FULL) == "b"
@@ -118,7 +118,7 @@ def test_a_backoff_steps_aside_for_one_that_has_none() -> None:
 
 
 def test_a_conflict_keeps_its_turn() -> None:
-    """A race that was lost is run again at once, by the same key."""
+    """After a conflict, the same key is retried at once."""
     queue = full("a", "b")
     queue.happened(RELEASED, LATER)
     assert attempt(queue, LATER, Conflict()) == "a"
@@ -137,7 +137,7 @@ def _moved(queue: PendingQueue) -> None:
 @pytest.mark.parametrize("change", [_deleted, _moved])
 @pytest.mark.parametrize("in_flight", [False, True], ids=["active", "in flight"])
 def test_a_turn_is_not_lost_with_its_key(change: Callable[[PendingQueue], None], *, in_flight: bool) -> None:
-    """It is deleted, or moves to another pool, before it took the room: the next one takes it."""
+    """If the head is deleted or changes pool before it reserves capacity, the next key is tried."""
     queue = full("a", "b")
     queue.happened(RELEASED, LATER)
     if in_flight:
@@ -147,7 +147,7 @@ def test_a_turn_is_not_lost_with_its_key(change: Callable[[PendingQueue], None],
 
 
 def test_newcomers_fall_in_line() -> None:
-    """While the class is tried one that came later waits its turn; while it waits, with the others."""
+    """A new key waits for its turn while its class is being tried, and joins the class while it is unschedulable."""
     queue = full("a", "b")
     queue.add(key("later", arrival=9), LATER)
     assert queue.pop(LATER) == []
@@ -162,7 +162,7 @@ def test_newcomers_fall_in_line() -> None:
 
 
 def test_others_are_told_when_the_reasons_change() -> None:
-    """And not when a verdict says the same as before."""
+    """They are not reported again if the result is unchanged."""
     queue = full("a", "b", "c")
     assert told(queue) == ["b", "c"]
     for now, outcome, want in ((LATER, FULL, []), (LATER + 60, LONELY, ["b", "c"])):
@@ -172,14 +172,14 @@ def test_others_are_told_when_the_reasons_change() -> None:
 
 
 def test_a_key_that_changed_is_tried_itself() -> None:
-    """Whatever its class came to: what changed may be what the filters look at."""
+    """The class's result does not apply, because the change may affect the filters."""
     queue = full("a", "b")
     queue.activate("b", LATER)
     assert attempt(queue, LATER, FULL) == "b"
 
 
 def test_likeness_is_that_of_the_moment() -> None:
-    """One whose labels somebody's terms select now is judged alone, and the next one of its old class is tried."""
+    """A key whose signature has changed is evaluated alone, and the next key of its old class is still tried."""
     signature = dict.fromkeys("abc", ("plain",))
     queue = PendingQueue(HINTS, lambda: 0.0, signature=lambda uid: signature[uid])
     for arrival, uid in enumerate("abc"):
@@ -193,7 +193,7 @@ def test_likeness_is_that_of_the_moment() -> None:
 
 
 def test_an_event_in_flight_opens_the_class_again() -> None:
-    """The verdict is older than the room."""
+    """The result was computed before the capacity was released, so it is stale."""
     queue = full("a", "b", "c")
     queue.happened(RELEASED, LATER)
     (first,) = queue.pop(LATER)
@@ -209,7 +209,7 @@ def test_an_event_in_flight_opens_the_class_again() -> None:
     in_flight=st.booleans(),
 )
 def test_every_slot_is_used_in_queue_order(rooms: list[int], asides: list[Requeue | None], *, in_flight: bool) -> None:
-    """However many slots an event frees, whatever happens to who is first: while slots are free somebody is tried."""
+    """Keys are tried while slots are free, however many an event frees and whatever happens to the head."""
     is_undisturbed = not any(asides)
     uids = [f"u{number:02}" for number in range(40)]
     queue, now, free = full(*uids), LATER, 0
@@ -242,7 +242,7 @@ def test_every_slot_is_used_in_queue_order(rooms: list[int], asides: list[Requeu
 
 
 def test_important_keys_that_never_fit_delay_nobody_for_long() -> None:
-    """Two hundred of high priority are woken ten times a second, each unlike the others; one decision takes 10 ms."""
+    """200 high-priority keys of distinct classes are woken ten times a second, and each decision takes 10 ms."""
     never = [f"never{number}" for number in range(200)]
     queue = PendingQueue(HINTS, lambda: 0.0)
     for uid in never:

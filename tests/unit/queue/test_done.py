@@ -1,4 +1,4 @@
-"""Where a key goes after an attempt: every row of the table, undisturbed and disturbed while in flight."""
+"""A key's state after an attempt: every outcome, with and without events while it is in flight."""
 
 from math import inf
 
@@ -67,7 +67,7 @@ def test_first_outcome(
 def test_what_happens_in_flight_takes_effect_at_the_end(
     outcome: Requeue, want: tuple[PendingState | None, ...], disturbance: str
 ) -> None:
-    """An activation or a cure counts as if it came right after the outcome; what cures something else does not."""
+    """An activation or a matching event counts as if it came right after the outcome. Other events are ignored."""
     queue, number = queue_in(PendingState.IN_FLIGHT)
     queue.planned(number, NOW)
     match disturbance:
@@ -111,7 +111,7 @@ def test_a_remembered_activation_is_spent_once() -> None:
 def test_an_event_cures_alike_in_flight_and_after(
     outcome: Unschedulable, event: ClusterEvent, want: PendingState, *, waits: bool
 ) -> None:
-    """It makes no difference whether the event comes just before the verdict is in, or just after."""
+    """It makes no difference whether the event comes just before or just after the attempt ends."""
     queue, number = queue_in(PendingState.IN_FLIGHT)
     if waits:
         queue.done(number, outcome, NOW)
@@ -123,7 +123,7 @@ def test_an_event_cures_alike_in_flight_and_after(
 
 
 def test_only_the_last_look_counts() -> None:
-    """What an attempt saw when it planned is no news to it."""
+    """Events from before the attempt's latest snapshot do not requeue the key."""
     queue, number = queue_in(PendingState.IN_FLIGHT)
     queue.happened(RELEASED, NOW)
     assert queue.planned(number, NOW)
@@ -133,7 +133,7 @@ def test_only_the_last_look_counts() -> None:
 
 
 def test_several_reasons_are_cured_by_any() -> None:
-    """Which of its reasons is in the way last, nobody knows."""
+    """Resolving any one reason may be enough to make the item fit."""
     queue, number = queue_in(PendingState.IN_FLIGHT)
     queue.done(number, Unschedulable(("Hopeless", "Lonely", "Full"), ""), NOW)
     assert queue.happened(event(ChangeKind.TARGET_ADDED, "ns/js"), NOW + 5) == 1
@@ -142,7 +142,7 @@ def test_several_reasons_are_cured_by_any() -> None:
 
 @pytest.mark.parametrize("outcome", [FULL, Forget(), Error(), Conflict(), RetryAt(inf)], ids=lambda o: type(o).__name__)
 def test_the_end_of_an_attempt_that_is_over(outcome: Requeue) -> None:
-    """A removed key stays removed, and one that came again with the same UID is another."""
+    """Done for an old attempt neither restores a removed key nor affects a new key with the same UID."""
     queue, old = queue_in(PendingState.IN_FLIGHT)
     queue.happened(RELEASED, NOW)
     queue.remove("a", NOW)
@@ -160,7 +160,7 @@ def test_the_end_of_an_attempt_that_is_over(outcome: Requeue) -> None:
 
 
 def test_an_unknown_reason_changes_nothing() -> None:
-    """The bug is loud, and the attempt can still be ended as an error."""
+    """It raises KeyError, and the attempt can still be ended with an error."""
     queue, number = queue_in(PendingState.IN_FLIGHT)
     with pytest.raises(KeyError):
         queue.done(number, Unschedulable(("Full", "Typo"), ""), NOW)
@@ -169,7 +169,7 @@ def test_an_unknown_reason_changes_nothing() -> None:
 
 
 def test_a_verdict_needs_a_reason() -> None:
-    """Without one nothing could ever cure it."""
+    """Without a reason, no event could ever wake the key."""
     with pytest.raises(ValueError, match="reason"):
         Unschedulable((), "")
 

@@ -1,4 +1,4 @@
-"""The log of events that attempts in flight have not seen: complete, and small."""
+"""The log of events that in-flight attempts have not seen must be complete and stay small."""
 
 from berth_server.objects.changes import ChangeKind
 from berth_server.queue.inflight import InFlightLog
@@ -10,7 +10,7 @@ FULL_CURES = HINTS["Full"]
 
 
 def test_keeps_nothing_while_nothing_is_in_flight() -> None:
-    """There is nobody to tell."""
+    """No attempt could need the event."""
     log = InFlightLog()
     log.append(RELEASED)
     assert len(log) == 0
@@ -19,7 +19,7 @@ def test_keeps_nothing_while_nothing_is_in_flight() -> None:
 
 
 def test_keeps_what_the_oldest_attempt_has_not_seen() -> None:
-    """It is trimmed when that attempt looks again or ends, however many newer ones there are."""
+    """The log is trimmed when the oldest attempt takes a new snapshot or ends, regardless of newer attempts."""
     log = InFlightLog()
     log.look(1)
     log.append(RELEASED)
@@ -38,7 +38,7 @@ def test_keeps_what_the_oldest_attempt_has_not_seen() -> None:
 
 
 def test_a_repeated_event_counts_at_its_newest_place() -> None:
-    """Else an attempt that looked between the two would miss the second."""
+    """Otherwise an attempt that took its snapshot between the two would miss the second."""
     log = InFlightLog()
     log.look(1)
     log.append(RELEASED)
@@ -53,7 +53,7 @@ def test_a_repeated_event_counts_at_its_newest_place() -> None:
 
 
 def test_newest_of_a_kind_survives_the_trimming_of_older_ones() -> None:
-    """A namespace-wide cure looks at the newest event of its kind, whichever runtime it names."""
+    """A namespace-wide hint uses the newest event of its kind, from any runtime."""
     log = InFlightLog()
     log.look(1)
     log.append(event(ChangeKind.TARGET_ADDED, "ns/py"))
@@ -65,7 +65,7 @@ def test_newest_of_a_kind_survives_the_trimming_of_older_ones() -> None:
 
 
 def test_a_storm_beside_stuck_attempts_is_bounded() -> None:
-    """One loses its key, eight end, one lingers: 100,000 events of four kinds take four places."""
+    """100,000 events of four kinds take four entries, while one key is removed, eight attempts end and one lingers."""
     queue = queue_of(*(key(f"a{number}") for number in range(10)))
     attempts = {popped.key.uid: popped.attempt for popped in queue.pop(NOW, limit=10)}
     storm = [RELEASED, FOREIGN, ADDED, event(ChangeKind.CANDIDATE_AVAILABLE, "ns/py")]

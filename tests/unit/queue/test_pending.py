@@ -1,4 +1,4 @@
-"""The queue from outside: merging, activation from every state, timers, removal, and what people are shown."""
+"""The queue's public interface: merging, activation from every state, timers, removal and listing."""
 
 from math import inf
 
@@ -31,7 +31,7 @@ IN_FLIGHT, RETRY_DELAY = PendingState.IN_FLIGHT, PendingState.RETRY_DELAY
     ],
 )
 def test_activation(state: PendingState, after: float, want: PendingState, *, reset: bool, by_add: bool) -> None:
-    """It ends a waiting, never a backoff, unless the spec changed; and there is still one entry."""
+    """Activation ends a wait, but ends a backoff only if the spec changed. The key is never duplicated."""
     queue, _ = queue_in(state)
     if by_add:
         queue.add(key("a"), NOW + after, reset=reset)
@@ -44,7 +44,6 @@ def test_activation(state: PendingState, after: float, want: PendingState, *, re
 
 @pytest.mark.parametrize("state", PendingState)
 def test_counts_and_rows_say_where_a_key_is(state: PendingState) -> None:
-    """Both tell the same."""
     queue, _ = queue_in(state)
     assert queue.counts() == {one: int(one is state) for one in PendingState}
     assert [row.state for row in queue.rows()] == [state]
@@ -69,7 +68,7 @@ def test_a_removed_key_leaves_nothing(state: PendingState) -> None:
 
 @pytest.mark.parametrize("state", PendingState)
 def test_a_known_key_takes_on_its_new_values(state: PendingState) -> None:
-    """Priority, pool and arrival may change in any state; events of the new pool concern it from then on."""
+    """Priority, pool and arrival can change in any state."""
     queue, number = queue_in(state)
     moved = key("a", pool="ns/js", priority=5, arrival=9)
     queue.add(moved, NOW)
@@ -84,7 +83,7 @@ def test_a_known_key_takes_on_its_new_values(state: PendingState) -> None:
 
 
 def test_a_key_in_flight_waits_in_its_new_pool() -> None:
-    """The pool that it left can't cure it any more."""
+    """Events in its old pool no longer wake it."""
     queue, number = queue_in(IN_FLIGHT)
     queue.add(key("a", pool="ns/js"), NOW)
     queue.done(number, FULL, NOW)
@@ -94,7 +93,7 @@ def test_a_key_in_flight_waits_in_its_new_pool() -> None:
 
 
 def test_pops_at_most_as_many_as_asked_and_none_twice() -> None:
-    """Keys in flight are out of reach."""
+    """Keys in flight cannot be popped."""
     queue = queue_of(*(key(f"a{n}", arrival=n) for n in range(5)))
     assert [one.key.uid for one in queue.pop(NOW, limit=3)] == ["a0", "a1", "a2"]
     assert [one.key.uid for one in queue.pop(NOW, limit=3)] == ["a3", "a4"]
@@ -103,7 +102,7 @@ def test_pops_at_most_as_many_as_asked_and_none_twice() -> None:
 
 
 def test_attempts_have_numbers_of_their_own() -> None:
-    """No two attempts share one, of one key or of several."""
+    """Attempt numbers are unique across all keys and retries."""
     queue = queue_of(key("a"), key("b"))
     first = queue.pop(NOW, limit=2)
     for one in first:
@@ -113,7 +112,7 @@ def test_attempts_have_numbers_of_their_own() -> None:
 
 
 def test_retry_delay_ends_at_its_time_and_never_early() -> None:
-    """The delay is a rule of the item, not a backoff."""
+    """Unlike a backoff, the retry delay belongs to the item, so an idle queue does not shorten it."""
     queue, _ = queue_in(RETRY_DELAY)
     assert queue.next_due() == NOW + LONG
     assert not queue.ready(NOW + LONG - 0.001)
@@ -145,7 +144,7 @@ def test_next_due_is_the_earliest_timer_of_all() -> None:
 
 
 def test_rows_are_in_the_order_of_what_comes_next() -> None:
-    """Active, in flight, in backoff (of both kinds, by time), in retry delay, unschedulable; places from 1 in each."""
+    """The order is active, in flight, backoff (by time), retry delay, unschedulable. Positions start at 1 per state."""
     queue = queue_of()
     outcomes: dict[str, Requeue] = {"e": Error(not_before=NOW + 2), "v": FULL, "u2": LONELY, "u1": FULL}
     for uid, outcome in outcomes.items():

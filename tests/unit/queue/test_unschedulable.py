@@ -1,4 +1,4 @@
-"""Who waits for what, and what it costs to find out."""
+"""The unschedulable pool: which keys an event wakes, and the cost of finding them."""
 
 from berth_server.objects.changes import ChangeKind
 from berth_server.queue.events import ClusterEvent, QueueingHint
@@ -13,19 +13,19 @@ ALIKE = ("cpu", 1)
 def wait(
     room: UnschedulablePool, one: QueueKey, hints: frozenset[QueueingHint], *, rest: float = 0.0, alike: bool = False
 ) -> KeyClass:
-    """Let a key wait for `hints`, by itself or with those like it, its backoff over `rest` seconds after NOW."""
+    """Add a key that waits for `hints`, in a shared class if `alike`. Its backoff ends `rest` seconds after NOW."""
     known = room.add(one, (one.pool, ALIKE if alike else one.uid), NOW + rest)
     room.judge(known, hints, (), "")
     return known
 
 
 def woken_by(room: UnschedulablePool, happened: ClusterEvent) -> list[str]:
-    """Return the members of all classes that it cures."""
+    """Return the members of all classes that the event wakes."""
     return sorted(uid for known in room.woken_by(happened) for uid in known.members)
 
 
 def test_finds_those_that_an_event_can_cure() -> None:
-    """By kind and place; a key that several of its cures hit is found once."""
+    """Events match by kind and scope. A key that matches through several hints is returned once."""
     room = UnschedulablePool()
     wait(room, key("full"), HINTS["Full"])
     wait(room, key("elsewhere", pool="ns/js"), HINTS["Full"])
@@ -40,7 +40,7 @@ def test_finds_those_that_an_event_can_cure() -> None:
 
 
 def test_an_event_does_not_touch_what_it_cannot_cure() -> None:
-    """The lots of others are not looked at: that they are broken shows nowhere."""
+    """The lots of other pools are deliberately broken, so reading one would raise."""
     room = UnschedulablePool()
     wait(room, key("full"), HINTS["Full"])
     for number in range(50):
@@ -52,7 +52,7 @@ def test_an_event_does_not_touch_what_it_cannot_cure() -> None:
 
 
 def test_an_event_finds_a_class_once_however_many_wait_in_it() -> None:
-    """Its members are not looked at, until one of them is next."""
+    """The event returns the class without visiting its members."""
     room = UnschedulablePool()
     classes = {id(wait(room, key(f"u{number:02}"), HINTS["Full"], alike=True)) for number in range(50)}
     (known,) = room.woken_by(RELEASED)
@@ -61,7 +61,7 @@ def test_an_event_finds_a_class_once_however_many_wait_in_it() -> None:
 
 
 def test_the_next_is_the_first_whose_backoff_is_over() -> None:
-    """By priority and arrival; while all have one to wait for, the one that is over first."""
+    """Keys are ordered by priority and arrival. If all are in backoff, the one whose backoff ends first is next."""
     room = UnschedulablePool()
     known = wait(room, key("first", arrival=1), HINTS["Full"], rest=5.0, alike=True)
     wait(room, key("second", arrival=2), HINTS["Full"], rest=2.0, alike=True)
@@ -75,7 +75,7 @@ def test_the_next_is_the_first_whose_backoff_is_over() -> None:
 
 
 def test_a_class_waits_for_what_its_last_verdict_says() -> None:
-    """Those who wait in it wait for the new cures, too."""
+    """The new hints also apply to keys that were already in the class."""
     room = UnschedulablePool()
     wait(room, key("a"), HINTS["Full"], alike=True)
     wait(room, key("b"), HINTS["Lonely"], alike=True)

@@ -1,4 +1,4 @@
-"""Groups on small clusters of Runtime Pods: the vectors of the Workload API, by their numbers, and what is said."""
+"""Group placement on small clusters of Runtime Pods: the numbered Workload API test vectors, and the messages."""
 
 from typing import Any
 
@@ -16,17 +16,17 @@ RACK = "rack"
 
 
 def members(count: int, name: str = "m", *, start: int = 0, **spec: Any) -> tuple[Item, ...]:
-    """Build pending members that are alike."""
+    """Build identical pending members."""
     return tuple(item(f"{name}{number}", **spec) for number in range(start, start + count))
 
 
 def racks(**runs: int) -> list[Candidate]:
-    """Build one Runtime Pod in each rack, with room for so many Runs, named as its rack."""
+    """Build one Runtime Pod per rack, named after the rack, with capacity for the given number of Runs."""
     return [place(name, {RACK: name}, runs=room) for name, room in runs.items()]
 
 
 def running(state: ClusterState, *names: str) -> tuple[str, ...]:
-    """Let a member run on each of these, and return their seats."""
+    """Add a running member on each named Pod, and return the Pods' UIDs."""
     for number, name in enumerate(names):
         state.put_item(item(f"running{number}", on=name))
     return tuple(f"ns/{name}" for name in names)
@@ -46,7 +46,7 @@ def running(state: ClusterState, *names: str) -> tuple[str, ...]:
     ],
 )
 def test_all_or_nothing(minimum: int, pending: int, seats: int, room: int, want: int | None) -> None:
-    """The minimum is over all members, and as many go as fit."""
+    """Running members count toward the minimum, and as many members as fit are placed."""
     state = state_of(place("p1", {}, runs=room))
     outcome = evaluated(state, Leaf("g", minimum, members(pending), running(state, *["p1"] * seats)))
     assert outcome.fits == (want is not None)
@@ -54,7 +54,7 @@ def test_all_or_nothing(minimum: int, pending: int, seats: int, room: int, want:
 
 
 def test_a_gang_goes_where_its_members_are() -> None:
-    """6: members in r1, r1 full and r2 empty: the others wait."""
+    """Vector 6: a member runs in r1, which is full. The others wait although r2 is empty."""
     state = state_of(*racks(r1=1, r2=4))
     group = Leaf("g", 2, members(2), running(state, "r1"), RACK)
     outcome = evaluated(state, group)
@@ -74,7 +74,7 @@ def test_a_gang_goes_where_its_members_are() -> None:
     ],
 )
 def test_members_where_the_constraint_cannot_hold(labels: tuple[str | None, str | None]) -> None:
-    """7: nothing is placed, in whatever order they are looked at."""
+    """Vector 7: nothing is placed, regardless of the order of the members."""
     pods = [place(f"p{number}", {} if rack is None else {RACK: rack}, runs=5) for number, rack in enumerate(labels)]
     state = state_of(*pods, place("p2", {RACK: "r1"}, runs=5))
     outcome = evaluated(state, Leaf("g", 2, members(2), running(state, "p0", "p1"), RACK))
@@ -83,13 +83,13 @@ def test_members_where_the_constraint_cannot_hold(labels: tuple[str | None, str 
 
 
 def test_a_member_whose_candidate_is_gone() -> None:
-    """Nobody knows its domain."""
+    """The member's domain is unknown, so the result is an error."""
     state = state_of(*racks(r1=5))
     assert evaluated(state, Leaf("g", 2, members(2), ("ns/gone",), RACK)).verdict is Verdict.ERROR
 
 
 def test_candidates_without_the_label_are_in_no_domain() -> None:
-    """8: also those with an empty one (kube-scheduler 1.38)."""
+    """Vector 8: an empty label value counts as no label, as in kube-scheduler 1.38."""
     state = state_of(place("p0", {}, runs=9), place("p1", {RACK: ""}, runs=9))
     outcome = evaluated(state, Leaf("g", 1, members(1), key=RACK))
     assert (outcome.verdict, outcome.message) == (Verdict.UNSCHEDULABLE, "no feasible placements found")
@@ -105,7 +105,7 @@ def test_candidates_without_the_label_are_in_no_domain() -> None:
     ],
 )
 def test_which_domain_is_taken(rooms: dict[str, int], used: dict[str, int], count: int, want: str) -> None:
-    """The sum of two scores decides: how many members go, and how full the domain is then."""
+    """The sum of two scores decides: how many members are placed, and how full the domain would be."""
     state = state_of(*racks(**rooms))
     for rack, amount in used.items():
         running(state, *[rack] * amount)
@@ -115,7 +115,7 @@ def test_which_domain_is_taken(rooms: dict[str, int], used: dict[str, int], coun
 
 
 def tree(workers: int = 8) -> Composite:
-    """Build the documentation's example: both needed, in one zone, each in one rack of it."""
+    """Build the documentation's example: two required children in one zone, each within one rack."""
     return Composite(
         "training",
         2,
@@ -128,7 +128,7 @@ def tree(workers: int = 8) -> Composite:
 
 
 def zones() -> ClusterState:
-    """Five Runtime Pods: in zone a no rack takes eight, in zone b rack b1 does."""
+    """Build five Runtime Pods. No rack of zone a fits eight Runs; rack b1 of zone b does."""
     rooms = [
         ("n1", "a", "a1", 5),
         ("n2", "a", "a2", 4),
@@ -140,7 +140,7 @@ def zones() -> ClusterState:
 
 
 def test_zones_and_racks() -> None:
-    """10, 21: zone A fits one of both only, so zone B; both see the same racks of it, in name order."""
+    """Vectors 10 and 21: zone a fits only one child, so zone b wins. Both children try its racks in name order."""
     outcome = evaluated(zones(), tree())
     assert outcome.region == (("zone", "b"),)
     driver, workers = outcome.children
@@ -153,14 +153,14 @@ def test_zones_and_racks() -> None:
 
 
 def test_siblings_see_each_other() -> None:
-    """With the driver in the only rack that takes eight, the workers have no place left: greedy, as documented."""
+    """The driver goes to the only rack that fits eight, so the workers fail. Placement is greedy, as documented."""
     state = state_of(place("p1", {"zone": "a", RACK: "r1"}, runs=8))
     outcome = evaluated(state, tree())
     assert (outcome.verdict, outcome.placed) == (Verdict.UNSCHEDULABLE, ())
 
 
 def test_a_child_that_may_fail() -> None:
-    """11: its members stay, the others go."""
+    """Vector 11: the failed child's members stay pending, and the other child is placed."""
     state = state_of(place("p1", {}, runs=3))
     outcome = evaluated(state, Composite("c", 1, (Leaf("big", 9, members(9, "b")), Leaf("small", 2, members(2, "s")))))
     assert sorted(where(outcome)) == ["s0", "s1"]
@@ -168,7 +168,7 @@ def test_a_child_that_may_fail() -> None:
 
 
 def test_a_child_that_fits_below_a_parent_that_does_not() -> None:
-    """12: nothing of it is placed, and it says whose fault that is."""
+    """Vector 12: the child is not placed, and its message names the ancestor that failed."""
     state = state_of(place("p1", {}, runs=3))
     outcome = evaluated(state, Composite("c", 2, (Leaf("small", 2, members(2, "s")), Leaf("big", 4, members(4, "b")))))
     assert outcome.placed == ()
@@ -184,7 +184,7 @@ def test_a_child_that_fits_below_a_parent_that_does_not() -> None:
 
 
 def test_a_failed_child_leaves_its_room_to_the_next() -> None:
-    """What was placed of it is taken back before its sibling is tried."""
+    """The failed child's placements are rolled back before its sibling is tried."""
     state = state_of(place("p1", {}, runs=3))
     outcome = evaluated(state, Composite("c", 1, (Leaf("big", 4, members(4, "b")), Leaf("next", 3, members(3, "n")))))
     assert sorted(where(outcome)) == ["n0", "n1", "n2"]
@@ -220,13 +220,13 @@ def test_a_failed_child_leaves_its_room_to_the_next() -> None:
     ],
 )
 def test_what_is_said(group: Tree, verdict: Verdict, message: str) -> None:
-    """The words of kube-scheduler 1.38, and whether room would help."""
+    """Messages match kube-scheduler 1.38, and the verdict shows whether more capacity would help."""
     outcome = evaluated(state_of(*racks(r1=1, r2=1)), group)
     assert (outcome.verdict, outcome.message) == (verdict, message)
 
 
 def test_members_that_are_not_alike_go_one_by_one() -> None:
-    """Order decides, nobody is tried twice: a large one that comes late finds no room."""
+    """Members are tried once each, in order, so a large member that comes last does not fit."""
     state = state_of(place("p1", {}, runs=9, gpu=4), place("p2", {}, runs=9, gpu=4))
     mixed = (*members(2, "s", requests={"gpu": 2}), *members(1, "l", requests={"gpu": 4}))
     outcome = evaluated(state, Leaf("g", 2, mixed))
@@ -235,7 +235,7 @@ def test_members_that_are_not_alike_go_one_by_one() -> None:
 
 
 def test_members_of_two_runtimes() -> None:
-    """Each is compared on its own pool, and all of them are in one rack."""
+    """Each member is placed in its own pool, and all are in the same rack."""
     gpus = [place("g1", {RACK: "r1"}, runs=1), place("g2", {RACK: "r2"}, runs=1)]
     state = state_of(
         *racks(r1=0, r2=2),

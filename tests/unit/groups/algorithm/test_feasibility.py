@@ -1,4 +1,4 @@
-"""Whether enough of a group can still be scheduled."""
+"""Whether a group can still reach its minimum."""
 
 import pytest
 
@@ -21,7 +21,7 @@ TWO = (item("a"), item("b"))
     ],
 )
 def test_prospect(minimum: int, scheduled: int, remaining: int, want: Prospect) -> None:
-    """One rule for members and for groups."""
+    """The same rule applies to members and to child groups."""
     assert prospect(minimum, scheduled, remaining) is want
 
 
@@ -37,5 +37,5 @@ def test_prospect(minimum: int, scheduled: int, remaining: int, want: Prospect) 
     ],
 )
 def test_unresolvable(tree: Tree, *, want: bool) -> None:
-    """Too few, whatever the room."""
+    """A tree with too few members is unresolvable, regardless of capacity."""
     assert is_unresolvable(tree) is want

@@ -1,4 +1,4 @@
-"""Shapes of members: who is alike, how many a row takes, and in which order they are put on rows."""
+"""Member shapes: which members are interchangeable, how many fit on a row, and the order in which rows are filled."""
 
 import json
 from collections.abc import Sequence
@@ -26,18 +26,18 @@ JOINS, AVOIDS = joins(term(app="web")), avoids(term(app="x"))
 
 
 def context(state: ClusterState) -> PlacementContext:
-    """Return the ground for Runs."""
+    """Build a placement context for Runs."""
     return PlacementContext(state, {"Run": Engine(DEFAULT_PROFILE)}, KINDS, Trial(state))
 
 
 def alike(where: PlacementContext, found: Sequence[Item]) -> Shapes | None:
-    """Return the shapes of members that all have one; else None."""
+    """Return the members' Shapes if all have the same shape, else None."""
     shapes = Shapes(where, found[0])
     return shapes if shapes.extend(found) and len(shapes.distinct) == 1 else None
 
 
 async def sequence(them: Shapes | None) -> list[str] | None:
-    """Return the candidates of the members that find one, in order; None: they must be tried one by one."""
+    """Return the candidates of the placed members in order, or None if they must be placed one by one."""
     assert them is not None
     names = them.view.columns.names
     try:
@@ -50,7 +50,7 @@ async def sequence(them: Shapes | None) -> list[str] | None:
 
 
 def members(*specs: dict[str, Any]) -> list[Item]:
-    """Build members by what is special about each."""
+    """Build one member from each dict of overrides."""
     return [item(f"m{number}", **spec) for number, spec in enumerate(specs)]
 
 
@@ -67,12 +67,12 @@ def members(*specs: dict[str, Any]) -> list[Item]:
     ],
 )
 def test_who_is_alike(found: Sequence[Item], *, want: bool) -> None:
-    """What becomes of one must not depend on where another is."""
+    """Members share a shape only if the result for one does not depend on where another is placed."""
     assert (alike(context(state_of(candidate("p1"))), found) is not None) is want
 
 
 def test_labels_that_somebody_repels() -> None:
-    """A member that an existing Run keeps away is another one, whatever the first one is."""
+    """A member that matches an existing Run's anti-affinity has a different shape from one that does not."""
     there = item("there", on="p1", affinity=avoids(term(app="web")))
     state = state_of(candidate("p1"), candidate("p2"), there)
     assert alike(context(state), members({}, {"labels": WEB})) is None
@@ -80,7 +80,7 @@ def test_labels_that_somebody_repels() -> None:
 
 
 def pods(*things: dict[str, Any]) -> tuple[PlacementContext, list[Item]]:
-    """Show Nodes and Pods to a state."""
+    """Build a placement context from Nodes and Pods, and return it with the Pods."""
     state = state_of()
     for thing in things:
         resource = PODS.decoder.decode(thing["kind"], json.dumps(thing).encode())
@@ -104,14 +104,14 @@ HARD = [{"key": "no", "effect": "NoSchedule"}]
     ],
 )
 async def test_pods_on_tainted_nodes(taints: Sequence[Any], want: list[str] | None) -> None:
-    """A score that is scaled by its ends is told row by row only while all have the same."""
+    """A score that is normalized over the feasible rows can be batched only while it is equal on all of them."""
     nodes = [node_json(f"n{number}", cpu="3", taints=each) for number, each in enumerate(taints)]
     where, found = pods(*nodes, *(pod_json(f"m{number}") for number in range(4)))
     assert await sequence(alike(where, found)) == want
 
 
 def test_a_nomination_is_for_one() -> None:
-    """It is taken before all scores, so that Pod is not like the others."""
+    """A nomination overrides all scores, so a nominated Pod does not share a shape."""
     where, found = pods(node_json(), pod_json("a"), pod_json("b", status={"nominatedNodeName": "n1"}))
     assert alike(where, found) is None
 
@@ -126,7 +126,7 @@ def test_a_nomination_is_for_one() -> None:
     ],
 )
 def test_room(capacity: int, used: int, want: int) -> None:
-    """How many a row takes, exactly; other rows are not looked at."""
+    """`room` returns exactly how many members fit on each requested row."""
     state = state_of(candidate("p1", capacity={"runs": capacity}), candidate("p2", capacity={"runs": 9}))
     for number in range(used):
         state.put_item(item(f"x{number}", on="p1"))
@@ -137,7 +137,7 @@ def test_room(capacity: int, used: int, want: int) -> None:
 
 
 def test_a_large_request_does_not_wrap() -> None:
-    """Two of 2^61 fill 2^62, and a thousand of them are counted all the same."""
+    """The total request of a thousand huge members is close to the limit of int64, and the count is still exact."""
     huge = 2**53 - 1
     state = state_of(candidate("p1", capacity={"runs": 9000, "mem": 5 * huge}))
     them = alike(context(state), members(*[{"requests": {"mem": huge}}] * 1000))
@@ -146,18 +146,18 @@ def test_a_large_request_does_not_wrap() -> None:
 
 
 async def test_many_on_few() -> None:
-    """A row may take hundreds: levels are looked at as far as they are needed."""
+    """A row can take hundreds of members, and load levels are computed as far as needed."""
     state = state_of(candidate("p1", capacity={"runs": 300}), candidate("p2", capacity={"runs": 100}))
     them = alike(context(state), members(*[{}] * 350))
     found = await sequence(them)
     assert found is not None
-    # Evenly loaded at all times: three on the large one for each on the small one.
+    # The load stays even: the large Pod gets three members for each one on the small Pod.
     assert found[:200].count("p1") == 150
     assert found[:5] == ["p1", "p1", "p1", "p2", "p1"]
 
 
 async def test_loads_that_cannot_be_compared_as_integers() -> None:
-    """Capacities without a common denominator: then nobody is told a row, and filling goes one by one."""
+    """If capacities have no usable common denominator, batch placement gives up and members are placed one by one."""
     primes = (1_000_003, 1_000_033, 1_000_037, 1_000_039)
     state = state_of(*(candidate(f"p{number}", capacity={"mem": prime}) for number, prime in enumerate(primes)))
     them = alike(context(state), members(*[{"requests": {"mem": 5}}] * 3))

@@ -1,4 +1,4 @@
-"""From objects to a tree: who is in it, and why it is held or broken."""
+"""Assembly of a tree from objects: its members, and why it is incomplete or invalid."""
 
 import json
 from dataclasses import replace
@@ -25,7 +25,7 @@ KINDS = Kinds([], FOLLOWED)
 
 
 def world(*things: Json | Item) -> ClusterState:
-    """Build a state with two candidates, and groups and members as they come."""
+    """Build a state with two candidates, and add the groups and members in the given order."""
     state = state_of(candidate("p1"), candidate("p2"))
     for thing in things:
         if isinstance(thing, Item):
@@ -50,19 +50,18 @@ def assembled(
 
 
 def member(name: str, group: str = "g", *, priority: int = 0, arrival: int = 0, on: str = "") -> Item:
-    """Build a member, pending or on a candidate."""
     return replace(item(name, group=group, on=on), priority=priority, arrival=arrival)
 
 
 def leaf_of(found: ReadyTree | IncompleteTree | InvalidTree) -> Leaf:
-    """Return the tree, which is a leaf."""
+    """Return the tree, which must be a single ready leaf."""
     assert isinstance(found, ReadyTree)
     assert isinstance(found.tree, Leaf)
     return found.tree
 
 
 def test_members_whichever_came_first() -> None:
-    """Pending ones by age whatever their priority, the places of the others, and nobody of another group."""
+    """A leaf has only its own members: pending ones by age regardless of priority, and the candidates of the rest."""
     state = world(
         member("late", arrival=9),
         member("early", arrival=1),
@@ -81,7 +80,7 @@ def test_members_whichever_came_first() -> None:
 
 
 def test_members_that_are_out() -> None:
-    """Those that ended or gave up do not count; those that can't be placed now do, and stand aside."""
+    """Finished and cancelled members do not count. Members that cannot be placed now count, but are set aside."""
     ended = replace(item("ended", group="g", phase="Succeeded"))
     cancelled = item("cancelled", group="g", cancelRequested=True)
     found = assembled(world(pod_group("g", 2), ended, cancelled, member("a"), member("delayed")), out="delayed")
@@ -91,7 +90,7 @@ def test_members_that_are_out() -> None:
 
 
 def test_a_tree() -> None:
-    """Children oldest first, then by name, whatever their kind."""
+    """Children are ordered by age and then by name, regardless of kind."""
     state = world(
         composite("c", 2, key="zone"),
         pod_group("young", 1, parent="c", age=5),
@@ -109,7 +108,7 @@ def test_a_tree() -> None:
 
 
 def test_a_leaf_and_a_composite_of_one_name() -> None:
-    """They are two groups (kube-scheduler 1.38)."""
+    """They are distinct groups, as in kube-scheduler 1.38."""
     state = world(composite("g", 1), pod_group("g", 1, parent="g"), member("a"))
     found = assembled(state)
     assert isinstance(found, ReadyTree)
@@ -163,12 +162,12 @@ def test_a_leaf_and_a_composite_of_one_name() -> None:
     ],
 )
 def test_held(things: list[Json | Item], gated: str, why: IncompleteReason, message: str) -> None:
-    """Nothing is wrong with it; something is to come."""
+    """An incomplete tree is valid, but waits for a group, a member or the removal of a gate."""
     assert assembled(world(*things), gated=gated) == IncompleteTree(why, message)
 
 
 def test_members_that_run_count() -> None:
-    """Three run and the fourth was recreated: ready."""
+    """A gang of four is ready with three running members and one recreated member."""
     things: list[Json | Item] = [
         pod_group("g", 4),
         *(member(f"r{number}", on="p1") for number in range(3)),
@@ -231,12 +230,12 @@ def chain(levels: int) -> list[Json | Item]:
     ],
 )
 def test_broken(things: list[Json | Item], message: str) -> None:
-    """No tree that is ever placed, and it says why, before anybody looks whether it is ready."""
+    """An invalid tree is reported with its error before its completeness is checked."""
     assert assembled(world(*things)) == InvalidTree(message)
 
 
 def test_five_levels() -> None:
-    """As deep as it goes; from the leaf and from the root it is the same tree."""
+    """Five levels is the maximum. Assembly from the leaf reaches the root."""
     state = world(*chain(5))
     found = assembled(state)
     root = state.groups.named("CompositePodGroup", "ns", "c0")
@@ -246,7 +245,7 @@ def test_five_levels() -> None:
 
 
 def test_a_deep_tree_seen_from_above() -> None:
-    """From a group near the root only the way down tells that it is too deep."""
+    """When assembly starts at the root, the descent must detect that the tree is too deep."""
     state = world(*chain(6))
     root = state.groups.named("CompositePodGroup", "ns", "c0")
     assert root is not None

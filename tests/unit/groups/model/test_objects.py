@@ -1,4 +1,4 @@
-"""What is read of a PodGroup or a CompositePodGroup."""
+"""Translation of PodGroups and CompositePodGroups."""
 
 import json
 from typing import Any
@@ -16,14 +16,14 @@ KINDS = Kinds([], FOLLOWED)
 
 
 def read(thing: Json) -> Group:
-    """Decode an object as the edge does, and translate it."""
+    """Decode an object with the server's decoder, and translate it."""
     resource = KINDS.decoder.decode(thing["kind"], json.dumps(thing).encode())
     assert isinstance(resource, PodGroup | CompositePodGroup)
     return group_of(resource)
 
 
 def test_a_pod_group() -> None:
-    """Every field that counts finds its place; what else is there is passed over."""
+    """Every relevant field is translated, and the others are ignored."""
     thing = pod_group(
         "g",
         4,
@@ -54,7 +54,7 @@ def test_a_pod_group() -> None:
 
 
 def test_a_pod_group_of_kubernetes_1_36() -> None:
-    """v1alpha2 has a word for the mode, and another reference to the Workload."""
+    """In v1alpha2, disruptionMode is a string and the Workload reference has a different shape."""
     thing = pod_group("g", 4, disruptionMode="PodGroup")
     del thing["spec"]["workloadRef"]
     thing["spec"]["podGroupTemplateRef"] = {"workload": {"workloadName": "w", "podGroupTemplateName": "t"}}
@@ -98,13 +98,13 @@ def test_a_pod_group_of_kubernetes_1_36() -> None:
     ],
 )
 def test_odd_ones(thing: Json, want: dict[str, Any]) -> None:
-    """What is left out has its default; what is wrong is told by its path."""
+    """Omitted fields get defaults, and errors are reported with their path."""
     found = read(thing)
     assert {name: getattr(found, name) for name in want} == want
 
 
 def test_what_is_followed() -> None:
-    """Each kind in the version that the operator names, or not at all."""
+    """Each kind is watched in the configured version, or not at all."""
     assert [each.api.path() for each in follows(pod_group="v1beta1", composite_pod_group="v1alpha3")] == [
         "/apis/scheduling.k8s.io/v1beta1/podgroups",
         "/apis/scheduling.k8s.io/v1alpha3/compositepodgroups",

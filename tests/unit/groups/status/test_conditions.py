@@ -1,4 +1,4 @@
-"""Which conditions the groups of a tree are to have, by their members as they are."""
+"""The conditions that the groups of a tree should have, given the current state of their members."""
 
 from typing import Any
 
@@ -26,7 +26,7 @@ def running(name: str, group: str = "g", phase: str = "Running") -> Json:
 
 
 def with_condition(group: Json, kind: str, status: str = "True") -> Json:
-    """Add a condition that is stored."""
+    """Return the group with a condition in its status."""
     stored = {"type": kind, "status": status, "reason": "Scheduled", "message": "", "lastTransitionTime": None}
     return {**group, "status": {"conditions": [stored]}}
 
@@ -34,7 +34,7 @@ def with_condition(group: Json, kind: str, status: str = "True") -> Json:
 async def found(
     *things: Json, failures: dict[str, GroupFailure] | None = None, **more: Any
 ) -> dict[str, dict[str, str]]:
-    """Return group -> type -> status and reason, of the tree of the first thing."""
+    """Return group -> condition type -> status and reason, for the tree whose root is the first object."""
     harness = await stage(POD, *things)
     state = harness.service.state
     root = state.groups.named(things[0]["kind"], "ns", things[0]["metadata"]["name"])
@@ -106,12 +106,12 @@ async def found(
 async def test_a_group(
     group: Json, members: list[Json], failures: dict[str, GroupFailure], want: dict[str, str]
 ) -> None:
-    """The first success is final; whether it has its minimum now is a condition of its own."""
+    """The initially-scheduled condition stays true. A separate condition tracks whether the minimum is met now."""
     assert await found(group, *members, failures=failures) == {"g": want}
 
 
 async def test_a_tree() -> None:
-    """A group that has its members is scheduled once all above it are; the conditions have the names of their kind."""
+    """A group with enough members is scheduled once all its ancestors are. Condition types depend on the kind."""
     things = [composite("c", 2), pod_group("g", 1, parent="c"), pod_group("h", 1, parent="c"), running("a")]
     half = await found(*things, member_run("b", "h"))
     assert half == {
@@ -128,6 +128,6 @@ async def test_a_tree() -> None:
 
 
 async def test_the_words_of_an_older_api() -> None:
-    """v1alpha2 has another name for the first success."""
+    """v1alpha2 has a different name for the initially-scheduled condition."""
     got = await found(pod_group("g", 1), running("a"), first=SCHEDULED_IN_V1ALPHA2)
     assert got["g"]["PodGroupScheduled"] == "True Scheduled"

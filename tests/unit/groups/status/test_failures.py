@@ -1,4 +1,4 @@
-"""What is said of the groups of a tree that failed, in the words of kube-scheduler 1.38."""
+"""The failure messages for the groups of a tree, which match kube-scheduler 1.38."""
 
 import pytest
 
@@ -15,12 +15,11 @@ ERROR_ABOVE = GroupFailure(SCHEDULER_ERROR, 'ancestor composite pod group "root"
 
 
 def fits(group: Leaf | Composite, *children: Outcome) -> Outcome:
-    """Return the outcome of a group that goes."""
     return Outcome(group, Verdict.FITS, children=children)
 
 
 def full(group: Leaf | Composite, message: str, *children: Outcome) -> Outcome:
-    """Return the outcome of a group for which there is no room."""
+    """Return the outcome of an unschedulable group."""
     return Outcome(group, Verdict.UNSCHEDULABLE, message=message, children=children)
 
 
@@ -79,5 +78,5 @@ def full(group: Leaf | Composite, message: str, *children: Outcome) -> Outcome:
     ],
 )
 def test_failures(outcome: Outcome, want: dict[str, GroupFailure]) -> None:
-    """Who failed by itself says why, the others for whose sake."""
+    """A group that failed gives its own reason; the others name the nearest ancestor that failed."""
     assert failures(outcome) == want

@@ -1,4 +1,4 @@
-"""The expected start: a range where limits are declared, nothing where they are not, and true when it is played out."""
+"""The expected start: a range if time limits are declared, otherwise none. The range must hold in a simulation."""
 
 from random import Random
 from typing import Any
@@ -17,7 +17,7 @@ P1, P2, DOWN = pod("p1", capacity=ROOM), pod("p2", capacity=ROOM), pod("p3", cap
 
 
 def job(name: str, gpu: int, minutes: int | None, *, ran: int = 0, **more: Any) -> Json:
-    """Build a Run with a limit. Waiting ones are queued in name order."""
+    """Build a Run with a timeout. Pending Runs are queued in name order."""
     timeout = None if minutes is None else f"{minutes}m"
     return run(name, requests={"gpu": gpu}, timeout=timeout, status={"startTime": ago(ran * 60)}, **more)
 
@@ -61,19 +61,19 @@ ME, BUSY = job("me", 2, None), job("busy", 4, 30, ran=20, on=P1)
     ],
 )
 async def test_of_a_run(objects: list[Json], want: tuple[int, int] | None) -> None:
-    """From `spec.timeout` and `status.startTime`."""
+    """The estimate uses `spec.timeout` and `status.startTime`."""
     assert await expected(await Harness(P1, *objects).start()) == want
 
 
 @pytest.mark.parametrize(("limit", "want"), [(600, (9, 9)), (None, None), ("600", None), (-1, None)])
 async def test_of_a_pod(limit: object, want: tuple[int, int] | None) -> None:
-    """From `spec.activeDeadlineSeconds`."""
+    """The estimate uses `spec.activeDeadlineSeconds`."""
     busy = pod_json("busy", cpu="2", on="n1", activeDeadlineSeconds=limit, status={"startTime": ago(60)})
     assert await expected(await stage(node_json(), busy, pod_json("me")), kind="Pod") == want
 
 
 async def test_every_run_starts_within_its_range(seed: int) -> None:
-    """Random queues are played out by the driver, every Run running exactly to its limit."""
+    """The driver schedules random queues in which every Run runs exactly until its timeout."""
     ranges, metrics = 0, new_metrics()
     for number in range(30):
         rng = Random(f"{seed}/start/{number}")

@@ -1,4 +1,4 @@
-"""Explain: the one reason by its precedence, the sentence, the turn, and that asking changes nothing."""
+"""Explain: the precedence of reasons, the message, and the position in the queue."""
 
 from typing import Any
 
@@ -15,7 +15,6 @@ GROUP = {"berth.dev/pod-group-name": "g"}
 
 
 async def explain(harness: Harness, name: str = "r", **more: Any) -> ExplainResult:
-    """Ask about a Run."""
     return await harness.inspector.explain(ExplainRequest(ExistingItem("Run", "ns", name), **more))
 
 
@@ -74,14 +73,13 @@ async def explain(harness: Harness, name: str = "r", **more: Any) -> ExplainResu
     ],
 )
 async def test_one_reason(objects: list[Any], reason: str, message: str) -> None:
-    """What keeps it from being tried comes before what keeps it from fitting, and that before what it waits for."""
+    """Ineligibility takes precedence over filter rejections, and those over reasons for waiting."""
     told = await explain(await Harness(*objects).start())
     assert told.reason == reason
     assert told.message.startswith(message)
 
 
 async def test_what_is_reserved() -> None:
-    """It has its room, whatever else there is."""
     harness = await Harness(run("r"), FREE).start()
     await harness.reserve("r")
     told = await explain(harness)
@@ -89,7 +87,7 @@ async def test_what_is_reserved() -> None:
 
 
 async def test_what_backs_off_though_it_fits_now() -> None:
-    """An attempt that failed costs a pause, and one that is under way is said."""
+    """Explain reports an attempt in flight, and then the backoff after it fails."""
     harness = await Harness(run("r", requests={"gpu": 9}), FREE).start()
     (popped,) = await harness.service.pop(max_items=1, wait=0)
     await harness.set_capacity("p1", runs=2, gpu=9)
@@ -105,7 +103,7 @@ async def test_what_backs_off_though_it_fits_now() -> None:
 
 
 async def test_its_place_in_the_queue() -> None:
-    """Among all in its state, and among those of its pool there."""
+    """Explain counts the items in the same queue state, both overall and in the item's pool."""
     runs = [run(f"r{number}", runtime="js" if number % 2 else "py") for number in range(6)]
     harness = await Harness(*runs, FREE).start()
     for row in (await harness.inspector.list_pending(namespace="", page_size=9, page_token="")).rows:
@@ -115,14 +113,14 @@ async def test_its_place_in_the_queue() -> None:
 
 
 async def test_a_replica_that_does_not_lead_knows_no_queue() -> None:
-    """It answers the rest, if that is enough for the caller."""
+    """It returns everything else, if the caller accepts any consistency."""
     harness = await Harness(run("r"), FREE, leader=False).start()
     told = await explain(harness, read=ReadOptions(consistency=Consistency.ANY))
     assert (told.reason, told.queue) == ("PendingEvaluation", None)
 
 
 async def test_a_manifest() -> None:
-    """It has no age and no turn; a UID that it carries is none of the cluster's."""
+    """A manifest has no age or queue position, and its UID does not refer to an object in the cluster."""
     harness = await Harness(run("r", uid="u"), FREE).start()
     manifest = b'{"metadata": {"name": "new", "namespace": "ns", "uid": "u"}, "spec": {"runtime": "py"}}'
     told = await harness.inspector.explain(ExplainRequest(HypotheticalItem("Run", manifest, "ns")))
@@ -132,7 +130,7 @@ async def test_a_manifest() -> None:
 
 @pytest.mark.parametrize(("gpu", "result"), [(1, Fits), (9, Unschedulable)])
 async def test_it_is_what_a_dry_run_says(gpu: int, result: type) -> None:
-    """With the matrix only where it was asked for."""
+    """The matrix is included only on request."""
     harness = await Harness(run("r", requests={"gpu": gpu}), FREE).start()
     told = await explain(harness, matrix_rows=10)
     assert isinstance(told.plan.result, result)

@@ -1,4 +1,4 @@
-"""What would help: for every reason there is something to say, and what is said is enough by itself."""
+"""Remedies: every reason has one, and each suggested remedy is sufficient by itself."""
 
 from typing import Any
 
@@ -21,14 +21,13 @@ OF_LACKS = {
         "TooManyPods",
     },
 }
-"""Reasons that are said by what is lacking."""
+"""Reasons whose remedy is derived from the missing resources."""
 SMALL, LARGE = {"runs": 9, "gpu": 2}, {"runs": 9, "gpu": 8}
 WANTS = run("r", requests={"gpu": 4})
 
 
 @pytest.mark.parametrize("kind", [RunKind, PodKind])
 def test_every_reason_has_a_remedy(kind: type[RunKind | PodKind]) -> None:
-    """Of every plugin of the kind."""
     words = {reason for _, reason in build("default", (), kind.PLUGINS).reasons}
     assert words == {*kind.MESSAGES.remedies, *OF_LACKS[kind.NAME]}
 
@@ -68,13 +67,13 @@ def test_every_reason_has_a_remedy(kind: type[RunKind | PodKind]) -> None:
     ],
 )
 async def test_each_is_enough(objects: list[Any], want: list[str]) -> None:
-    """A candidate that is silent and too small needs more than a heartbeat, so that is not said."""
+    """A heartbeat is not suggested for a stale candidate that is also too small."""
     told = await explain(await Harness(WANTS, *objects).start())
     assert list(told.would_fit_if) == want
 
 
 async def test_what_must_go_together() -> None:
-    """Where no candidate is rejected for one reason alone, those of the one with the fewest are named together."""
+    """If every candidate has several reasons, the remedies for the one with the fewest are combined."""
     there = pod("p1", capacity=SMALL)
     other = run("other", on=there, labels={"app": "loud"}, requests={"gpu": 1})
     asks = run("r", requests={"gpu": 2}, affinity=avoids(term(app="loud")))

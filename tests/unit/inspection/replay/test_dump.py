@@ -1,4 +1,4 @@
-"""What a dump holds and hides, and where a replay reaches its limits."""
+"""What a dump contains and redacts, and the limits of replay."""
 
 import asyncio
 import json
@@ -33,19 +33,19 @@ from testkit.replays import check_replay, dump_of
     ],
 )
 def test_values_survive(value: object) -> None:
-    """With their types."""
+    """Types are preserved too."""
     assert repr(decode(json.loads(json.dumps(Encoder(RECORDS, redact=False).encode(value))), RECORDS)) == repr(value)
 
 
 @pytest.mark.parametrize("name", ["os.system", "ClusterState", "objects.item.Item", "objects.access.User", "Stage"])
 def test_only_registered_records_are_built(name: str) -> None:
-    """A dump from a stranger cannot call a function or construct anything else."""
+    """An untrusted dump cannot call a function or construct any other type."""
     with pytest.raises(ValueError, match="unknown record"):
         decode({"$type": name}, RECORDS)
 
 
 async def test_redaction_hides_what_tenants_wrote(tmp_path: Path) -> None:
-    """Also in the undo log. Each secret is in the unredacted dump."""
+    """Redaction also covers the undo log. Each secret is first shown to be in the unredacted dump."""
     term = {"labelSelector": {"matchLabels": {"secret-1": "secret-2"}}, "topologyKey": "kubernetes.io/hostname"}
     affinity = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
     node = node_json()
@@ -68,7 +68,7 @@ async def test_redaction_hides_what_tenants_wrote(tmp_path: Path) -> None:
 
 
 async def test_a_dump_is_of_one_moment() -> None:
-    """Changes while it is being sent are not in it."""
+    """Changes made while the dump is being sent are not included."""
     harness = await Harness(run("a"), pod()).start()
     held = await harness.reserve("a")
     chunks = await harness.inspector.dump(redact=True)
@@ -79,7 +79,7 @@ async def test_a_dump_is_of_one_moment() -> None:
 
 
 async def test_heartbeats_are_logged_only_when_they_matter(tmp_path: Path) -> None:
-    """A fresh one takes no room in the undo log; an expiry is rewound."""
+    """A routine heartbeat adds no entry to the undo log, but an expiry can be rewound."""
     harness = await Harness(run("a"), run("b"), pod(), standing=False).start()
     await harness.plan("a")
     before = len(harness.service.state.journal)
@@ -92,7 +92,7 @@ async def test_heartbeats_are_logged_only_when_they_matter(tmp_path: Path) -> No
 
 
 async def test_a_reservation_of_a_deleted_item_is_rewound(tmp_path: Path) -> None:
-    """It kept another Run out at the time."""
+    """The replay needs it, because it blocked another Run at the time."""
     harness = await Harness(run("a"), run("b"), pod(capacity={"runs": 1})).start()
     await harness.reserve("a")
     await harness.plan("b")
@@ -116,7 +116,7 @@ async def test_decisions_before_the_undo_log_are_skipped(tmp_path: Path) -> None
 async def test_a_group_that_saw_several_states(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, room: int, want: str
 ) -> None:
-    """No single state explains the decision, and the replay says so."""
+    """The state changed during the decision, so the replay cannot reproduce it exactly and reports that."""
     monkeypatch.setattr(steps, "STEP_SECONDS", 0.0)
     harness = await stage(pod(capacity={"runs": room}), pod_group("g"), member_run("a"), member_run("b"))
     deciding = asyncio.create_task(
@@ -131,7 +131,7 @@ async def test_a_group_that_saw_several_states(
 
 
 async def test_a_named_candidate_is_filtered_again(tmp_path: Path) -> None:
-    """In a dump that was edited so that it has no room, the reservation shows as a difference."""
+    """If the dump is edited to remove the capacity, the replay reports the reservation as different."""
     harness = await Harness(run("a"), pod(capacity={"runs": 7})).start()
     await harness.reserve("a")
     path = await dump_of(harness, tmp_path)

@@ -1,4 +1,4 @@
-"""Simulate: objects of the cluster as steps, templates, limits, bad requests, and a cluster that moves meanwhile."""
+"""Simulate: existing objects as steps, templates, limits, bad requests, and concurrent changes to the cluster."""
 
 import asyncio
 import gc
@@ -75,7 +75,7 @@ async def test_steps(steps: list[whatif.StepLike], changes: list[pb.ClusterChang
 
 
 async def test_reserved_room_is_taken_until_its_candidate_goes() -> None:
-    """The reserved item then needs a place again."""
+    """When its candidate is removed, the reserved item is placed again."""
     harness, p1 = await stage(*CLUSTER), whatif.runtime_pod("p1", namespace="ns")
     await harness.reserve("waits")
     assert [each.reason for each in await simulate(harness, run(), "ns/waits")] == ["InsufficientCapacity", "Assigned"]
@@ -85,7 +85,7 @@ async def test_reserved_room_is_taken_until_its_candidate_goes() -> None:
 
 @pytest.mark.parametrize("what", [pytest.param(pod_json(), id="items"), pytest.param(GANG, id="trees")])
 async def test_limits_give_a_lower_bound(what: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Of size, and of time."""
+    """Covers both the size limit and the deadline."""
     monkeypatch.setattr(placer, "MAX_PLACED", 6)
     harness = await stage(node_json(cpu="99"))
     full, later = await simulate(harness, whatif.step(what, "max"), what)
@@ -97,7 +97,7 @@ async def test_limits_give_a_lower_bound(what: Any, monkeypatch: pytest.MonkeyPa
 
 
 async def test_the_cluster_moves_on_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
-    """When every piece of work fills a step, the loop turns between any two copies. The answer is of one moment."""
+    """The event loop runs between any two copies, but the result reflects a single snapshot."""
     monkeypatch.setattr("berth_server.placement.context.steps.STEP_SECONDS", -STEP_SECONDS)
     harness = await stage(ROOMY, *(run(f"r{number}", on=ROOMY) for number in range(10)))
     running, turns = asyncio.create_task(simulate(harness, RUNS)), 0
@@ -112,7 +112,7 @@ async def test_the_cluster_moves_on_meanwhile(monkeypatch: pytest.MonkeyPatch) -
 
 
 async def test_forks_are_few_and_freed_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Also those of cancelled calls, and without the garbage collector."""
+    """Forks are freed without the garbage collector, including those of cancelled calls."""
     monkeypatch.setattr("berth_server.placement.context.steps.STEP_SECONDS", -STEP_SECONDS)
     harness = await stage(ROOMY)
     calls = [asyncio.create_task(simulate(harness, RUNS)) for _ in range(AT_ONCE + 3)]
@@ -125,7 +125,7 @@ async def test_forks_are_few_and_freed_at_once(monkeypatch: pytest.MonkeyPatch) 
 
 
 async def test_a_follower_answers_if_any_replica_will_do() -> None:
-    """It says that it knows no reservations."""
+    """The response states that it does not include reservations."""
     harness = await Harness(P1, leader=False).start()
     with pytest.raises(PlacementError) as caught:
         await simulate(harness, RUNS)
@@ -171,7 +171,7 @@ async def test_a_follower_answers_if_any_replica_will_do() -> None:
     ],
 )
 async def test_bad_requests(steps: list[whatif.StepLike], change: pb.ClusterChange | None, want: str) -> None:
-    """One sentence names the field."""
+    """The error message names the field."""
     with pytest.raises(PlacementError) as caught:
         await simulate(await stage(*CLUSTER), *steps, changes=[] if change is None else [change])
     assert caught.value.message.startswith(want)

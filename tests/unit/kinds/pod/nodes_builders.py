@@ -1,4 +1,4 @@
-"""Builders of Nodes, Pods and what bears on them, as state in memory."""
+"""Builders of in-memory state: Nodes, Pods and related objects."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -23,14 +23,14 @@ ROOM = {"cpu": "4", "memory": "8Gi", "pods": "10"}
 def node(
     name: str, *, labels: Mapping[str, str] | None = None, room: Mapping[str, str] | None = None, **spec: Any
 ) -> Node:
-    """Build a Node with room; `room` adds to that, or takes its place."""
+    """Build a Node with default allocatable resources; `room` adds to them or overrides them."""
     metadata = {"name": name, "uid": f"uid-{name}", "labels": {"kubernetes.io/hostname": name} | dict(labels or {})}
     status = {"allocatable": ROOM | dict(room or {})}
     return msgspec.convert({"metadata": metadata, "spec": spec, "status": status}, Node)
 
 
 def pod(name: str = "asked", *, on: str = "", cpu: str = "1", **spec: Any) -> Item:
-    """Build a Pod that asks for cpu: pending, or on a Node."""
+    """Build a Pod that requests cpu. It is pending unless `on` names its Node."""
     whole = {"containers": [{"name": "main", "resources": {"requests": {"cpu": cpu}}}]} | spec
     metadata = {"name": name, "namespace": "ns", "uid": name, "labels": {"app": "web"}}
     found = msgspec.convert({"metadata": metadata, "spec": whole}, Pod)
@@ -59,7 +59,7 @@ def claim(name: str, volume: str = "") -> PersistentVolumeClaim:
 
 
 def volume(name: str, *, labels: Mapping[str, str] | None = None, zone: str = "", driver: str = "") -> PersistentVolume:
-    """Build a volume that can be used in one zone, or of one driver."""
+    """Build a CSI volume, restricted to `zone` if one is given."""
     expression = {"key": "zone", "operator": "In", "values": [zone]}
     spec: dict[str, Any] = {"csi": {"driver": driver, "volumeHandle": name}}
     if zone:
@@ -68,18 +68,16 @@ def volume(name: str, *, labels: Mapping[str, str] | None = None, zone: str = ""
 
 
 def limit(name: str, driver: str, count: int) -> CSINode:
-    """Build the limit of a Node."""
+    """Build a CSINode that limits the number of volumes of one driver."""
     drivers = [{"name": driver, "allocatable": {"count": count}}]
     return msgspec.convert({"metadata": {"name": name}, "spec": {"drivers": drivers}}, CSINode)
 
 
 def uses(*claims: str) -> list[dict[str, Any]]:
-    """Build the volumes of a Pod that uses claims."""
     return [{"name": each, "persistentVolumeClaim": {"claimName": each}} for each in claims]
 
 
 def state_of(*things: Node | Item | PersistentVolumeClaim | PersistentVolume | CSINode) -> ClusterState:
-    """Build a state of Nodes, Pods and what bears on them."""
     state = ClusterState()
     for thing in things:
         if isinstance(thing, Item):
@@ -94,12 +92,12 @@ def state_of(*things: Node | Item | PersistentVolumeClaim | PersistentVolume | C
 
 
 def cycle_of(state: ClusterState, item: Item) -> Cycle:
-    """Prepare a decision."""
+    """Build a scheduling cycle for the item."""
     return Engine(PROFILE).cycle(item, state.view(item))
 
 
 def reasons(state: ClusterState, item: Item) -> dict[str, str]:
-    """Return for each Node its first reason, empty where the Pod fits."""
+    """Return each Node's first rejection reason, or an empty string if the Pod fits."""
     codes = cycle_of(state, item).filter()
     return {
         name: PROFILE.reasons[code - 1][1] if code else ""

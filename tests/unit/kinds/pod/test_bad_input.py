@@ -1,4 +1,4 @@
-"""Whatever a Pod or a Node holds, it gets a named reason, and nothing else is held up by it."""
+"""A malformed Pod or Node gets a specific reason and does not block other objects."""
 
 from typing import Any
 
@@ -42,7 +42,7 @@ def _node_affinity(operator: Any) -> Json:
     ],
 )
 async def test_a_malformed_pod_gets_a_reason(bad: Json) -> None:
-    """It is told what is wrong and where, it stays Pending, and the Pod after it is placed."""
+    """The result describes the error, the Pod stays unassigned, and the next Pod is placed."""
     harness = await stage(node_json(), bad, pod_json("good"))
     await harness.drive()
     assert (node_of(harness, "bad"), node_of(harness, "good")) == ("", "n1")
@@ -60,7 +60,7 @@ async def test_a_malformed_pod_gets_a_reason(bad: Json) -> None:
 
 
 async def test_an_invalid_pod_says_so_in_its_condition() -> None:
-    """Who describes it finds the path of what is wrong."""
+    """The message that `kubectl describe` shows names the invalid field."""
     harness = await stage(node_json(), pod_json("bad", cpu="much"))
     await harness.drive()
     await harness.advance(1)
@@ -80,7 +80,7 @@ async def test_an_invalid_pod_says_so_in_its_condition() -> None:
     ],
 )
 async def test_a_malformed_node_takes_nothing(change: Json) -> None:
-    """It is listed with its reason, and the others take Pods."""
+    """Filter rejects it with InvalidNode, and other Nodes still take Pods."""
     waits = pod_json("waits", scheduler="other")
     harness = await stage(node_json("n0", cpu="64") | change, node_json("n1"), pod_json(), waits)
     await harness.drive()
@@ -91,7 +91,7 @@ async def test_a_malformed_node_takes_nothing(change: Json) -> None:
 
 
 async def test_a_megabyte_of_tolerations_holds_nobody_up() -> None:
-    """A Pod with so many is told so, and the Pod after it is placed."""
+    """The Pod is reported as invalid, and the next Pod is placed."""
     many = [{"key": f"example.com/{number:08}", "operator": "Exists"} for number in range(20_000)]
     harness = await stage(node_json(cpu="8"), pod_json("large", tolerations=many), pod_json("small"))
     await harness.drive()

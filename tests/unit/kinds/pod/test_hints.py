@@ -1,4 +1,4 @@
-"""What keeps a Pod off a Node, and the one change that cures it: that change alone must wake the Pod."""
+"""Queueing hints: for each rejection reason, the one change that resolves it must wake the Pod."""
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final
@@ -21,7 +21,6 @@ CLAIM: Final = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}
 
 
 def required(side: str, term: Json) -> Json:
-    """Build an affinity."""
     return {side: {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
 
 
@@ -43,13 +42,13 @@ def zoned(zone: str) -> Json:
 
 
 def csi_node(count: int) -> Json:
-    """Build how many volumes a Node attaches."""
+    """Build a CSINode that allows `count` volumes."""
     drivers = [{"name": "disk", "allocatable": {"count": count}}]
     return thing("CSINode", "n1", group="storage.k8s.io/v1", drivers=drivers)
 
 
 def node_with(**allocatable: str) -> Json:
-    """Build a Node that has this."""
+    """Build a Node with these allocatable resources."""
     return node_json() | {"status": {"allocatable": allocatable}}
 
 
@@ -59,7 +58,7 @@ def node(change: Json) -> Callable[[Harness], Awaitable[None]]:
 
 
 def room(**allocatable: str) -> Callable[[Harness], Awaitable[None]]:
-    """Change what the Node has."""
+    """Change the Node's allocatable resources."""
     return lambda harness: harness.set_status("Node", "n1", "", allocatable=allocatable)
 
 
@@ -74,7 +73,6 @@ def gone(name: str = "there") -> Callable[[Harness], Awaitable[None]]:
 
 
 def made(*things: Json) -> Callable[[Harness], Awaitable[None]]:
-    """Create objects."""
 
     async def cure(harness: Harness) -> None:
         for each in things:
@@ -84,7 +82,6 @@ def made(*things: Json) -> Callable[[Harness], Awaitable[None]]:
 
 
 def changed(kind: str, name: str, change: Json, namespace: str = "") -> Callable[[Harness], Awaitable[None]]:
-    """Change any object."""
     return lambda harness: harness.change(kind, name, change, namespace)
 
 
@@ -190,7 +187,7 @@ CASES: Final = [
 async def test_the_cure_wakes_the_pod(
     reason: str, there: list[Json], spec: Json, cure: Callable[[Harness], Awaitable[None]]
 ) -> None:
-    """It waits for that reason; the change is all that happens, and it is bound."""
+    """The Pod waits with the given reason, and is bound after that change alone."""
     harness = await stage(*there, pod_json("waits", labels={"app": "web"}, **spec))
     await harness.drive()
     await harness.advance(60)
@@ -205,6 +202,6 @@ async def test_the_cure_wakes_the_pod(
 
 
 def test_every_reason_has_a_case() -> None:
-    """A filter that gets a new reason shows here what cures it. A Pod that names its Node is in no queue."""
+    """Each new filter reason needs a case here. OtherNode is exempt: a Pod with a nodeName is never queued."""
     known = {reason for plugin in PLUGINS for reason in getattr(plugin, "REASONS", ())}
     assert {case[0] for case in CASES} == known - {"OtherNode"}

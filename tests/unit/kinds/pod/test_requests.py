@@ -1,4 +1,4 @@
-"""What a Pod asks for, as kube-scheduler 1.37 counts it."""
+"""A Pod's resource requests, computed as in kube-scheduler 1.37."""
 
 from typing import Any
 
@@ -13,17 +13,16 @@ MIB = 2**20
 
 
 def container(**requests: str) -> dict[str, Any]:
-    """Build a container."""
     return {"name": "main", "resources": {"requests": requests}}
 
 
 def sidecar(**requests: str) -> dict[str, Any]:
-    """Build an init container that goes on."""
+    """Build an init container that keeps running."""
     return container(**requests) | {"restartPolicy": "Always"}
 
 
 def asked(spec: dict[str, Any], status: dict[str, Any] | None = None) -> dict[str, int]:
-    """Return the requests of a manifest that has no fault."""
+    """Return the requests of a valid manifest."""
     faults = Faults()
     found = asked_by(
         msgspec.convert(spec, PodSpec), None if status is None else msgspec.convert(status, PodStatus), faults
@@ -85,7 +84,6 @@ def asked(spec: dict[str, Any], status: dict[str, Any] | None = None) -> dict[st
     ],
 )
 def test_requests_are_summed_up(spec: dict[str, Any], want_asked: dict[str, int]) -> None:
-    """Every way in which a manifest asks."""
     assert asked(spec) == want_asked
 
 
@@ -102,7 +100,7 @@ def test_requests_are_summed_up(spec: dict[str, Any], want_asked: dict[str, int]
 )
 @pytest.mark.parametrize("is_infeasible", [False, True])
 def test_a_resize_counts_with_the_larger_side(status: dict[str, Any], want_cpu: int, *, is_infeasible: bool) -> None:
-    """While a resize is under way both sides count; one that can't be done counts as what is there."""
+    """During a resize the larger of spec and status counts. If the resize is infeasible, only the status counts."""
     whole: dict[str, Any] = {"containerStatuses": [{"name": "main"} | status]}
     if is_infeasible:
         whole["conditions"] = [{"type": "PodResizePending", "status": "True", "reason": "Infeasible"}]
@@ -126,7 +124,7 @@ def test_a_resize_counts_with_the_larger_side(status: dict[str, Any], want_cpu: 
     ],
 )
 def test_what_is_reported_of_the_whole_pod_takes_the_containers_place(status: dict[str, Any], want_cpu: int) -> None:
-    """As in resource.PodRequests since 1.36: allocated and in force of the Pod, beside what its containers want."""
+    """As in resource.PodRequests since 1.36: the maximum of the Pod-level status and container requests counts."""
     containers = [{"name": "main", "allocatedResources": {"cpu": "8"}}]
 
     found = asked({"containers": [container(cpu="1")]}, {"containerStatuses": containers} | status)
@@ -135,7 +133,7 @@ def test_what_is_reported_of_the_whole_pod_takes_the_containers_place(status: di
 
 
 def test_the_score_of_room_looks_at_containers_alone() -> None:
-    """As kube-scheduler's does of a Pod that is to be placed; what must fit, and what counts later, is the whole."""
+    """As in kube-scheduler, an incoming Pod is scored by its containers. Fit and later use count Pod-level requests."""
     spec = msgspec.convert({"containers": [container(cpu="1")], "resources": {"requests": {"cpu": "4"}}}, PodSpec)
 
     found = asked_by(spec, None, Faults())
@@ -146,7 +144,7 @@ def test_the_score_of_room_looks_at_containers_alone() -> None:
 
 
 def test_a_container_that_asks_for_nothing_is_assumed_to_use_a_little() -> None:
-    """Scores count 100 millicores and 200 MiB for it; what must fit is nothing."""
+    """Scoring assumes 100 millicores and 200 MiB for such a container; filtering assumes nothing."""
     spec = msgspec.convert({"containers": [container(), container(cpu="1")]}, PodSpec)
 
     found = asked_by(spec, None, Faults())
@@ -167,7 +165,7 @@ def test_a_container_that_asks_for_nothing_is_assumed_to_use_a_little() -> None:
     ],
 )
 def test_a_malformed_request_is_named(value: object, want_words: str) -> None:
-    """The fault has a reason, the path, and what is wrong."""
+    """The error has a reason, a field path and a description."""
     faults = Faults()
     asked_by(msgspec.convert({"containers": [{"resources": {"requests": {"cpu": value}}}]}, PodSpec), None, faults)
 

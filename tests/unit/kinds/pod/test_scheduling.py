@@ -1,4 +1,4 @@
-"""Pods of ours go from the queue to a Node by the binding subresource; all others are left alone."""
+"""Berth binds its own Pods through the binding subresource, and leaves all other Pods alone."""
 
 import asyncio
 
@@ -20,7 +20,7 @@ async def _plan(harness: Harness, name: str, *, dry_run: bool = False) -> result
 
 
 async def test_binds_a_pod() -> None:
-    """The Node is written by a binding, which brings the condition with it."""
+    """The binding sets both the Node and the PodScheduled condition."""
     harness = await stage(node_json(), pod_json())
     assert await harness.drive() == 1
     assert (node_of(harness, "a"), condition_of(harness, "a")["status"]) == ("n1", "True")
@@ -40,7 +40,7 @@ async def test_binds_a_pod() -> None:
     ],
 )
 async def test_leaves_others_alone(pod: Json, want: IneligibleReason) -> None:
-    """A Pod that is not ours to place now is neither queued nor planned, and who asks is told why."""
+    """An ineligible Pod is neither queued nor planned, and Plan returns the reason."""
     harness = await stage(node_json(), pod)
     assert await harness.drive() == 0
     result = (await _plan(harness, "a")).result
@@ -49,7 +49,7 @@ async def test_leaves_others_alone(pod: Json, want: IneligibleReason) -> None:
 
 
 async def test_reads_alone() -> None:
-    """A server that schedules no Pods answers where they would go, and places none."""
+    """A server that does not schedule Pods answers dry runs for them, but places none."""
     harness = await stage(node_json(), pod_json(), claims=Ownership())
     assert await harness.drive() == 0
     answer = (await _plan(harness, "a", dry_run=True)).result
@@ -59,7 +59,7 @@ async def test_reads_alone() -> None:
 
 
 async def test_places_a_pod_when_its_gates_are_gone() -> None:
-    """The change that takes the last gate away brings the Pod in."""
+    """Removing the last scheduling gate queues the Pod."""
     harness = await stage(node_json(), pod_json(gates=["wait"]))
     assert await harness.drive() == 0
     await harness.change("Pod", "a", {"spec": {"schedulingGates": None}})
@@ -69,7 +69,7 @@ async def test_places_a_pod_when_its_gates_are_gone() -> None:
 
 
 async def test_refuses_what_is_not_judged() -> None:
-    """A Pod with a claim that is not bound waits with the caveat as its reason, and is placed once it is bound."""
+    """A Pod with an unbound claim waits with the caveat as its message, and is placed once the claim is bound."""
     volumes = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
     harness = await stage(node_json(), pod_json(volumes=volumes), claim_json("data"))
     await harness.drive()
@@ -94,7 +94,7 @@ async def test_refuses_what_is_not_judged() -> None:
 
 
 async def test_what_is_not_judged_is_no_lost_wake_up() -> None:
-    """A Pod that fits but for its caveat waits on: nothing was missed, so nothing is counted and nothing tried."""
+    """The sweep neither wakes nor counts a Pod that is blocked only by an unsupported constraint."""
     volumes = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
     harness = await stage(node_json(), pod_json(volumes=volumes), claim_json("data"))
     await harness.drive()
@@ -104,7 +104,7 @@ async def test_what_is_not_judged_is_no_lost_wake_up() -> None:
 
 
 async def test_tells_what_is_not_judged() -> None:
-    """Whoever asks is answered, with the caveat beside the verdict."""
+    """A dry run still returns a result, together with the caveat."""
     volumes = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
     harness = await stage(node_json(), pod_json(volumes=volumes), claim_json("data"), claims=Ownership())
     answer = await _plan(harness, "a", dry_run=True)
@@ -128,7 +128,7 @@ async def test_tells_of_extenders(scheduler: str, want_caveats: tuple[str, ...])
 
 
 async def test_counts_pods_of_others_as_they_come() -> None:
-    """Room that another scheduler took is gone, also where that overcommits a Node."""
+    """Pods of other schedulers use capacity too, even if they overcommit the Node."""
     harness = await stage(node_json(cpu="2"), pod_json("theirs", on="n1", cpu="3", scheduler="other"), pod_json("a"))
     await harness.drive()
     assert node_of(harness, "a") == ""
@@ -141,7 +141,7 @@ async def test_counts_pods_of_others_as_they_come() -> None:
 
 
 async def test_pods_that_ask_for_nothing_come_and_go() -> None:
-    """Zero is an amount that a container may name: it leaves nothing behind, beside others or alone."""
+    """A request of zero is valid and leaves no ledger entry behind, whether or not other Pods share the Node."""
     zero = [{"name": "main", "resources": {"requests": {"cpu": "0", "memory": "0"}}}]
     harness = await stage(
         node_json(), *(pod_json(name, on="n1", containers=zero) for name in "ab"), pod_json("c", on="n1")
@@ -160,7 +160,7 @@ async def test_takes_the_more_important_first() -> None:
 
 
 async def test_keeps_conditions_of_others() -> None:
-    """A message is our condition alone: whoever has another one keeps it, with every key."""
+    """Writing PodScheduled preserves other conditions, including their unknown fields."""
     theirs = {"type": "Theirs", "status": "True", "unheardOf": 1}
     harness = await stage(node_json(cpu="0"), pod_json(status={"conditions": [theirs]}))
     await harness.drive()
@@ -172,7 +172,7 @@ async def test_keeps_conditions_of_others() -> None:
 
 
 async def test_settles_a_binding_of_unknown_outcome_by_a_write() -> None:
-    """What did not land can't land any more once the fence has: the Pod is decided again and bound once."""
+    """After the invalidating write, the lost binding cannot be applied. The Pod is planned again and bound once."""
     harness = await stage(node_json(), pod_json(), held=True)
     settler = asyncio.create_task(harness.service.settler.run())
     driving = asyncio.create_task(harness.driver.step(wait=0))
@@ -196,7 +196,7 @@ async def test_settles_a_binding_of_unknown_outcome_by_a_write() -> None:
 
 
 async def test_keeps_the_room_of_a_binding_that_landed() -> None:
-    """An answer that was lost does not lose the binding: the conflict of the fence and a read tell that it landed."""
+    """If only the response was lost, the invalidating write conflicts, and a read shows that the Pod is bound."""
     harness = await stage(node_json(), pod_json(), held=True)
     settler = asyncio.create_task(harness.service.settler.run())
     driving = asyncio.create_task(harness.driver.step(wait=0))
@@ -217,7 +217,7 @@ async def test_keeps_the_room_of_a_binding_that_landed() -> None:
 
 
 async def test_respects_a_nomination() -> None:
-    """Room that was made for a Pod is taken by it, whatever the scores say; if it is gone, the scores decide."""
+    """A Pod goes to its nominated Node even if another Node scores higher."""
     nominated = pod_json("a", status={"nominatedNodeName": "n2"})
     harness = await stage(node_json("n1", cpu="64"), node_json("n2"), nominated)
     dry = (await _plan(harness, "a", dry_run=True)).result
@@ -237,7 +237,7 @@ async def test_respects_a_nomination() -> None:
     ],
 )
 async def test_leaves_room_that_was_made_for_another(ends: str) -> None:
-    """A Pod of equal priority waits while it is kept, one that is more important takes it, and its end wakes."""
+    """A Pod of equal priority waits for capacity held by a nomination, and wakes when the nomination ends."""
     theirs = pod_json("theirs", scheduler="other", cpu="2", priority=5, status={"nominatedNodeName": "n1"})
     harness = await stage(node_json(cpu="3"), theirs, pod_json("equal", cpu="2", priority=5))
     await harness.drive()
@@ -257,7 +257,7 @@ async def test_leaves_room_that_was_made_for_another(ends: str) -> None:
 
 
 async def test_takes_room_that_was_made_for_the_less_important() -> None:
-    """As kube-scheduler does: whoever has a higher priority does not see it."""
+    """As in kube-scheduler, a Pod ignores the nominations of Pods with a lower priority."""
     theirs = pod_json("theirs", scheduler="other", cpu="2", priority=5, status={"nominatedNodeName": "n1"})
     harness = await stage(node_json(cpu="3"), theirs, pod_json("top", cpu="2", priority=6))
     await harness.drive()
@@ -265,7 +265,7 @@ async def test_takes_room_that_was_made_for_the_less_important() -> None:
 
 
 async def test_a_binding_holds_room_on_whoever_bears_the_name() -> None:
-    """A Node that is made anew while a binding is on its way gets the Pod, so the room is taken there."""
+    """A Node that is recreated during a bind gets the Pod, so the reservation moves to the new Node."""
     harness = await stage(node_json(), pod_json("a", cpu="2"), held=True)
     driving = asyncio.create_task(harness.driver.step(wait=0))
     await harness.rest()
@@ -284,7 +284,7 @@ async def test_a_binding_holds_room_on_whoever_bears_the_name() -> None:
 
 
 async def test_a_heartbeat_of_a_node_wakes_nobody() -> None:
-    """A kubelet says every few minutes that it lives; that changes nothing that a Pod waits for."""
+    """The kubelet's periodic status update changes nothing that affects placement."""
     harness = await stage(node_json(cpu="1"), pod_json("big", cpu="8"))
     await harness.drive()
     await harness.advance(60)

@@ -1,4 +1,4 @@
-"""A Pod's spec: equal ones are one value, malformed ones have a fault with a path, what is not judged is a caveat."""
+"""Parsing of Pod specs: equal specs are shared, errors have a path, and unsupported constraints become caveats."""
 
 from typing import Any
 
@@ -11,13 +11,11 @@ from berth_server.objects.resources import ObjectMeta
 
 
 def parsed(spec: dict[str, Any], **metadata: Any) -> PodNeeds:
-    """Parse a manifest."""
     pod = msgspec.convert({"metadata": {"name": "a", "namespace": "ns"} | metadata, "spec": spec}, Pod)
     return parse_pod(pod.spec or PodSpec(), pod.metadata)
 
 
 def affinity(side: str, required: object) -> dict[str, Any]:
-    """Build an affinity."""
     return {"affinity": {side: {"requiredDuringSchedulingIgnoredDuringExecution": required}}}
 
 
@@ -26,7 +24,7 @@ PREFERRED = "preferredDuringSchedulingIgnoredDuringExecution"
 
 
 def test_equal_specs_are_one_value() -> None:
-    """Pods that differ in name alone share what was parsed."""
+    """Pods that differ only in name share one parsed spec."""
     spec = {"containers": [{"name": "main", "resources": {"requests": {"cpu": "1"}}}], "tolerations": [{"key": "a"}]}
 
     one, other = parsed(spec), parsed(spec, name="b")
@@ -36,7 +34,7 @@ def test_equal_specs_are_one_value() -> None:
 
 
 def test_what_differs_from_pod_to_pod_is_not_parsed() -> None:
-    """Replicas have a Node, a token volume and conditions of their own, and are still one value."""
+    """Replicas share one parsed spec, although each has its own Node, token volume and conditions."""
     container = {"name": "main", "resources": {"requests": {"cpu": "1"}}}
     seen = {"name": "main", "allocatedResources": {"cpu": "1"}, "containerID": "containerd://"}
 
@@ -84,7 +82,7 @@ def test_what_differs_from_pod_to_pod_is_not_parsed() -> None:
     ],
 )
 def test_what_tells_pods_apart_is_kept(spec: dict[str, Any], other: dict[str, Any]) -> None:
-    """A value that was parsed of one Pod is no other Pod's if they differ in anything that was read."""
+    """Pods do not share a parsed spec if they differ in metadata that the parser read."""
     assert parsed(spec, labels={"app": "a"}) != parsed(spec, **({"labels": {"app": "a"}} | other))
 
 
@@ -156,7 +154,7 @@ def test_what_tells_pods_apart_is_kept(spec: dict[str, Any], other: dict[str, An
     ],
 )
 def test_a_malformed_spec_is_named(spec: dict[str, Any], want_reason: str, want_path: str) -> None:
-    """The reason is a closed word, the path leads to the value, and the message starts with it."""
+    """The error has a fixed reason and the path of the value, and its message starts with the path."""
     fault = parsed(spec).fault
 
     assert fault is not None
@@ -177,12 +175,12 @@ def test_a_malformed_spec_is_named(spec: dict[str, Any], want_reason: str, want_
     ],
 )
 def test_what_is_not_judged_is_a_caveat(spec: dict[str, Any], want_caveats: tuple[str, ...]) -> None:
-    """Never silently."""
+    """An unsupported constraint is never silently ignored."""
     assert parsed(spec).caveats == want_caveats
 
 
 def test_match_label_keys_narrow_a_term_to_the_pods_own_values() -> None:
-    """Keys that the Pod does not have are passed over."""
+    """Keys that are not among the Pod's labels are ignored."""
     term = {"topologyKey": "zone", "labelSelector": {}, "matchLabelKeys": ["rev", "gone"], "mismatchLabelKeys": ["app"]}
 
     (found,) = parsed(affinity("podAffinity", [term]), labels={"rev": "1", "app": "x"}).affinities.required
@@ -206,7 +204,7 @@ def test_match_label_keys_narrow_a_term_to_the_pods_own_values() -> None:
     ],
 )
 def test_host_ports_conflict(one: dict[str, Any], other: dict[str, Any], *, want_conflict: bool) -> None:
-    """Both ways alike."""
+    """The check is symmetric."""
     (left,) = parsed({"containers": [{"ports": [one]}]}).host_ports
     (right,) = parsed({"containers": [{"ports": [other]}]}).host_ports
 

@@ -1,4 +1,4 @@
-"""Eligibility: of several reasons not to plan an item now, which one it is told, and until when."""
+"""Eligibility: which reason is reported when an item cannot be planned now, and when a retry delay ends."""
 
 from typing import Any
 
@@ -20,7 +20,7 @@ CANCELLED: dict[str, Any] = {"cancelRequested": True}
 
 
 def word(judged: Item) -> str:
-    """The outcome in one word."""
+    """Summarize the item's eligibility as a short string."""
     match ineligibility(judged, wall=NOW, monotonic=MONOTONIC):
         case None:
             return "eligible"
@@ -39,7 +39,7 @@ def word(judged: Item) -> str:
     [
         pytest.param(item(), "eligible", id="Pending"),
         pytest.param(item(phase="", labels={}), "eligible", id="no phase"),
-        # Each line wins over all that follow it.
+        # Each case takes precedence over all later ones.
         pytest.param(item(on="p1", terminating=True, group="g", **CANCELLED), "AlreadyAssigned p1", id="assigned"),
         pytest.param(item(on="p1", phase="Odd", **INVALID), "AlreadyAssigned p1", id="assigned in an unknown phase"),
         pytest.param(
@@ -61,17 +61,17 @@ def word(judged: Item) -> str:
     ],
 )
 def test_what_an_item_is_told(judged: Item, want: str) -> None:
-    """What ends the matter for good comes before what passes."""
+    """Permanent reasons take precedence over temporary ones."""
     assert word(judged).strip() == want
 
 
 def test_membership_and_delay_are_not_settled() -> None:
-    """A dry run passes over both: only a change of the item itself settles anything."""
+    """A dry run ignores both. `settled` returns only reasons that last until the item itself changes."""
     assert settled(item(group="g", **WAITS)) is None
 
 
 def test_details_name_what_is_wrong() -> None:
-    """The value that is not supported, the path that is invalid, the candidate that it is on."""
+    """The result names the unsupported value, the invalid path or the assigned candidate."""
     unknown = settled(item(phase="Odd"))
     assert isinstance(unknown, Ineligible)
     assert unknown.detail == 'status.phase: this version does not support the value "Odd"'
@@ -104,7 +104,7 @@ def test_details_name_what_is_wrong() -> None:
     ],
 )
 def test_retry_delay(attempt: int, backoff: str | None, since: float | None, seen: float, want: float | None) -> None:
-    """Backoff * 2^(attempt-2), at most 60 s, from the stamp or from first sight, whichever ends first."""
+    """The delay is backoff * 2^(attempt-2), at most 60 s, from the earlier of timestamp and first observation."""
     policy: dict[str, Any] = {} if backoff is None else {"retryPolicy": {"backoff": backoff}}
     retry_from = NEVER if since is None else NOW + round(since * SECOND)
     judged = item(attempt=attempt, retry_from=retry_from, retry_seen=MONOTONIC + seen, **policy)
@@ -119,5 +119,5 @@ def test_retry_delay(attempt: int, backoff: str | None, since: float | None, see
 
 
 def test_without_a_former_end_there_is_no_delay() -> None:
-    """A first attempt, or one that nobody saw end, is tried at once."""
+    """A Run with no recorded end of an earlier attempt is tried at once."""
     assert retry_ends(item(attempt=5), wall=NOW, monotonic=MONOTONIC) is None

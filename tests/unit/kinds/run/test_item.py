@@ -1,4 +1,4 @@
-"""Translation: what of a Run, a Pod and a PersistentWorkspace counts, and what its absence means."""
+"""Translation of Runs, Pods and PersistentWorkspaces: the fields that are read, and their defaults."""
 
 from typing import Any
 
@@ -21,21 +21,18 @@ ENDED = "Running"
 
 
 def item_from(thing: Json, *, monotonic: float = MONOTONIC, before: Item | None = None) -> Item:
-    """Translate a Run."""
     resource = decoded(thing)
     assert isinstance(resource, Run)
     return item_of(resource, monotonic=monotonic, before=before)
 
 
 def candidate_from(thing: Json) -> Candidate | None:
-    """Translate a Pod."""
     resource = decoded(thing)
     assert isinstance(resource, Pod)
     return candidate_of(resource)
 
 
 def workspace_from(thing: Json) -> Workspace:
-    """Translate a PersistentWorkspace."""
     resource = decoded(thing)
     assert isinstance(resource, PersistentWorkspace)
     value: Workspace = workspace_of(resource).value
@@ -58,7 +55,7 @@ def workspace_from(thing: Json) -> Workspace:
     ],
 )
 def test_micros(text: str | None, want: int | None) -> None:
-    """Exact microseconds, and back."""
+    """Timestamps convert to exact microseconds and back."""
     assert micros(text) == want
     if want is not None:
         assert micros(instant(want).isoformat().replace("+00:00", "Z")) == want
@@ -68,7 +65,7 @@ def test_micros(text: str | None, want: int | None) -> None:
 
 
 def test_a_run() -> None:
-    """Every field that counts finds its place."""
+    """Every relevant field is translated."""
     on = pod("p9", uid="pod-uid")
     thing = run(
         "r",
@@ -119,7 +116,7 @@ def test_a_run() -> None:
     ],
 )
 def test_a_run_that_lacks_something(change: Json, want: dict[str, Any]) -> None:
-    """Absent and null are alike, and mean the default."""
+    """Absent and null fields both get the default."""
     found = item_from(run() | change)
     assert {field: getattr(found, field) for field in want} == want
 
@@ -130,7 +127,7 @@ def waiting(*conditions: Json, attempt: int = 2, phase: str = "Pending") -> Json
 
 
 def ended(at: str | None = ago(3), status: str = "False") -> Json:
-    """Build its condition Running."""
+    """Build the Running condition of a Run."""
     return {"type": ENDED, "status": status, "lastTransitionTime": at}
 
 
@@ -151,7 +148,7 @@ def ended(at: str | None = ago(3), status: str = "False") -> Json:
     ],
 )
 def test_since_when_it_waits_for_its_retry(thing: Json, want: int | None) -> None:
-    """From the transition of Running=False, of a Pending Run from its second attempt on."""
+    """From its second attempt on, a Pending Run waits from the transition time of Running=False."""
     found = item_from(thing)
     retry = retry_of(found)
     assert (None if retry is None else retry.since) == want
@@ -168,7 +165,7 @@ def test_since_when_it_waits_for_its_retry(thing: Json, want: int | None) -> Non
     ],
 )
 def test_first_seen_is_remembered(later: Json, want_seen: float) -> None:
-    """Every further observation of one wait leaves it where it began."""
+    """Observing the same wait again does not restart it."""
     before = item_from(waiting(ended()))
     retry = retry_of(item_from(later, monotonic=MONOTONIC + 5, before=before))
     assert retry is not None
@@ -179,7 +176,7 @@ def test_first_seen_is_remembered(later: Json, want_seen: float) -> None:
 
 
 def test_a_pod() -> None:
-    """Every field that counts finds its place."""
+    """Every relevant field is translated."""
     thing = pod("p", namespace="team", uid="u", version=7, runtime="py", capacity={"gpu": "2k", "runs": 5}, node="n1")
     assert candidate_from(thing) == Candidate(
         uid="u",
@@ -205,7 +202,6 @@ def test_a_pod() -> None:
     ],
 )
 def test_a_pod_that_is_no_runtime_pod(thing: Json) -> None:
-    """Without the label `runtime` it is none."""
     assert candidate_from(thing) is None
 
 
@@ -230,7 +226,7 @@ def test_a_pod_that_is_no_runtime_pod(thing: Json) -> None:
     ],
 )
 def test_capacity(annotations: dict[str, str], want: dict[str, int] | None) -> None:
-    """Whole units from the annotations; one that can't be read rejects the Pod."""
+    """Capacity is read from annotations in whole units. One invalid annotation invalidates all of it."""
     found = candidate_from(pod(capacity=annotations))
     assert found is not None
     assert found.capacity == want
@@ -259,14 +255,13 @@ def test_capacity(annotations: dict[str, str], want: dict[str, int] | None) -> N
     ],
 )
 def test_readiness(thing: Json, *, want_ready: bool, want_stamp: int | None) -> None:
-    """Running, Ready and RuntimedReady; the heartbeat is the probe time of the latter."""
+    """A ready Pod is Running, Ready and RuntimedReady. The heartbeat is the probe time of RuntimedReady."""
     found = candidate_from(thing)
     assert found is not None
     assert (found.unavailable != Availability.NOT_READY, found.stamp) == (want_ready, want_stamp)
 
 
 def test_a_terminating_pod() -> None:
-    """It has a deletionTimestamp."""
     found = candidate_from(pod(terminating=True))
     assert found is not None
     assert found.unavailable == Availability.TERMINATING
@@ -290,5 +285,5 @@ def test_a_terminating_pod() -> None:
     ],
 )
 def test_a_workspace(change: Json, want: Workspace) -> None:
-    """Absent and null are empty."""
+    """Absent and null fields become empty strings."""
     assert workspace_from(workspace(uid="u", bound_uid="pu") | change) == want

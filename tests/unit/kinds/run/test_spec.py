@@ -1,4 +1,4 @@
-"""The spec of a Run is parsed whole: no JSON raises, and what an older version does not know never fails a Run."""
+"""Parsing of Run specs: no JSON raises an exception, and a value unknown to this version never fails a Run."""
 
 from typing import Any
 
@@ -25,12 +25,12 @@ def parsed(**spec: Any) -> ParsedSpec:
 
 
 def requests(**units: Any) -> ParsedSpec:
-    """Parse a spec that requests these."""
+    """Parse a spec with these resource requests."""
     return parsed(resources={"requests": units})
 
 
 def term(selector: object = None, **fields: Any) -> dict[str, Any]:
-    """A term that selects app=db, unless told otherwise."""
+    """Build a term. By default it selects app=db."""
     labels = {"matchLabels": {"app": "db"}} if selector is None else selector
     return {"labelSelector": labels, "topologyKey": "kruntimes.io/runtime-pod", **fields}
 
@@ -51,7 +51,7 @@ def preferred(*terms: object) -> ParsedSpec:
 
 
 def test_an_empty_spec_has_defaults() -> None:
-    """Absent fields and null ones say the same."""
+    """Absent and null fields are equivalent."""
     want = ParsedSpec(
         runtime="",
         requests=(("runs", 1),),
@@ -77,7 +77,7 @@ def test_an_empty_spec_has_defaults() -> None:
 
 
 def test_a_full_spec() -> None:
-    """Each field is found where the API has it."""
+    """Each field is read from its path in the API."""
     spec = parsed(
         runtime="py",
         resources={"requests": {"runs": "2", "gpu": 1}, "limits": {"gpu": []}},
@@ -110,7 +110,7 @@ def test_a_full_spec() -> None:
 
 
 def test_equal_specs_are_one_object() -> None:
-    """Thousands of Runs of one kind share what was parsed."""
+    """Runs with equal specs share one parsed object."""
     assert requests(gpu="1", mem="2k") is requests(mem=2000, gpu="1000m")
 
 
@@ -136,7 +136,7 @@ def test_equal_specs_are_one_object() -> None:
     ],
 )
 def test_requests(units: dict[str, Any], want: dict[str, int] | None) -> None:
-    """Requests are whole units, sorted, without zeros, runs always among them; None stands for a fault."""
+    """Requests are whole units, sorted, without zeros, and always include `runs`. A `want` of None means an error."""
     spec = requests(**units)
     assert spec.requests == (DEFAULT_REQUESTS if want is None else tuple(want.items()))
     assert (spec.fault is None) is (want is not None)
@@ -161,7 +161,7 @@ def test_requests(units: dict[str, Any], want: dict[str, int] | None) -> None:
     ],
 )
 def test_invalid_requests(value: object, want_problem: str) -> None:
-    """The message says which request is wrong, shows it, and what would be right."""
+    """The message names the request, its value and the problem."""
     spec = requests(cpu="2", gpu=value)
     assert isinstance(spec.fault, InvalidSpec)
     assert spec.fault.reason is INVALID_RESOURCES
@@ -170,7 +170,7 @@ def test_invalid_requests(value: object, want_problem: str) -> None:
 
 
 def test_a_fault_elsewhere_leaves_the_requests() -> None:
-    """What an active Run occupies is known even if its affinity is not."""
+    """The capacity that an active Run uses is known even if its affinity cannot be parsed."""
     spec = parsed(resources={"requests": {"gpu": "2"}}, affinity=7)
     assert spec.requests == (("gpu", 2), ("runs", 1))
     assert isinstance(spec.fault, UnsupportedField)
@@ -246,7 +246,7 @@ RUN_AFFINITY = "spec.affinity.runAffinity"
     ],
 )
 def test_unsupported(spec: ParsedSpec, want_path: str, want_value: str) -> None:
-    """What this version does not know is named by path and value, wherever it is, and outweighs what is invalid."""
+    """An unsupported value is reported with its path, and takes precedence over an invalid one."""
     assert isinstance(spec.fault, UnsupportedField)
     assert spec.fault.path == want_path
     assert spec.fault.message == f"{want_path}: this version does not support the value {want_value}"
@@ -300,28 +300,28 @@ def test_unsupported(spec: ParsedSpec, want_path: str, want_value: str) -> None:
     ],
 )
 def test_invalid(spec: ParsedSpec, want_reason: str, want_message: str) -> None:
-    """What is wrong by every rule known is named with its reason."""
+    """A value that breaks a known rule is reported with its reason."""
     assert isinstance(spec.fault, InvalidSpec)
     assert spec.fault.reason == want_reason
     assert spec.fault.message == want_message
 
 
 def test_a_term_that_does_not_compile_repels_nobody() -> None:
-    """The others of an active Run still do, and the loss is counted."""
+    """An active Run's other terms still apply, and the dropped terms are counted."""
     spec = required_anti(term({}), term(topologyKey="zone"), 7, term({"matchLabels": {"": "x"}}), term())
     assert spec.required_anti == (EVERYTHING, APP_DB)
     assert spec.uncompiled_anti == 3
 
 
 def test_terms_beyond_32_still_repel() -> None:
-    """Each term of a list that is too long is understood, so an active Run keeps what it was promised."""
+    """All terms of an overlong list are compiled, so an active Run keeps its anti-affinity."""
     spec = required_anti(*[term()] * 33)
     assert spec.required_anti == (APP_DB,) * 33
     assert spec.uncompiled_anti == 0
 
 
 def test_32_terms_are_allowed() -> None:
-    """The bound is inclusive, in each list by itself."""
+    """The limit is inclusive and applies to each list separately."""
     spec = parsed(affinity={"runAffinity": {REQUIRED: [term()] * 32, PREFERRED: [weighted()] * 32}})
     assert spec.fault is None
     assert spec.required_affinity == (APP_DB,) * 32
@@ -352,7 +352,7 @@ def test_workspace_kind_and_group_may_be_left_out(value: str | None) -> None:
     ],
 )
 def test_durations_are_lenient(text: str, want_timeout: float | None, want_backoff: float) -> None:
-    """Durations only inform: none of them keeps a Run from being placed."""
+    """Invalid durations never prevent a Run from being placed."""
     spec = parsed(timeout=text, retryPolicy={"backoff": text})
     assert (spec.timeout_seconds, spec.retry_backoff_seconds, spec.fault) == (want_timeout, want_backoff, None)
 
@@ -405,7 +405,7 @@ SPECS = st.builds(
 
 @given(SPECS)
 def test_any_json_has_an_answer(spec: RunSpec) -> None:
-    """No JSON raises; what comes out can be hashed and has legal values."""
+    """Parsing never raises, and the result is hashable and has valid values."""
     got = parse_spec(spec)
     hash(got)
     assert list(got.requests) == sorted(got.requests)
@@ -418,6 +418,6 @@ def test_any_json_has_an_answer(spec: RunSpec) -> None:
 
 @given(SPECS)
 def test_an_unknown_value_makes_every_spec_wait(spec: RunSpec) -> None:
-    """Whatever else is wrong, one unsupported value decides."""
+    """One unsupported value takes precedence over any other error."""
     got = parse_spec(msgspec.structs.replace(spec, cancel_requested={"by": "a newer version"}))
     assert isinstance(got.fault, UnsupportedField)

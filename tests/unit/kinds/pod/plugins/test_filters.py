@@ -1,4 +1,4 @@
-"""Filters of Nodes: their reasons, their words, and rules that random worlds do not reach."""
+"""Node filters: their reasons, their messages, and rules that the randomized tests do not reach."""
 
 import pytest
 
@@ -46,7 +46,7 @@ from tests.unit.kinds.pod.nodes_builders import (
 def test_a_reason_is_a_closed_word_and_what_people_search_for(
     there: dict[str, object], want_word: str, want_text: str
 ) -> None:
-    """The word is for metrics, the text is kube-scheduler's own."""
+    """The reason is a fixed metric label, and the message matches kube-scheduler's."""
     state = state_of(node("n1", **there))  # type: ignore[arg-type]  # a Node's own fields
     item = pod()
     cycle = cycle_of(state, item)
@@ -57,7 +57,7 @@ def test_a_reason_is_a_closed_word_and_what_people_search_for(
 
 
 def test_the_nearest_miss_tells_numbers() -> None:
-    """Of two Nodes that are short, the one that lacks the smaller share."""
+    """The nearest miss is the Node that lacks the smaller share of the request."""
     state = state_of(node("n1", room={"cpu": "1"}), node("n2", room={"cpu": "3"}))
     item = pod(cpu="4")
     cycle = cycle_of(state, item)
@@ -71,14 +71,14 @@ def test_the_nearest_miss_tells_numbers() -> None:
 
 
 def test_a_named_node_is_the_only_one() -> None:
-    """`spec.nodeName` of a Pod that is not there yet."""
+    """A Pod with `spec.nodeName` that is not in the state yet fits only that Node."""
     state = state_of(node("n1"), node("n2"))
 
     assert reasons(state, pod(on="n2")) == {"n1": "OtherNode", "n2": ""}
 
 
 def test_volumes_decide_where_a_pod_can_be() -> None:
-    """Node affinity of the volume, its zone labels, and claims that are not there."""
+    """Covers volume node affinity, volume zone labels, and missing or unbound claims."""
     there = (
         node("n1", labels={"zone": "a", "topology.kubernetes.io/zone": "a"}),
         node("n2", labels={"zone": "b", "topology.kubernetes.io/zone": "b"}),
@@ -102,7 +102,7 @@ def test_volumes_decide_where_a_pod_can_be() -> None:
 
 
 def test_a_node_attaches_only_so_many_volumes() -> None:
-    """A volume that is there already costs nothing more; other drivers have limits of their own."""
+    """A volume that is already attached does not count against the limit again."""
     volumes = [volume(f"v{number}", driver="disk") for number in range(3)]
     claims = [claim(f"c{number}", f"v{number}") for number in range(3)]
     state = state_of(
@@ -119,7 +119,7 @@ def test_a_node_attaches_only_so_many_volumes() -> None:
 
 
 def test_what_a_node_has_is_counted_in_the_units_of_requests() -> None:
-    """Cores in milli; a malformed amount makes the Node unavailable and says why."""
+    """CPU is counted in millicores. A malformed quantity makes the Node unavailable, and the error has its path."""
     fine, odd = candidate_of(node("n1", room={"cpu": "1500m"})), candidate_of(node("n2", room={"memory": "lots"}))
 
     assert (fine.capacity, fine.unavailable) == ({"cpu": 1500, "memory": 2**33, "pods": 10}, Unavailable.NO)
@@ -130,7 +130,7 @@ def test_what_a_node_has_is_counted_in_the_units_of_requests() -> None:
 
 
 def test_terms_of_others_are_looked_at_again_when_one_is_new_or_gone() -> None:
-    """What was found out about terms is kept, and never for longer than it holds."""
+    """Cached anti-affinity results are refreshed when a Pod with terms is added or removed."""
     term = {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"app": "web"}}}
     away = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
     state, asked = state_of(node("n1"), node("n2")), pod()
@@ -153,7 +153,7 @@ def test_terms_of_others_are_looked_at_again_when_one_is_new_or_gone() -> None:
 
 
 def test_terms_that_a_trial_adds_count_once() -> None:
-    """A Pod that was placed in a trial repels there, beside those that are there for real."""
+    """The anti-affinity and host ports of Pods placed in a trial apply in that trial, along with those of real Pods."""
     term = {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"app": "web"}}}
     away = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
     ports = [{"name": "main", "ports": [{"hostPort": 80}]}]

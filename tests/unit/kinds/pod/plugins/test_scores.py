@@ -1,4 +1,4 @@
-"""Scores of Nodes that random worlds do not reach: other strategies, huge amounts."""
+"""Node scores that the randomized tests do not reach: other strategies and huge quantities."""
 
 import pytest
 
@@ -19,7 +19,7 @@ from tests.unit.kinds.pod.nodes_builders import node, pod, state_of
 )
 @pytest.mark.parametrize("scale", ["", "Gi", "Pi"])
 def test_a_strategy_scores_what_would_be_used(strategy: str, want_score: int, scale: str) -> None:
-    """1 of 4 cores and 200 MiB of 8 GiB; with amounts beyond float64 the share is the same."""
+    """The Pod uses 1 of 4 cores and 200 MiB of 8 GiB. Quantities too large for float64 give the same score."""
     room = {"cpu": f"4{scale}", "memory": "8Gi"}
     choice = PluginConfig("NodeResourcesFit", arguments={"scoringStrategy": strategy})
     profile = build("default", (choice,), PLUGINS)
@@ -31,7 +31,7 @@ def test_a_strategy_scores_what_would_be_used(strategy: str, want_score: int, sc
 
 
 def test_a_pod_that_asks_for_nothing_has_no_balance() -> None:
-    """kube-scheduler skips the score, so that such Pods do not heap up."""
+    """kube-scheduler skips this score, so that such Pods do not pile up on one Node."""
     state, item = state_of(node("n1")), pod(containers=[{"name": "main"}])
     profile = build("default", (), PLUGINS)
     plugins = [plugin.NAME for plugin, _ in profile.scores]

@@ -1,4 +1,4 @@
-"""Affinity of every kind: required and preferred, the Run's own and that of Runs which are there already."""
+"""Run affinity: required and preferred terms, both of the incoming Run and of existing Runs."""
 
 from typing import Any
 
@@ -25,12 +25,12 @@ EMPTY_SELECTOR: Json = {"labelSelector": {}, "topologyKey": "kruntimes.io/runtim
 
 
 def cycle_with(*others: Item, labels: dict[str, str] | None = None, affinity: Json | None = None) -> Cycle:
-    """Prepare a Run among others."""
+    """Build a cycle for a Run, with `others` in the state."""
     return cycle_of(state_of(*PODS, *others), item("judged", labels=labels, affinity=affinity))
 
 
 def verdict(p1: str, p2: str) -> dict[str, str]:
-    """The reasons on both Pods of the pool."""
+    """Build the expected reasons for the two Pods of the pool."""
     return {"p1": p1, "p2": p2}
 
 
@@ -57,7 +57,7 @@ def web(on: str = "p1", **fields: Any) -> Item:
     ],
 )
 def test_required_affinity(others: list[Item], want: dict[str, str]) -> None:
-    """A Pod with a matching target, assigned and in view, in any pool of the namespace."""
+    """A Pod is feasible if it has a matching target. Targets are assigned Runs on known Pods of the namespace."""
     assert reasons_in(cycle_with(*others, affinity=joins(term(app="web")))) == want
 
 
@@ -73,7 +73,7 @@ def test_required_affinity(others: list[Item], want: dict[str, str]) -> None:
     ],
 )
 def test_seeding(others: list[Item], want: dict[str, str]) -> None:
-    """A Run whose own labels match a term that nobody meets goes anywhere."""
+    """A Run that matches its own term can go to any Pod while the term has no target."""
     assert reasons_in(cycle_with(*others, labels=WEB, affinity=joins(term(app="web")))) == want
 
 
@@ -125,7 +125,7 @@ def test_empty_and_null_selectors(affinity: Json, want: dict[str, str]) -> None:
 
 
 def test_a_reserved_run_is_a_target() -> None:
-    """Two seeds planned at once: the second joins the first, though nothing is assigned yet."""
+    """When two seeds are planned together, the second joins the first before that one is assigned."""
     first, second = (item(name, labels=WEB, affinity=joins(term(app="web"))) for name in ("a", "b"))
     state = state_of(*PODS, first, second)
     state.hold(first, "ns/p2")
@@ -147,12 +147,12 @@ def test_a_reserved_run_is_a_target() -> None:
     ],
 )
 def test_required_anti_affinity(others: list[Item], want: dict[str, str]) -> None:
-    """A Pod without a matching target."""
+    """A Pod is feasible if it has no matching target."""
     assert reasons_in(cycle_with(*others, affinity=avoids(term(app="web")))) == want
 
 
 def test_affinity_comes_before_anti_affinity() -> None:
-    """A Pod that both reject is counted under the first."""
+    """A Pod that fails both is rejected for affinity."""
     affinity = joins(term(app="web")) | avoids(term(app="db"))
     cycle = cycle_with(web(), item("db", on="p2", labels=DB), affinity=affinity)
     assert reasons_in(cycle) == verdict("", AFFINE)
@@ -161,7 +161,7 @@ def test_affinity_comes_before_anti_affinity() -> None:
 
 
 def old(on: str = "p1", **fields: Any) -> Item:
-    """Build a Run that repels web and x alone."""
+    """Build a Run with anti-affinity to app=web and app=x."""
     return item("old", on=on, labels=DB, affinity=avoids(term(app="web"), term(app="x")), **fields)
 
 
@@ -190,12 +190,12 @@ def old(on: str = "p1", **fields: Any) -> Item:
     ],
 )
 def test_existing_anti_affinity(there: Item, labels: dict[str, str] | None, want: dict[str, str]) -> None:
-    """A required term of a Run that is on this very Pod selects this Run's labels."""
+    """A Pod is rejected if a Run on it has a required anti-affinity term that selects the incoming Run."""
     assert reasons_in(cycle_with(there, labels=labels)) == want
 
 
 def test_a_reserved_run_repels() -> None:
-    """Anti-affinity holds both ways as soon as room is taken."""
+    """A Run's anti-affinity applies to other Runs as soon as it is reserved."""
     first, second = item("a", affinity=avoids(term(app="web"))), item("b", labels=WEB)
     state = state_of(*PODS, first, second)
     state.hold(first, "ns/p1")
@@ -203,13 +203,13 @@ def test_a_reserved_run_repels() -> None:
 
 
 def test_a_run_does_not_repel_itself() -> None:
-    """Reserved, or running, and judged again: its own terms are not in its way."""
+    """When an assigned Run is filtered again, its own terms do not reject its Pod."""
     own = item("a", on="p1", labels=WEB, affinity=avoids(term(app="web")))
     assert reasons_in(cycle_of(state_of(*PODS, own), own)) == verdict("", "")
 
 
 def test_it_can_be_switched_off() -> None:
-    """The scheduler that kruntimes comes with does not have this rule."""
+    """The default scheduler of kruntimes does not have this rule."""
     profile = build("old", [PluginConfig("ExistingRunAntiAffinity", enabled=False)], PLUGINS)
     judged = item("judged", labels=WEB)
     assert reasons_in(cycle_of(state_of(*PODS, old()), judged, profile)) == verdict("", "")
@@ -235,7 +235,7 @@ def test_it_can_be_switched_off() -> None:
     ],
 )
 def test_details(others: list[Item], affinity: Json | None, want: str) -> None:
-    """Says whose rule it is and where the target is; no Pod is nearer than another."""
+    """The detail says whose rule failed and where the target is. No Pod is reported as the nearest miss."""
     cycle = cycle_with(*others, labels=WEB, affinity=affinity)
     code = int(cycle.filter()[0])
     assert cycle.detail(0, code) == want
@@ -245,7 +245,7 @@ def test_details(others: list[Item], affinity: Json | None, want: str) -> None:
 
 @pytest.mark.parametrize("plugin", ["RunAffinity", "ExistingRunAntiAffinity", "PreferredRunAffinity"])
 def test_silent_without_anything_to_say(plugin: str) -> None:
-    """A Run without terms, among Runs without terms, keeps every affinity plugin out of its cycle."""
+    """If no Run has affinity terms, the cycle skips every affinity plugin."""
     assert plugin in {silent.NAME for silent in cycle_with(web(), labels=WEB).cycle_state.silent}
 
 
@@ -286,7 +286,7 @@ def test_silent_without_anything_to_say(plugin: str) -> None:
     ],
 )
 def test_preferred(preferred: Json, others: list[Item], want_raw: list[int], want_scores: list[int]) -> None:
-    """The sum of the weights of the terms that hold, as a share of the best sum."""
+    """The score is the total weight of the satisfied terms, as a percentage of the best total."""
     cycle = cycle_with(*others, affinity=preferred)
     ranked = cycle.score(np.array([0, 1]))
     assert [cycle.raw(row)[0] for row in (0, 1)] == want_raw

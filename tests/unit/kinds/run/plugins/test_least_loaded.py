@@ -1,4 +1,4 @@
-"""LeastLoaded: ranks by projected load, exact, equal for equal Pods."""
+"""LeastLoaded ranks Pods by their exact projected load, and gives equal Pods equal scores."""
 
 from typing import Any
 
@@ -12,7 +12,7 @@ from testkit.builders import candidate, cycle_of, item, state_of
 
 
 def scores(*things: Candidate | Item, **requests: Any) -> tuple[list[int], list[int]]:
-    """Score a Run on things: (normalised, raw) of all rows."""
+    """Return the normalized and the raw scores of all rows for a Run with these requests."""
     cycle = cycle_of(state_of(*things), item("judged", requests=requests))
     every = np.arange(len(cycle.view.columns))
     return cycle.score(every).normalized[1].tolist(), [cycle.raw(row)[1] for row in every.tolist()]
@@ -76,14 +76,14 @@ def test_ranks(things: list[Candidate | Item], want: list[int], want_raw: list[i
 
 
 def test_the_sum_breaks_ties_of_the_largest() -> None:
-    """Two Pods are equally full in their fullest resource: the one with less in the others comes first."""
+    """If two Pods are equal in their most used resource, the one with less use of the others wins."""
     pods = [candidate(name, capacity={"gpu": 4}) for name in ("p1", "p2")]
     others = [item("a", on="p1", requests={"gpu": 1}), item("b", on="p2")]
     assert scores(*pods, *others) == ([0, 100], [1_000_000, 1_000_000])
 
 
 def test_the_request_is_projected() -> None:
-    """Load is what it would be with the Run there."""
+    """The load includes the request of the incoming Run."""
     small, large = candidate("p1", capacity={"mem": 10}), candidate("p2", capacity={"mem": 100})
     used = item("o", on="p2", requests={"mem": 60})
     assert scores(small, large, used)[0] == [100, 0]
@@ -92,14 +92,14 @@ def test_the_request_is_projected() -> None:
 
 
 def test_use_beyond_measure_is_shown_as_it_can_be() -> None:
-    """The raw score of a Pod that is overcommitted beyond int64 is the largest there is."""
+    """A raw score that would overflow int64 is capped at the maximum."""
     pods = [candidate("p1", capacity={"mem": 1}), candidate("p2", capacity={"mem": 5})]
     full = [item(name, on=name, requests={"mem": 2**62}) for name in ("p1", "p2")]
     assert scores(*pods, *full) == ([0, 100], [2**63 - 1, 2**63 - 1])
 
 
 def test_it_leads_alone() -> None:
-    """Where it alone scores it names the best row without ranking; that is the row that ranks best."""
+    """As the only active score plugin, it picks the best row without ranking, and agrees with the full ranking."""
     cycle = cycle_of(state_of(candidate("p1"), candidate("p2"), item("o", on="p1")), item("judged"))
     leading = cycle.cycle_state.leading
     assert leading is not None
@@ -108,5 +108,5 @@ def test_it_leads_alone() -> None:
 
 
 def test_an_empty_pool_has_no_load() -> None:
-    """Nothing to compare: it is left out."""
+    """The plugin is skipped, because there is nothing to compare."""
     assert cycle_of(state_of(), item("judged")).cycle_state.leading is None

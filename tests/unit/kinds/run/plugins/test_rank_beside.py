@@ -1,4 +1,4 @@
-"""The best row beside other scores, against ranking every row."""
+"""`best_beside`, which combines LeastLoaded with other scores, is compared with a full ranking."""
 
 from random import Random
 
@@ -10,7 +10,7 @@ from tests.conftest import base_seed
 
 
 def by_ranking(loads: list[tuple[int, int]], others: list[int], weight: int) -> int:
-    """Return the first row of the highest total, every rank counted out."""
+    """Return the first row with the highest total, computing every rank by brute force."""
     count = len(loads)
     totals = []
     for load, other in zip(loads, others, strict=True):
@@ -22,7 +22,7 @@ def by_ranking(loads: list[tuple[int, int]], others: list[int], weight: int) -> 
 
 @pytest.mark.parametrize("number", range(300))
 def test_the_best_row_is_that_of_ranking_all(number: int) -> None:
-    """Many ties of loads and of scores, few and many rows, all weights."""
+    """Covers many ties in loads and scores, small and large pools, and several weights."""
     rng = Random(base_seed() + number)
     count = rng.choice((1, 2, 3, 7, 60, 250))
     spread = rng.choice((1, 3, 1000))
@@ -37,7 +37,7 @@ def test_the_best_row_is_that_of_ranking_all(number: int) -> None:
 
 
 def test_too_many_groups_are_left_to_a_sort() -> None:
-    """Where nearly every row has other scores of its own, a sort is cheaper."""
+    """If the other scores differ in nearly every row, sorting is cheaper."""
     loads = (np.arange(200), np.zeros(200, np.int64))
 
     assert best_beside(loads, np.arange(200), 10) is None

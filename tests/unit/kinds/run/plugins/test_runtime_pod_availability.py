@@ -1,4 +1,4 @@
-"""RuntimePodAvailability: the Pod's own state, then its capacity, resource by resource."""
+"""RuntimePodAvailability checks the Pod's state first, and then its capacity for each resource."""
 
 from typing import Any
 
@@ -15,7 +15,7 @@ FULL = {"runs": 2}
 
 
 def cycle_on(*things: Any, **requests: Any) -> Cycle:
-    """Prepare a Run with these requests on things."""
+    """Build a cycle for a Run with these requests, in a state that holds `things`."""
     return cycle_of(state_of(*things), item("judged", requests=requests))
 
 
@@ -52,7 +52,7 @@ def cycle_on(*things: Any, **requests: Any) -> Cycle:
     ],
 )
 def test_one_pod(pod: Candidate, requests: dict[str, int], want: str) -> None:
-    """A Pod fits, or the first thing that is wrong with it is its reason."""
+    """The first check that fails gives the reason."""
     assert reasons_in(cycle_on(pod, **requests)) == {"p1": want}
 
 
@@ -70,13 +70,13 @@ def test_one_pod(pod: Candidate, requests: dict[str, int], want: str) -> None:
     ],
 )
 def test_use_counts(used: dict[str, int], requests: dict[str, int], want: str) -> None:
-    """Only requested resources are looked at; `runs` is always one of them."""
+    """Only requested resources are checked, and `runs` is always requested."""
     pod = candidate(capacity={"gpu": 4})
     assert reasons_in(cycle_on(pod, item("other", on="p1", requests=used), **requests)) == {"p1": want}
 
 
 def test_rows_of_one_pool_differ() -> None:
-    """A resource that some advertise is missing on the others alone."""
+    """ResourceNotAdvertised applies only to the Pods that lack the resource."""
     cycle = cycle_on(
         candidate("with", capacity={"gpu": 1}),
         candidate("without"),
@@ -107,13 +107,13 @@ def test_rows_of_one_pool_differ() -> None:
     ],
 )
 def test_details(pod: Candidate, requests: dict[str, int], want: str) -> None:
-    """The first resource that is missing or short, with numbers."""
+    """The detail names the first missing or insufficient resource, with amounts."""
     cycle = cycle_on(pod, item("other", on="p1"), **requests)
     assert cycle.detail(0, int(cycle.filter()[0])) == want
 
 
 def test_nearest_miss() -> None:
-    """Of Pods that are short: the fewest short resources first, then the least that is lacking, then the name."""
+    """The nearest miss has the fewest insufficient resources, then the smallest shortfall, then the first name."""
     cycle = cycle_on(
         candidate("a", capacity={"gpu": 1, "mem": 1}),
         candidate("b", capacity={"gpu": 8, "mem": 1}),

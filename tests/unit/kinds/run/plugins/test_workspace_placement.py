@@ -1,4 +1,4 @@
-"""WorkspacePlacement: a Run goes where its workspace is bound, and nowhere if that place is lost."""
+"""WorkspacePlacement: a Run goes to the Pod that its workspace is bound to, and nowhere if that Pod is lost."""
 
 from typing import Any
 
@@ -22,7 +22,7 @@ def workspace(phase: str = "Bound", pod: str = "p1", uid: str = "", *, runtime: 
 
 
 def cycle_with(found: Related | None, unbound: str = "ignore", name: str | None = "w") -> Cycle:
-    """Prepare a Run with a workspace on the Pods."""
+    """Build a cycle for a Run that uses the workspace `name`."""
     profile = build("test", [PluginConfig("WorkspacePlacement", arguments={"unbound": unbound})], PLUGINS)
     things: tuple[Any, ...] = PODS if found is None else (*PODS, found)
     return cycle_of(state_of(*things), item("judged", workspace=name), profile)
@@ -51,7 +51,7 @@ def everywhere(reason: str) -> dict[str, str]:
 )
 @pytest.mark.parametrize("unbound", ["ignore", "wait"])
 def test_a_workspace_that_restricts(found: Related, want: dict[str, str], unbound: str) -> None:
-    """Mismatch, then lost, then pinned, whatever the argument says."""
+    """The precedence is mismatch, lost, pinned, regardless of the `unbound` argument."""
     assert reasons_in(cycle_with(found, unbound)) == want
 
 
@@ -67,12 +67,12 @@ def test_a_workspace_that_restricts(found: Related, want: dict[str, str], unboun
 )
 @pytest.mark.parametrize("unbound", ["ignore", "wait"])
 def test_a_workspace_that_is_not_bound(found: Related | None, want: str, unbound: str) -> None:
-    """It restricts nothing, unless the operator wants to wait for it."""
+    """An unbound workspace restricts nothing, unless `unbound` is set to `wait`."""
     assert reasons_in(cycle_with(found, unbound)) == everywhere(want if unbound == "wait" else "")
 
 
 def test_without_a_workspace_it_is_silent() -> None:
-    """A Run that names none is not asked about."""
+    """The plugin is skipped for a Run without a workspace."""
     assert "WorkspacePlacement" in {plugin.NAME for plugin in cycle_with(workspace(), name=None).cycle_state.silent}
 
 
@@ -90,7 +90,7 @@ def test_without_a_workspace_it_is_silent() -> None:
     ],
 )
 def test_details(found: Related | None, want: str) -> None:
-    """Names the workspace and where it is."""
+    """The detail names the workspace and its state."""
     cycle = cycle_with(found, "wait")
     code = int(cycle.filter()[1])
     assert cycle.detail(1, code) == want
