@@ -9,7 +9,6 @@ from testkit.needs import skip
 
 @pytest.fixture(scope="session")
 def tools() -> Binaries:
-    """Helm and kubectl."""
     return find() or skip(MISSING)
 
 

@@ -1,4 +1,4 @@
-"""The alerts, judged by promtool: each fires on the series that it is for, and none on those of a healthy release."""
+"""Tests the alert rules with promtool: each fires on its own failure, and none fires on a healthy release."""
 
 import subprocess
 from pathlib import Path
@@ -28,11 +28,11 @@ HEALTHY: Final = {
     "berth_overcommitted_candidates": "0x60",
     'berth_undecodable_objects{resource="runs"}': "0x60",
 }
-"""Series -> its values, one a minute, as promtool writes them."""
+"""The values of each series, one per minute, in promtool's notation."""
 
 
 def judged(chart: Chart, folder: Path, series: Json, firing: set[str], values: Json | None = None) -> None:
-    """Let promtool play an hour of these series, and fail unless just these alerts fire at its end."""
+    """Evaluate an hour of these series with promtool, and assert that exactly the alerts in `firing` fire."""
     metrics = {"metrics": {"prometheusRule": {"enabled": True}}}
     rule = chart.render({**metrics, **(values or {})})["PrometheusRule"]
     (folder / "rules.yaml").write_text(yaml.safe_dump(rule["spec"]))
@@ -92,16 +92,15 @@ SLOW: Final = 'berth_scheduling_cycle_duration_seconds_bucket{phase="decide",le=
     ],
 )
 def test_alerts_fire_on_what_they_are_for(chart: Chart, series: Json, firing: set[str], tmp_path: Path) -> None:
-    """One thing is wrong, and one alert fires."""
+    """Each failure fires exactly one alert, and a healthy release fires none."""
     judged(chart, tmp_path, HEALTHY | series, firing)
 
 
 def test_a_release_that_is_gone_has_no_leader(chart: Chart, tmp_path: Path) -> None:
-    """No series at all: nothing that could be compared."""
+    """The alert also fires when Berth's series are absent."""
     judged(chart, tmp_path, {"up": "0x60"}, {"BerthHasNoLeader"})
 
 
 def test_readers_have_no_leader(chart: Chart, tmp_path: Path) -> None:
-    """And need none."""
     series = HEALTHY | {'berth_leader{pod="a"}': "0x60"}
     judged(chart, tmp_path, series, set(), {"role": "reader"})

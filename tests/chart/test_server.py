@@ -1,4 +1,4 @@
-"""What the chart gives the server: a file that it understands, the rights that it uses, metrics that it has."""
+"""Checks the chart against the server: its configuration file, its RBAC rules and its metric names."""
 
 import json
 import re
@@ -28,7 +28,7 @@ MUTUAL: Final[Json] = {"mode": "secret", "secretName": "ours", "clientCertificat
 
 
 def understood(rendered: Rendered, folder: Path, pod_ip: str = "10.0.0.7") -> tuple[Settings, Config]:
-    """Let the server read its file and its flags, as its container would."""
+    """Parse the rendered configuration file and flags as the server would in its container."""
     file = folder / "berth.yaml"
     file.write_text(rendered.config)
     command, *args = rendered.container["args"]
@@ -57,7 +57,7 @@ def understood(rendered: Rendered, folder: Path, pod_ip: str = "10.0.0.7") -> tu
     ],
 )
 def test_the_rights_are_those_that_the_server_uses(chart: Chart, values: Json, tmp_path: Path) -> None:
-    """Verb by verb, no more and no less; the Lease by its name; no wildcard anywhere."""
+    """The roles grant exactly the verbs that are needed, restrict the Lease by name, and have no wildcards."""
     rendered = chart.render(values)
     settings, config = understood(rendered, tmp_path)
     kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
@@ -75,7 +75,7 @@ def test_the_rights_are_those_that_the_server_uses(chart: Chart, values: Json, t
 
 
 def test_the_server_listens_where_the_objects_say(chart: Chart, tmp_path: Path) -> None:
-    """Ports, files that are mounted, its address for others."""
+    """The server's ports, file paths and advertised address match the Deployment."""
     values = {"metrics": {"port": 8080, "tls": True, "tokenSecretName": "t"}, "tls": MUTUAL}
     rendered = chart.render(values)
     settings, _ = understood(rendered, tmp_path)
@@ -93,7 +93,7 @@ def test_the_server_listens_where_the_objects_say(chart: Chart, tmp_path: Path) 
 
 
 def test_the_rest_of_the_file_is_the_users(chart: Chart, tmp_path: Path) -> None:
-    """`config` wins, key by key, over what the chart writes."""
+    """Each key of the `config` value overrides what the chart generates."""
     config = {"logFormat": "text", "profiles": [{"name": "default"}], "kinds": {"pod": {"schedulerNames": ["mine"]}}}
     settings, read = understood(chart.render({"config": config} | SCHEDULES), tmp_path)
     assert settings.log_format == "text"
@@ -102,7 +102,7 @@ def test_the_rest_of_the_file_is_the_users(chart: Chart, tmp_path: Path) -> None
 
 @pytest.mark.parametrize("file", ["alerts.yaml", "dashboard.json"])
 def test_every_metric_that_is_named_is_in_a_scrape(file: str) -> None:
-    """With the labels and the values of labels that are asked for."""
+    """The server exports every metric, label and label value that the queries use."""
     config, registry = Config(), CollectorRegistry()
     kinds = Kinds(kinds_of(Settings(), config))
     metrics = metrics_of(registry, kinds, engines_of(config, kinds))
@@ -114,13 +114,13 @@ def test_every_metric_that_is_named_is_in_a_scrape(file: str) -> None:
     for name, selector in asked:
         assert re.search(rf"^{name}(\{{| )", scrape, re.MULTILINE), f"{name} is in no scrape"
         for label, values in re.findall(r'(\w+)=~?"([^"]*)"', selector):
-            if label not in {"job", "namespace"}:  # of Prometheus itself
+            if label not in {"job", "namespace"}:  # added by Prometheus
                 for value in values.split("|"):
                     assert re.search(rf'^{name}\{{.*\b{label}="{value}"', scrape, re.MULTILINE), (name, label, value)
 
 
 def test_alerts_and_dashboard_are_whole() -> None:
-    """Each alert says what happened and what to do, here and in the documentation; each panel asks for something."""
+    """Each alert has a severity, a summary, a description and a row in the docs. Each panel has a query."""
     page = (CHART.parents[1] / "docs" / "tasks" / "alerts.md").read_text()
     (group,) = yaml.safe_load((CHART / "files" / "alerts.yaml").read_text())["groups"]
     for rule in group["rules"]:
@@ -133,18 +133,17 @@ def test_alerts_and_dashboard_are_whole() -> None:
 
 
 def test_the_table_of_values_is_up_to_date() -> None:
-    """The chart's README is what values.yaml gives."""
     assert README.read_text() == readme(), "run make chart-docs"
 
 
 def test_a_viewer_may_only_read(chart: Chart) -> None:
-    """Its rights are those of RPCs that change nothing, and it has none on the API server."""
+    """The viewer role covers only read-only RPCs, and grants nothing on Kubernetes resources."""
     reading = {(API_GROUP, right.resource, right.verb) for method in READS for right in RIGHTS[method]}
     assert {(API_GROUP, "placements", "get")} < chart.render().rights("ClusterRole", "berth-viewer") <= reading
 
 
 def test_a_sidecar_shares_its_socket(chart: Chart, tmp_path: Path) -> None:
-    """With the example's values the server reads, on loopback and on a socket that the other container mounts."""
+    """With the example's values, the server is a reader on loopback and on a socket that both containers mount."""
     rendered = chart.render(yaml.safe_load((CHART.parents[1] / "examples/helm/reader-sidecar.yaml").read_text()))
     settings, _ = understood(rendered, tmp_path)
     assert settings.role == "reader"
@@ -160,7 +159,7 @@ def test_a_pod_may_have_an_ipv6_address(chart: Chart, tmp_path: Path) -> None:
 
 
 def test_the_commands_of_the_documentation_render(chart: Chart, tmp_path: Path) -> None:
-    """Each `helm install` of the pages; that in place of the scheduler of kruntimes has its Lease."""
+    """Each documented `helm install` renders. The one that replaces the kruntimes scheduler uses its Lease."""
     page = "".join((CHART.parents[1] / "docs" / "tasks" / name).read_text() for name in ("install.md", "migrating.md"))
     page = page.replace("\\\n", " ")
     commands = re.findall(r"^ *\$ helm install berth charts/berth (.*)$", page, re.MULTILINE)

@@ -1,4 +1,4 @@
-"""Every template of the chart, for a table of values."""
+"""Renders every template of the chart with a range of values."""
 
 import base64
 import json
@@ -72,7 +72,7 @@ USUAL: Final = {
     ],
 )
 def test_what_is_rendered(chart: Chart, values: Json, want_more: set[str], want_less: set[str]) -> None:
-    """The kinds; each object but those of the cluster has the namespace, and all have the labels; lint passes."""
+    """Lint passes and the expected kinds render. All objects have the chart label, and a namespace if namespaced."""
     assert "0 chart(s) failed" in chart.run(["lint", "--strict", str(CHART), "--values", "-"], json.dumps(values))
     rendered = chart.render(values)
     assert rendered.kinds == (USUAL | want_more) - want_less
@@ -84,19 +84,19 @@ def test_what_is_rendered(chart: Chart, values: Json, want_more: set[str], want_
 
 
 def test_every_template_is_covered(chart: Chart) -> None:
-    """The values `ALL` of the table render each template that has objects."""
+    """The values in `ALL` render every template that produces objects."""
     sources = set(re.findall(r"^# Source: berth/(.+)$", chart.render(ALL).text, re.MULTILINE))
     files = {str(path.relative_to(CHART)) for path in (CHART / "templates").rglob("*.yaml")}
     assert sources == files - {"templates/validate.yaml"}
 
 
 def test_the_namespace_can_be_overridden(chart: Chart) -> None:
-    """No object, subject, name or alert keeps the release's."""
+    """The release namespace appears in no object, subject, name or alert."""
     assert not re.search(r"\bplacing\b", chart.render(ALL | {"namespaceOverride": "other"}).text)
 
 
 def test_a_cluster_may_lack_the_prometheus_operator(chart: Chart) -> None:
-    """Its objects are skipped, rendered or refused, as `renderMode` says."""
+    """`renderMode` decides whether the operator's objects are skipped, are rendered, or fail the rendering."""
 
     def kinds(mode: str) -> set[str]:
         return chart.render({"metrics": ALL["metrics"] | {"renderMode": mode}}, operator=False).kinds - USUAL
@@ -122,14 +122,14 @@ def test_the_test_pod_runs_where_the_server_does(chart: Chart) -> None:
 
 
 def test_the_headless_service_has_the_port_of_the_pods(chart: Chart) -> None:
-    """Nothing translates ports for it."""
+    """A headless Service does not map ports."""
     services = chart.render({"service": {"port": 443}}).all("Service")
     ports = {each["metadata"]["name"]: each["spec"]["ports"][0]["port"] for each in services}
     assert ports == {"berth": 443, "berth-replicas": 50051, "berth-metrics": 9464}
 
 
 def test_the_container_is_restricted(chart: Chart) -> None:
-    """As the Pod security standard of that name asks; nothing is written to its file system."""
+    """Both Pods meet the `restricted` Pod Security Standard and have a read-only root file system."""
     rendered = chart.render()
     pods = [rendered["Deployment"]["spec"]["template"]["spec"], rendered["Pod"]["spec"]]
     for spec in pods:
@@ -144,7 +144,7 @@ def test_the_container_is_restricted(chart: Chart) -> None:
 
 
 def test_probes_ask_the_port_of_health(chart: Chart) -> None:
-    """Without TLS, which kubelet does not speak; ready is who can answer."""
+    """The health port has no TLS, which the kubelet's gRPC probes lack. Readiness checks PlacementService."""
     container = chart.render().container
     ports = {each["name"]: each["containerPort"] for each in container["ports"]}
     assert ports == {"grpc": 50051, "health": 50052, "metrics": 9464}
@@ -155,7 +155,7 @@ def test_probes_ask_the_port_of_health(chart: Chart) -> None:
 
 
 def test_the_generated_certificate_is_for_the_service(chart: Chart) -> None:
-    """Its names, its key, and the authority that callers are to trust."""
+    """The certificate has the Services' DNS names, matches its key, and is signed by the CA in the Secret."""
     secret = chart.render({"tls": {"extraNames": ["berth.example.com"]}})["Secret"]
     data = {name: base64.b64decode(value) for name, value in secret["data"].items()}
     certificate, authority = (x509.load_pem_x509_certificate(data[name]) for name in ("tls.crt", "ca.crt"))
@@ -175,7 +175,7 @@ def test_the_generated_certificate_is_for_the_service(chart: Chart) -> None:
 
 
 def test_a_change_of_the_configuration_brings_new_pods(chart: Chart) -> None:
-    """And no other change of values does; a digest wins over a tag."""
+    """Only the server's configuration affects the checksum. An image digest takes precedence over a tag."""
 
     def checksum(values: Json) -> str:
         annotations = chart.render(values)["Deployment"]["spec"]["template"]["metadata"]["annotations"]
@@ -188,7 +188,7 @@ def test_a_change_of_the_configuration_brings_new_pods(chart: Chart) -> None:
 
 
 def test_replicas_are_spread_and_replaced_one_by_one(chart: Chart) -> None:
-    """By the labels of this release; a disruption leaves one."""
+    """All selectors use this release's labels, and the PodDisruptionBudget keeps one replica available."""
     rendered = chart.render()
     labels = {"app.kubernetes.io/name": "berth", "app.kubernetes.io/instance": "berth"}
     spec = rendered["Deployment"]["spec"]
@@ -200,7 +200,7 @@ def test_replicas_are_spread_and_replaced_one_by_one(chart: Chart) -> None:
 
 
 def test_the_monitor_scrapes_as_the_server_asks(chart: Chart) -> None:
-    """Over TLS by the name of the Service, with the token."""
+    """The ServiceMonitor uses TLS with the Service's DNS name, and sends the token."""
     (endpoint,) = chart.render(ALL)["ServiceMonitor"]["spec"]["endpoints"]
     assert endpoint["scheme"] == "https"
     assert endpoint["tlsConfig"]["serverName"] == "berth.placing.svc"
@@ -237,7 +237,7 @@ def test_the_monitor_scrapes_as_the_server_asks(chart: Chart) -> None:
     ],
 )
 def test_wrong_values_are_refused_with_their_path(chart: Chart, values: Json, want: str) -> None:
-    """By the schema, or by the template that would render what can't work."""
+    """Either the values schema or a template rejects them."""
     with pytest.raises(RefusedError) as caught:
         chart.render(values)
     assert want in str(caught.value)

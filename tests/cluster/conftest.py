@@ -40,9 +40,9 @@ def binaries() -> Binaries:
 
 @pytest.fixture(scope="session")
 def shared_cluster(binaries: Binaries, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """One API server for every test that keeps to its own namespaces and leaves the server alone.
+    """An API server shared by all tests that use only their own namespaces and do not disrupt the server.
 
-    It serves the Workload API, and all its gates are open. Requests of the user `reader` are in its `audit.log`.
+    It serves the Workload API with all its feature gates on. Requests of the user `reader` are in its `audit.log`.
     """
     folder = tmp_path_factory.mktemp("cluster")
     audit = (f"--audit-policy-file={HERE / 'audit-policy.yaml'}", f"--audit-log-path={folder / 'audit.log'}")
@@ -52,14 +52,14 @@ def shared_cluster(binaries: Binaries, tmp_path_factory: pytest.TempPathFactory)
 
 @pytest.fixture(scope="session")
 def secured(binaries: Binaries, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Secured]:
-    """One API server whose certificate can be verified, for every test of credentials."""
+    """An API server with a verifiable certificate, shared by all tests of credentials."""
     with secured_by(binaries, tmp_path_factory.mktemp("secured")) as api:
         yield api
 
 
 @pytest.fixture
 def new_cluster(binaries: Binaries, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[], Cluster]]:
-    """Start API servers of a test's own, to be killed, compacted and restarted."""
+    """Start API servers for a single test, which may kill, compact and restart them."""
     with ExitStack() as stack:
         yield lambda: stack.enter_context(running(binaries, tmp_path_factory.mktemp("own"), CRDS))
 

@@ -1,4 +1,4 @@
-"""Who may call what, with tokens of real service accounts and the RBAC of a real API server."""
+"""Authentication and authorization, with real ServiceAccount tokens and the RBAC of a real API server."""
 
 import asyncio
 import time
@@ -48,11 +48,11 @@ IDENTITIES: Final[dict[str, tuple[tuple[Right, ...], tuple[Right, ...]]]] = {
     "viewer": ((), (named.READ, named.ITEMS, named.CANDIDATES, named.RESERVATIONS, named.PENDING)),
     "driver": ((), ALL),
 }
-"""The rights of each in namespace `a`, and in the whole cluster. None has any in `b` alone."""
+"""Each identity's rights in namespace `a`, and cluster-wide. No identity has rights specific to namespace `b`."""
 
 
 def calls_in(namespace: str) -> list[tuple[str, dict[str, Any], Right]]:
-    """Return every RPC with a request about that namespace, and the right that it takes."""
+    """Return each RPC with a request for that namespace and the right that it requires."""
     item = {"run": {"namespace": namespace, "name": "x", "uid": "u"}}
     candidate = {"name": "p", "uid": "u"}
     return [
@@ -86,7 +86,7 @@ def lists() -> list[tuple[str, dict[str, Any], Right]]:
 
 @contextmanager
 def asking(cluster: Cluster) -> Iterator[Process]:
-    """Run a Berth that asks who calls, and decides nothing by itself."""
+    """Run a server with Kubernetes authentication and no driver."""
     flags = ("--auth", "kubernetes", "--driver", "off", "--leader-elect", "off", "--metrics-listen", "off")
     kubeconfig = str(cluster.kubeconfig())
     with process("--kubeconfig", kubeconfig, "--listen", "127.0.0.1:0", *flags) as started:
@@ -95,14 +95,14 @@ def asking(cluster: Cluster) -> Iterator[Process]:
 
 
 class Caller:
-    """Somebody with a token, or without."""
+    """A client with an optional bearer token."""
 
     def __init__(self, channel: grpc.aio.Channel, token: str) -> None:
         self._stubs = (PlacementServiceStub(channel), GroupServiceStub(channel), InspectionServiceStub(channel))
         self._metadata = (("authorization", f"Bearer {token}"),) if token else ()
 
     async def error(self, rpc: str, request: dict[str, Any]) -> grpc.aio.AioRpcError | None:
-        """Call; return how it failed."""
+        """Call an RPC and return its error, or None if it succeeds."""
         method = method_of(rpc)
         stub = next(each for each in self._stubs if hasattr(each, rpc))
         message = ParseDict(request, method.input_type._concrete_class())
@@ -114,7 +114,7 @@ class Caller:
         return None
 
     async def verdict(self, rpc: str, request: dict[str, Any]) -> str:
-        """Call, and return what became of it: whatever placement itself says is `allowed`."""
+        """Call an RPC and return the auth result. An error from the placement logic counts as `allowed`."""
         error = await self.error(rpc, request)
         code = "" if error is None else error.code().name
         assert code not in {"INTERNAL", "UNKNOWN", "UNAVAILABLE", "DEADLINE_EXCEEDED"}, error
@@ -123,18 +123,17 @@ class Caller:
 
 @asynccontextmanager
 async def calling(server: Process) -> AsyncIterator[grpc.aio.Channel]:
-    """Connect to it, without retries."""
+    """Open a channel to the server, with retries off."""
     async with grpc.aio.insecure_channel(server.listen[0], options=[("grpc.enable_retries", 0)]) as channel:
         yield channel
 
 
 async def in_two_namespaces(api: Api) -> tuple[str, str]:
-    """Create them."""
     return await api.new_namespace(), await api.new_namespace()
 
 
 async def test_who_may_call_what(shared_cluster: Cluster) -> None:
-    """Every identity, every RPC, in its own namespace, in another one, and in the whole cluster."""
+    """Each identity calls each RPC in its own namespace, in another namespace, and cluster-wide."""
     async with admin(shared_cluster) as api:
         a, b = await in_two_namespaces(api)
         tokens = {}
@@ -164,7 +163,7 @@ async def test_who_may_call_what(shared_cluster: Cluster) -> None:
 
 
 async def test_which_tokens_are_taken(shared_cluster: Cluster) -> None:
-    """One that is meant for Berth and good now; no other, and nobody is told why."""
+    """Only a valid token with Berth's audience is accepted. All others get the same error, which gives no cause."""
     async with admin(shared_cluster) as api:
         namespace = await api.new_namespace()
         account = await add_account(api, namespace, "caller", [named.ITEMS.within(namespace)])
@@ -175,7 +174,7 @@ async def test_which_tokens_are_taken(shared_cluster: Cluster) -> None:
         tokens = {
             "good": (good, OK),
             "signed": (signed(shared_cluster, account, seconds=600), OK),
-            # The API server gives clocks a minute.
+            # The API server allows one minute of clock skew.
             "expired": (signed(shared_cluster, account, seconds=-90), UNKNOWN),
             "for the API server": (await token_of(api, account, "https://kubernetes.default.svc"), UNKNOWN),
             "for somebody else": (await token_of(api, account, "vault"), UNKNOWN),
@@ -198,7 +197,7 @@ async def test_which_tokens_are_taken(shared_cluster: Cluster) -> None:
 
 @pytest.mark.timeout(120)
 async def test_what_is_taken_away_is_gone_soon(shared_cluster: Cluster) -> None:
-    """A right within ten seconds, an account within a minute; both hold for as long as they are remembered."""
+    """Revocation takes effect when the cache expires: within 10 s for a right, and 60 s for a deleted account."""
     async with admin(shared_cluster) as api:
         namespace = await api.new_namespace()
         account = await add_account(api, namespace, "caller", [])
@@ -216,7 +215,7 @@ async def test_what_is_taken_away_is_gone_soon(shared_cluster: Cluster) -> None:
 
 
 async def until(caller: Caller, call: tuple[str, dict[str, Any]], want: str) -> float:
-    """Call again and again until that is the answer; return how many seconds that took."""
+    """Repeat the call until it has that result, and return the elapsed seconds."""
     began = time.monotonic()
     while await caller.verdict(*call) != want:
         assert time.monotonic() - began < 90

@@ -1,4 +1,4 @@
-"""Kind Pod against the real kube-scheduler, on random worlds."""
+"""Compares Pod scheduling with the real kube-scheduler on random clusters."""
 
 import pytest
 
@@ -13,14 +13,14 @@ from tests.conftest import base_seed
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(900)]
 
 WORLDS = 300
-# Pods and Nodes come as the generator makes them: nothing taints, defaults or protects them.
+# Keep the generated Pods and Nodes unchanged: no admission plugin adds taints, defaults or finalizers.
 FLAGS = ("--disable-admission-plugins=TaintNodesByCondition,RuntimeClass,StorageObjectInUseProtection,Priority",)
 
 
 async def test_agrees_with_kube_scheduler(
     binaries: Binaries, tmp_path_factory: pytest.TempPathFactory, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Feasible Nodes, counts by reason and choice; the oracle agrees, too."""
+    """Berth, the oracle and kube-scheduler agree on the feasible Nodes, the counts by reason and the chosen Node."""
     if binaries.scheduler is None:
         skip("there is no kube-scheduler beside the API server: unset KUBEBUILDER_ASSETS and run make apiserver")
     folder = tmp_path_factory.mktemp("agreement")

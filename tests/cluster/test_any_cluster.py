@@ -31,7 +31,7 @@ def install_released_crd(cluster, folder):
 
 
 async def until_placed(api, path, count, where):
-    """Wait until `count` objects of a collection have a place; return the places."""
+    """Wait until `count` objects of a collection are assigned, and return their candidates."""
     async with asyncio.timeout(120):
         while len(found := [at for each in (await api.send("GET", path))["items"] if (at := where(each))]) < count:
             await asyncio.sleep(0.2)

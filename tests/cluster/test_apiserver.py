@@ -1,4 +1,4 @@
-"""The test cluster itself: it serves, and it validates."""
+"""Tests the test API server itself: its version, and its validation of Runs."""
 
 import urllib.error
 from typing import Any
@@ -15,13 +15,12 @@ RUNS = "/apis/kruntimes.io/v1alpha1/namespaces/default/runs"
 
 
 def run(**spec: Any) -> dict[str, Any]:
-    """Return a Run's manifest without a name of its own."""
     metadata = {"generateName": "validated-"}
     return {"apiVersion": "kruntimes.io/v1alpha1", "kind": "Run", "metadata": metadata, "spec": spec}
 
 
 def terms(count: int) -> dict[str, Any]:
-    """Return a required anti-affinity of so many terms."""
+    """Return a required anti-affinity with `count` terms."""
     term = {"topologyKey": "kruntimes.io/runtime-pod", "labelSelector": {"matchLabels": {"app": "a"}}}
     return {"runAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term] * count}}
 
@@ -34,7 +33,7 @@ def test_a_bare_cluster_has_the_pinned_version_and_no_crds(bare_cluster_of, rele
 
 
 def test_there_is_a_server_of_every_release_that_has_rules() -> None:
-    """Rules that no server was asked about are guesses."""
+    """The validation rules of each release must be verified against a real API server."""
     assert RELEASES.keys() <= ASSETS.keys()
 
 
@@ -52,7 +51,7 @@ def test_there_is_a_server_of_every_release_that_has_rules() -> None:
     ],
 )
 def test_runs_are_validated(shared_cluster: Cluster, spec: dict[str, Any], want_code: int) -> None:
-    """The schema refuses what kruntimes' does."""
+    """The test CRD rejects the same Runs as the CRD of kruntimes."""
     try:
         shared_cluster.call("POST", RUNS, run(**spec))
         code = 201

@@ -1,4 +1,4 @@
-"""What the chart renders, on a real API server: it takes every object, and the rights are enough for the server."""
+"""Tests the chart on a real API server: every object is accepted, and the RBAC rules suffice for the server."""
 
 import asyncio
 import base64
@@ -49,7 +49,7 @@ MORE = {
 async def test_the_api_server_takes_every_object(
     shared_cluster: Cluster, tools: Binaries, chart: Chart, values: dict[str, object], tmp_path: Path
 ) -> None:
-    """A dry run by kubectl, strictly: unknown fields are errors."""
+    """Uses a server-side dry run with strict validation, so unknown fields are errors."""
     async with admin(shared_cluster) as api:
         namespace = await api.new_namespace()
         rendered = chart.render(values, namespace)

@@ -1,4 +1,4 @@
-"""Every way to a cluster: tokens, client certificates and plugins, and how each is renewed."""
+"""Authentication to the API server with tokens, client certificates and exec plugins, and how each is renewed."""
 
 import asyncio
 import base64
@@ -32,12 +32,11 @@ NAMESPACES = "/api/v1/namespaces"
 
 @pytest.fixture
 def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let every failure lead to a new reading, however short ago the last one was."""
+    """Remove the minimum delay between two reloads of the credentials."""
     monkeypatch.setattr(connections, "_RENEW_PAUSE_SECONDS", -1.0)
 
 
 def open_files() -> int:
-    """Return how many descriptors this process has; 0 where that can't be known."""
     descriptors = Path("/proc/self/fd")
     return len(list(descriptors.iterdir())) if descriptors.exists() else 0
 
@@ -66,7 +65,7 @@ async def test_contexts(shared_cluster: Cluster, tmp_path: Path, monkeypatch: py
 async def test_no_way_to_the_cluster(
     shared_cluster: Cluster, tmp_path: Path, context: str, content: str | None, want: str
 ) -> None:
-    """One sentence for the operator."""
+    """An unusable kubeconfig raises a CredentialsError that names the problem."""
     path = tmp_path / "config"
     if content == "ok":
         kubeconfig(tmp_path, unverified(shared_cluster), admin={"token": "x"})
@@ -78,7 +77,7 @@ async def test_no_way_to_the_cluster(
 
 @pytest.mark.usefixtures("at_once")
 async def test_the_context_stays(shared_cluster: Cluster, tmp_path: Path) -> None:
-    """Whoever makes another context the current one, or writes another server into it, moves no server that runs."""
+    """A running connection ignores later changes to the current context and to the server URL."""
     token, cluster = tmp_path / "token", unverified(shared_cluster)
     token.write_text("expired")
     users = {"first": {"tokenFile": str(token)}, "second": {"token": shared_cluster.tokens["nobody"]}}
@@ -97,7 +96,7 @@ async def test_the_context_stays(shared_cluster: Cluster, tmp_path: Path) -> Non
 async def test_a_netrc_file_changes_nothing(
     shared_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What a machine keeps for other programs never stands in for the credentials of the cluster."""
+    """Credentials in a .netrc file never replace those of the kubeconfig."""
     netrc = tmp_path / "netrc"
     netrc.write_text("default login somebody password else\n")
     monkeypatch.setenv("NETRC", str(netrc))
@@ -108,7 +107,7 @@ async def test_a_netrc_file_changes_nothing(
 
 
 async def test_a_plugin_is_asked_again(shared_cluster: Cluster, tmp_path: Path) -> None:
-    """A token that is no longer taken is replaced, and the request that found out succeeds."""
+    """A rejected token is replaced, and the request that was rejected then succeeds."""
     plugin = Plugin(tmp_path)
     plugin.gives(token="expired")  # noqa: S106
     source = Source(kubeconfig(tmp_path, unverified(shared_cluster), plugin=plugin.user))
@@ -119,7 +118,7 @@ async def test_a_plugin_is_asked_again(shared_cluster: Cluster, tmp_path: Path) 
 
 
 async def test_a_plugin_is_asked_before_its_token_expires(shared_cluster: Cluster, tmp_path: Path) -> None:
-    """A token that says when it expires is replaced a minute before, and not for every request."""
+    """A token is renewed ahead of its expiration time, but not on every request."""
     plugin = Plugin(tmp_path)
     plugin.gives(token=shared_cluster.tokens["admin"], expirationTimestamp="2026-01-01T00:00:00Z")
     source = Source(kubeconfig(tmp_path, unverified(shared_cluster), plugin=plugin.user))
@@ -130,7 +129,7 @@ async def test_a_plugin_is_asked_before_its_token_expires(shared_cluster: Cluste
 
 
 async def test_a_plugin_that_fails_later(shared_cluster: Cluster, tmp_path: Path) -> None:
-    """When the old token is no longer taken, what is said is why there is no new one."""
+    """If the old token is rejected and the plugin fails, the error reports the plugin's failure."""
     plugin = Plugin(tmp_path)
     plugin.gives(token="expired")  # noqa: S106
     source = Source(kubeconfig(tmp_path, unverified(shared_cluster), plugin=plugin.user))
@@ -144,7 +143,7 @@ async def test_a_plugin_that_fails_later(shared_cluster: Cluster, tmp_path: Path
 async def test_a_plugin_that_hangs_later(
     shared_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Nobody waits for ever for a plugin that waits for somebody, and it is ended."""
+    """A plugin that blocks, for example on user input, times out and is killed."""
     monkeypatch.setattr(connections, "_RENEW_SECONDS", 0.2)
     plugin = Plugin(tmp_path)
     plugin.gives(token="expired")  # noqa: S106
@@ -158,7 +157,7 @@ async def test_a_plugin_that_hangs_later(
 
 
 async def test_a_token_in_a_file_is_read_again(shared_cluster: Cluster, tmp_path: Path) -> None:
-    """A file may end with a line break; one that is no longer taken is read again, also by the watch that finds out."""
+    """A rejected token is reloaded from its file, also when a watch is rejected. A trailing newline is ignored."""
     token = tmp_path / "token"
     token.write_text("expired\n")
     source = Source(kubeconfig(tmp_path, unverified(shared_cluster), user={"tokenFile": "token"}))
@@ -173,7 +172,7 @@ async def test_a_token_in_a_file_is_read_again(shared_cluster: Cluster, tmp_path
 async def test_a_token_in_a_file_is_read_every_minute(
     shared_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A new token is used although the old one is still taken; without the file the old one goes on."""
+    """A new token is used even while the old one is valid. If the file disappears, the last token stays in use."""
     monkeypatch.setattr(credentials, "FILES_AGE", timedelta(0))
     token = tmp_path / "token"
     token.write_text(shared_cluster.tokens["admin"])
@@ -188,7 +187,7 @@ async def test_a_token_in_a_file_is_read_every_minute(
 
 @dataclass(frozen=True)
 class Pod:
-    """The files that Kubernetes gives to a Pod, and no kubeconfig."""
+    """The ServiceAccount files that Kubernetes mounts into a Pod."""
 
     token: Path
     authority: Path
@@ -196,7 +195,7 @@ class Pod:
 
 @pytest.fixture
 def pod(shared_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Pod:
-    """Let this process be one, whose token is not taken."""
+    """Set up in-cluster configuration with an invalid token and no kubeconfig."""
     given = Pod(tmp_path / "token", tmp_path / "ca.crt")
     given.token.write_text("old")
     given.authority.write_bytes(shared_cluster.certificate.read_bytes())
@@ -210,7 +209,7 @@ def pod(shared_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 
 
 async def test_the_token_of_a_pod_is_read_again(shared_cluster: Cluster, pod: Pod) -> None:
-    """The kubelet renews the token, and the old one is refused one day."""
+    """The kubelet rotates the token, and the API server eventually rejects the old one."""
     async with Connection(Source(), "berth-tests") as connection:
         pod.token.write_text(shared_cluster.tokens["admin"])
         assert await user_of(connection) == "admin"
@@ -220,7 +219,7 @@ async def test_the_token_of_a_pod_is_read_again(shared_cluster: Cluster, pod: Po
 async def test_the_token_of_a_pod_is_read_every_minute(
     shared_cluster: Cluster, pod: Pod, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """An API server takes old tokens for long, and counts them as stale."""
+    """The API server accepts old tokens for a long time but counts them as stale, so Berth reloads early."""
     monkeypatch.setattr(credentials, "FILES_AGE", timedelta(0))
     async with Connection(Source(), "berth-tests") as connection:
         for user in ("admin", "nobody"):
@@ -230,7 +229,7 @@ async def test_the_token_of_a_pod_is_read_every_minute(
 
 @pytest.mark.usefixtures("at_once")
 async def test_the_authority_of_a_pod_is_read_again(shared_cluster: Cluster, pod: Pod) -> None:
-    """A cluster may get another authority while Berth runs."""
+    """The cluster's CA may be rotated while Berth runs."""
     pod.token.write_text(shared_cluster.tokens["admin"])
     pod.authority.write_bytes(trustme.CA().cert_pem.bytes())
     async with Connection(Source(), "berth-tests") as connection:
@@ -245,7 +244,7 @@ async def test_the_authority_of_a_pod_is_read_again(shared_cluster: Cluster, pod
 
 @pytest.mark.parametrize("where", ["data", "files", "files beside the kubeconfig"])
 async def test_client_certificates(secured: Secured, tmp_path: Path, where: str) -> None:
-    """A user is who its certificate says, wherever that and the authority of the server are written down."""
+    """The certificate, key and CA work as inline data, as absolute paths and as relative paths."""
     authority = secured.servers.cert_pem.bytes()
     certificate, key = secured.issue("jane")
     given = {"certificate-authority": authority, "client-certificate": certificate, "client-key": key}
@@ -277,7 +276,7 @@ async def test_client_certificates(secured: Secured, tmp_path: Path, where: str)
     ],
 )
 async def test_a_server_that_is_not_trusted(secured: Secured, tmp_path: Path, change: JSON, want: str) -> None:
-    """One sentence says which server, which file and what is wrong; nothing was sent."""
+    """The error names the server, the kubeconfig and the cause, and shows that no request was sent."""
     cluster = {name: value for name, value in {**secured.entry, **change}.items() if value}
     path = kubeconfig(tmp_path, cluster, user={"token": secured.cluster.tokens["admin"]})
     said = f"^no connection to {secured.cluster.url}: its certificate is not trusted by context user in {path}: "
@@ -288,7 +287,7 @@ async def test_a_server_that_is_not_trusted(secured: Secured, tmp_path: Path, ch
 
 @pytest.mark.parametrize("where", ["plugin", "files", "data"])
 async def test_an_expired_certificate_is_replaced(secured: Secured, tmp_path: Path, where: str) -> None:
-    """One that is no longer taken is read anew, also where it was rewritten in place, and the request succeeds."""
+    """A rejected certificate is reloaded, even if it was rewritten in place, and the request succeeds."""
     plugin = Plugin(tmp_path)
 
     def write(pair: tuple[bytes, bytes]) -> str:
@@ -310,7 +309,7 @@ async def test_an_expired_certificate_is_replaced(secured: Secured, tmp_path: Pa
 
 @pytest.mark.usefixtures("at_once")
 async def test_an_expired_certificate_that_stays(secured: Secured, tmp_path: Path) -> None:
-    """Without a new one the answer is the server's: not authenticated."""
+    """If the reload gives no valid certificate, the caller gets the server's 401."""
     plugin = Plugin(tmp_path)
     plugin.gives_certificate(secured.issue("jane", expired=True))
     path = kubeconfig(tmp_path, secured.entry, user=plugin.user)
@@ -320,7 +319,7 @@ async def test_an_expired_certificate_that_stays(secured: Secured, tmp_path: Pat
 
 @pytest.mark.usefixtures("at_once")
 async def test_what_a_plugin_gives_may_change(secured: Secured, tmp_path: Path) -> None:
-    """From a token to a certificate and back, and both at once, of which the server prefers the certificate."""
+    """A plugin may return a token, a certificate or both. With both, the API server prefers the certificate."""
     plugin, token = Plugin(tmp_path), secured.cluster.tokens["admin"]
     certificate, key = (content.decode() for content in secured.issue("jane"))
     plugin.gives(token=token)
@@ -340,7 +339,7 @@ async def test_what_a_plugin_gives_may_change(secured: Secured, tmp_path: Path) 
 
 @pytest.mark.usefixtures("at_once")
 async def test_an_authority_that_changes(secured: Secured, tmp_path: Path) -> None:
-    """The request that meets a server of another authority reads the file again, and succeeds."""
+    """A request that fails TLS verification reloads the CA file, and succeeds once the file is correct."""
     authority = tmp_path / "ca.crt"
     authority.write_bytes(trustme.CA().cert_pem.bytes())
     cluster = {"server": secured.cluster.url, "tls-server-name": NAME, "certificate-authority": "ca.crt"}
@@ -354,7 +353,7 @@ async def test_an_authority_that_changes(secured: Secured, tmp_path: Path) -> No
 
 @pytest.mark.usefixtures("at_once")
 async def test_a_watch_outlives_its_certificate(secured: Secured, tmp_path: Path) -> None:
-    """Before a certificate expires a new one is used for what is new. What runs goes on, over any number of them."""
+    """New requests use the renewed certificate, while an open watch survives any number of renewals."""
     plugin = Plugin(tmp_path)
     plugin.gives_certificate(secured.issue("first"), seconds=30)
     path = kubeconfig(tmp_path, secured.entry, user=plugin.user)
@@ -379,13 +378,13 @@ async def test_a_watch_outlives_its_certificate(secured: Secured, tmp_path: Path
 
 @pytest.mark.usefixtures("at_once")
 async def test_renewals_leave_nothing(secured: Secured, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """However many certificates a plugin gives: no file, no open descriptor, no session."""
+    """Repeated certificate renewals leak no temporary files, file descriptors or sessions."""
     temporary = tmp_path / "temporary"
     temporary.mkdir()
     monkeypatch.setattr(tempfile, "tempdir", str(temporary))
     plugin = Plugin(tmp_path)
     plugin.gives_certificate(secured.issue("0"))
-    # The library keeps one file of an authority that is data until the process ends, and one of a certificate.
+    # The library keeps a temporary file for an inline CA or certificate until the process exits.
     (tmp_path / "ca.crt").write_bytes(secured.servers.cert_pem.bytes())
     cluster = {"server": secured.cluster.url, "tls-server-name": NAME, "certificate-authority": "ca.crt"}
     async with Connection(Source(kubeconfig(tmp_path, cluster, user=plugin.user)), "berth-tests") as connection:
@@ -397,14 +396,14 @@ async def test_renewals_leave_nothing(secured: Secured, tmp_path: Path, monkeypa
             counts.append(open_files())
         assert len(set(counts[2:])) == 1, counts
     assert list(temporary.iterdir()) == []
-    gc.collect()  # what was not closed says so now
+    gc.collect()  # triggers the warnings about unclosed resources
 
 
 async def test_a_watch_that_is_cut_leaves_nothing(secured: Secured, tmp_path: Path) -> None:
-    """Closing waits for no good-bye of the server, for then nobody would wait for it."""
+    """Closing frees the sockets at once. It does not start a TLS shutdown, which no task would wait for."""
     path = kubeconfig(tmp_path, secured.entry, user={"token": secured.cluster.tokens["admin"]})
     counts = []
-    for watches in (1, 9):  # what the loop opens for itself, it has opened after the first time
+    for watches in (1, 9):  # the first round opens the event loop's own descriptors
         async with Connection(Source(path), "berth-tests") as connection, AsyncExitStack() as stack:
             for _ in range(watches):
                 watching = connection.stream(NAMESPACES, params={"watch": "1"}, accept=JSON_TYPE, silence=9.0)

@@ -1,4 +1,4 @@
-"""`berth-server doctor` on a real API server: what is well, what is not, and that its rights are enough to work."""
+"""Tests `berth-server doctor` on a real API server, and that the rights it checks are enough for Berth to work."""
 
 import asyncio
 import subprocess
@@ -28,7 +28,7 @@ RBAC = "/apis/rbac.authorization.k8s.io/v1"
 
 
 async def doctor(cluster: Cluster, *flags: str, user: str = "admin") -> tuple[int, str]:
-    """Run it as somebody; return how it ended and what it said."""
+    """Run doctor as `user`, and return its exit code and output."""
     command = [COMMAND, "doctor", "--kubeconfig", str(cluster.kubeconfig(user)), *flags]
     done = await asyncio.to_thread(
         subprocess.run, command, capture_output=True, text=True, env=environment(), timeout=60, check=False
@@ -38,7 +38,7 @@ async def doctor(cluster: Cluster, *flags: str, user: str = "admin") -> tuple[in
 
 
 async def lease_of(api: Api, namespace: str, name: str, holder: str, *, seconds_ago: float = 1.0) -> None:
-    """Create a Lease that was renewed so long ago."""
+    """Create a Lease that was renewed `seconds_ago`."""
     renewed = (datetime.now(UTC) - timedelta(seconds=seconds_ago)).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
     spec = {"holderIdentity": holder, "leaseDurationSeconds": 15, "renewTime": renewed}
     path = f"/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases"
@@ -46,7 +46,7 @@ async def lease_of(api: Api, namespace: str, name: str, holder: str, *, seconds_
 
 
 async def test_what_is_well(shared_cluster: Cluster) -> None:
-    """Everything is told in one line each, and the exit code is 0."""
+    """Each check prints one `ok` line, and the exit code is 0."""
     async with admin(shared_cluster) as api:
         namespace = await api.new_namespace()
         await lease_of(api, namespace, "berth", "berth-0_uuid")
@@ -66,7 +66,7 @@ async def test_what_is_well(shared_cluster: Cluster) -> None:
 
 
 async def test_what_is_missing_has_a_remedy(shared_cluster: Cluster) -> None:
-    """A user without rights lacks each of them by name, and the exit code is 1."""
+    """Each missing right is reported with its fix, and the exit code is 1."""
     code, said = await doctor(shared_cluster, user="nobody")
     assert code == 1
     assert (
@@ -107,7 +107,7 @@ async def test_a_missing_optional_right_is_a_warning(shared_cluster: Cluster) ->
 
 
 async def test_the_other_scheduler_is_named(shared_cluster: Cluster) -> None:
-    """While it renews its Lease, wherever that is; not any more when it has stopped, nor if the Lease is shared."""
+    """Doctor fails if that scheduler renews its Lease in any namespace, unless Berth shares the Lease."""
     name = "kruntimes-scheduler.kruntimes.com"
     async with admin(shared_cluster) as api:
         gone, there = await api.new_namespace(), await api.new_namespace()
@@ -134,7 +134,7 @@ async def test_the_other_scheduler_is_named(shared_cluster: Cluster) -> None:
     ],
 )
 async def test_clocks(shared_cluster: Cluster, off: int, want: State) -> None:
-    """This machine's clock against that of the API server."""
+    """Doctor compares the local clock with the API server's."""
     settings = Settings(kubeconfig=str(shared_cluster.kubeconfig()))
     now = round(datetime.now(UTC).timestamp() + off) * SECOND
     [found] = [each async for each in examine(settings, Config(), now=now) if each.check == "clock"]
@@ -143,7 +143,7 @@ async def test_clocks(shared_cluster: Cluster, off: int, want: State) -> None:
 
 
 async def test_certificates(shared_cluster: Cluster, tmp_path: Path) -> None:
-    """One that has ended is a failure, one that ends soon a warning, and a file that is none says so."""
+    """An expired or unparsable certificate is a failure, and one that expires soon is a warning."""
     authority = trustme.CA()
     for name, days in (("good", 300), ("soon", 5), ("over", -5)):
         until = datetime.now(UTC) + timedelta(days=days)
@@ -164,7 +164,7 @@ async def test_certificates(shared_cluster: Cluster, tmp_path: Path) -> None:
 
 
 async def test_an_api_server_that_is_away(shared_cluster: Cluster) -> None:
-    """One line, and what to look at."""
+    """Doctor reports a single failed check, with a remedy."""
     kubeconfig = shared_cluster.kubeconfig(server="https://127.0.0.1:1")
     found = [each async for each in examine(Settings(kubeconfig=str(kubeconfig)), Config())]
     assert [(each.check, each.state) for each in found] == [("connection", State.FAILED)]
@@ -172,7 +172,7 @@ async def test_an_api_server_that_is_away(shared_cluster: Cluster) -> None:
 
 
 async def test_the_rights_are_enough(shared_cluster: Cluster) -> None:
-    """A user with what doctor asks for, and nothing else, leads, places a Run, and passes doctor."""
+    """With only the rights that doctor checks, Berth becomes leader, places a Run, and passes doctor."""
     settings = Settings()
     async with admin(shared_cluster) as api:
         namespace = await api.new_namespace()
@@ -203,7 +203,7 @@ async def test_the_rights_are_enough(shared_cluster: Cluster) -> None:
 
 
 async def test_groups_are_checked(shared_cluster: Cluster) -> None:
-    """If they are switched on, their API must be served and their rights granted."""
+    """With groups enabled, doctor checks that their API is served and that their rights are granted."""
     settings = Settings(kubeconfig=str(shared_cluster.kubeconfig()))
     found = [each async for each in examine(settings, Config(groups=GroupsConfig("v1beta1", "off")))]
     assert {each.check for each in found if "podgroups" in each.says} == {"served", "rights"}

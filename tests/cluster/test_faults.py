@@ -1,4 +1,4 @@
-"""Runs and Pods under load while everything goes wrong at once, and while a right is taken away."""
+"""Schedules Runs and Pods under load while many faults are injected at once, and while a right is revoked."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -20,7 +20,7 @@ RBAC = "/apis/rbac.authorization.k8s.io/v1"
 
 
 async def check_drained(tenant: Tenant, berth: Berth) -> None:
-    """Every item is placed, none beyond capacity, and once they are deleted Berth has nothing left of them."""
+    """Check that every item is placed without overcommit, and that Berth keeps no state for deleted items."""
 
     def left() -> bool:
         return any(item.name.startswith("load-") for item in berth.service.state.items.values())
@@ -59,7 +59,7 @@ async def test_every_fault_at_once(shared_cluster: Cluster, seed: int) -> None:
 
 @pytest.mark.parametrize("kind", ["Run", "Pod"])
 async def test_a_list_from_a_lagging_cache_frees_nothing(shared_cluster: Cluster, kind: str) -> None:
-    """The watch expires, and the next list is from before the only slot was taken."""
+    """The watch expires, and the relist returns stale data from before the only slot was taken."""
     plural = f"{kind.lower()}s"
     async with proxying(shared_cluster) as proxy, tenant_on(shared_cluster, {kind: [1]}) as tenant:
         before = shared_cluster.revision()
@@ -84,7 +84,6 @@ def refusals(berth: Berth) -> int:
 
 
 def role(name: str, *written: str) -> dict[str, Any]:
-    """Build a ClusterRole that reads everything and writes these subresources."""
     rules = [
         {"apiGroups": ["*"], "resources": ["*"], "verbs": ["get", "list", "watch"]},
         {"apiGroups": ["*"], "resources": ["pods/status", *written], "verbs": ["create", "patch"]},
@@ -94,7 +93,7 @@ def role(name: str, *written: str) -> dict[str, Any]:
 
 @asynccontextmanager
 async def granted(api: Api, name: str) -> AsyncIterator[None]:
-    """Let the user `revoked` assign both kinds."""
+    """Allow the user `revoked` to bind Runs and Pods."""
     await api.send("POST", f"{RBAC}/clusterroles", role(name, "runs/status", "pods/binding"))
     subjects, reference = [{"kind": "User", "name": "revoked"}], {"kind": "ClusterRole", "name": name}
     binding = {"metadata": {"name": name}, "roleRef": reference, "subjects": subjects}
@@ -113,7 +112,7 @@ async def granted(api: Api, name: str) -> AsyncIterator[None]:
     ],
 )
 async def test_a_right_is_taken_away(shared_cluster: Cluster, kind: str, lost: str, other: str, kept: str) -> None:
-    """The 20th refusal engages the brake, which names the right once; the other kind goes on; a probe releases it."""
+    """The 20th refusal trips the breaker for that kind only. It names the right once, and a probe resets it."""
     async with (
         tenant_on(shared_cluster, {"Run": [20] * 2, "Pod": [20] * 2}) as tenant,
         granted(tenant.api, name := tenant.namespace),
@@ -133,7 +132,7 @@ async def test_a_right_is_taken_away(shared_cluster: Cluster, kind: str, lost: s
             await tenant.api.send("PUT", f"{RBAC}/clusterroles/{name}", role(name, kept, lost))
             given_back, refused = berth.service.clock.monotonic(), refusals(berth)
             print(f"first {kind} bound {await tenant.next_bind(kind) - given_back:.1f} s after the right came back")
-            # Counted in probes, so that a busy machine changes nothing. One may race with the authorizer's cache.
+            # Count probes, not seconds, to tolerate a busy machine. One probe may race with the authorizer's cache.
             assert (refusals(berth) - refused + 1) * breaker.PROBE_SECONDS <= 10
         await check_drained(tenant, berth)
         assert not (await berth.inspector.server_info()).brake

@@ -1,4 +1,4 @@
-"""A gang of 1,000 Runs on a real API server: nobody goes while one place is missing, then all do, into one rack."""
+"""A gang of 1,000 Runs on a real API server: no member is bound until all of them fit into one rack."""
 
 import time
 
@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 async def test_a_gang_of_a_thousand(shared_cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
-    """Fifty racks, none of which has room for all; one more Runtime Pod, and the gang is whole in that rack."""
+    """None of the 50 racks fits the gang. After one rack gets another Runtime Pod, the whole gang goes there."""
     async with admin(shared_cluster) as api, observing(shared_cluster) as observer:
         namespace = await api.new_namespace()
         try:
@@ -25,7 +25,7 @@ async def test_a_gang_of_a_thousand(shared_cluster: Cluster, capsys: pytest.Capt
             observer.knows(*pods)
             async with beating(api, pods), serving(shared_cluster.kubeconfig(), config=GROUPS) as berth:
                 await create_gang(api, namespace, "g", SIZE)
-                # Nothing is tried before all members are there.
+                # The first attempt starts only when all members exist.
                 await until(lambda: berth.service.work.ended > 0, "the gang was tried")
                 await berth.quiet()
                 assert observer.count("Scheduled", namespace) == 0

@@ -1,6 +1,6 @@
-"""Groups of Pods against the real kube-scheduler 1.38, on random worlds.
+"""Compares the scheduling of Pod groups with the real kube-scheduler 1.38 on random clusters.
 
-By default they are the same 150 every time. BERTH_GROUP_WORLDS asks for that many new ones, drawn from BERTH_SEED.
+The default is a fixed set of 150. BERTH_GROUP_WORLDS sets a number of new ones to generate from BERTH_SEED.
 """
 
 import asyncio
@@ -27,9 +27,9 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(900)]
 
 WORLDS = int(os.environ.get("BERTH_GROUP_WORLDS", "150"))
 A_CLUSTER = 150
-"""Worlds that share an API server."""
+"""The number of worlds that share one API server."""
 PATIENCE = 60.0
-"""Seconds without any change after which a difference stands: longer than any backoff of kube-scheduler here."""
+"""Seconds without a change after which a difference is final. It exceeds any backoff of kube-scheduler here."""
 GROUPS = "scheduling.k8s.io/v1beta1"
 VERSIONS = {"Node": "v1", "Pod": "v1", "PodGroup": GROUPS, "CompositePodGroup": GROUPS}
 
@@ -49,7 +49,7 @@ async def test_groups_agree_with_kube_scheduler(
         async with admin(cluster) as api:
             await in_parallel(_create(api, world) for world in worlds)
             before = await _objects(api)
-            # It starts last, so that its first cycle sees whole worlds. It scores every Node and every domain.
+            # kube-scheduler starts last, so its first cycle sees all objects. It scores every Node and domain.
             exact = (f"{gates},OpportunisticBatching=false",)
             with scheduling(binaries.scheduler, cluster, tmp_path, flags=exact, percentageOfPlacementsToScore=100):
                 ours = {name: Comparison(objects, await served(objects)) for name, objects in before.items()}
@@ -64,7 +64,7 @@ async def test_groups_agree_with_kube_scheduler(
 
 
 async def _settled(api: Api, ours: Mapping[str, Comparison]) -> tuple[dict[str, Result], dict[str, str]]:
-    """Return kube-scheduler's results and their verdicts, once they stand still and agree, or stood still for long."""
+    """Return kube-scheduler's results and verdicts once they are stable and agree, or are stable for PATIENCE."""
     last: dict[str, Result] = {}
     changed = time.monotonic()
     while True:

@@ -34,7 +34,7 @@ async def driven(cluster: Cluster, config: Path) -> AsyncIterator[berth.Client]:
 
 
 async def until_state(client: berth.Client, namespace: str, state: int) -> pb.GroupSummary:
-    """Wait until the only group of a namespace is in that state, and its status says since when."""
+    """Wait until the namespace's only group is in that state and has a `state_age`."""
     async with asyncio.timeout(120):
         while True:
             for row in (await client.list_groups(namespace=namespace)).groups:
@@ -44,7 +44,7 @@ async def until_state(client: berth.Client, namespace: str, state: int) -> pb.Gr
 
 
 async def test_a_driver_outside_places_a_gang(shared_cluster: Cluster, tmp_path: Path) -> None:
-    """The gang waits with nothing; once its rack gets what the nearest miss names, each member is assigned once."""
+    """No member is bound until the rack gets the capacity that `nearest_miss` names. Then each is bound once."""
     config = tmp_path / "config.yaml"
     config.write_text("groups: {podGroup: v1beta1}\n")
     async with admin(shared_cluster) as api, observing(shared_cluster) as observer:

@@ -1,4 +1,4 @@
-"""Groups on a real API server: real PodGroups and CompositePodGroups, first asked about, then placed."""
+"""Plans and then places real PodGroups and CompositePodGroups on a real API server."""
 
 from typing import Any
 
@@ -30,7 +30,7 @@ NODES = (
 
 
 async def create_group(api: Api, namespace: str, name: str, minimum: int, key: str, parent: str = "") -> None:
-    """Create a gang, as a controller would: without a parent a CompositePodGroup, else a PodGroup in one."""
+    """Create a gang as a controller would: a PodGroup if it has a parent, otherwise a CompositePodGroup."""
     spec: dict[str, Any] = {
         "workloadRef": {"workloadName": "training", "templateName": name},
         "schedulingPolicy": {"gang": {"minCount" if parent else "minGroupCount": minimum}},
@@ -45,7 +45,7 @@ async def create_group(api: Api, namespace: str, name: str, minimum: int, key: s
 
 
 async def create_member(api: Api, namespace: str, name: str, group: str) -> int:
-    """Create a Pod of one core in a group, for the default scheduler; return its version."""
+    """Create a one-core member Pod for the default scheduler, and return its resource version."""
     main = {"name": "main", "image": "main:1", "resources": {"requests": {"cpu": "1"}}}
     spec = {"schedulingGroup": {"podGroupName": group}, "containers": [main]}
     metadata = {"name": name, "namespace": namespace}
@@ -54,13 +54,13 @@ async def create_member(api: Api, namespace: str, name: str, group: str) -> int:
 
 
 async def ask(berth: Berth, namespace: str, version: int = 0) -> PlanGroupResult:
-    """Ask about the root, once the Pod of that version is seen."""
+    """Call PlanGroup on the root group, once the Pod watch has reached `version`."""
     assert await berth.service.ingest.wait_for("Pod", version, berth.service.clock.monotonic() + 30)
     return await berth.service.plan_group(PlanGroupRequest(GroupRef("CompositePodGroup", namespace, "training")))
 
 
 async def check_placed(cluster: Cluster, api: Api, namespace: str) -> None:
-    """Let Berth be the scheduler: it binds the tree as planned, and the API server takes the status of every group."""
+    """Run Berth as the scheduler, and check that it binds the tree as planned and writes every group's status."""
     async with serving(cluster.kubeconfig(), config=PLACING) as berth:
 
         def reasons() -> list[str]:
@@ -73,7 +73,7 @@ async def check_placed(cluster: Cluster, api: Api, namespace: str) -> None:
 
 
 async def test_a_tree_of_gangs(shared_cluster: Cluster) -> None:
-    """It waits for its members, then goes into the one zone that takes both, each group into one rack of it."""
+    """The tree waits for its members, then goes to the only zone that fits both groups, with one rack per group."""
     async with admin(shared_cluster) as api:
         namespace = await api.new_namespace()
         for name, zone, rack, cpu in NODES:

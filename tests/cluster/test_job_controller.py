@@ -22,11 +22,11 @@ def cluster(binaries: Binaries, tmp_path_factory: pytest.TempPathFactory) -> Ite
 
 
 class TestOnACluster(ControllerContract):
-    """The suite that the API server in memory passes, too."""
+    """Runs the same suite as the in-memory API server."""
 
     @pytest.fixture
     def place(self, cluster: Cluster) -> Place:
-        """A namespace of its own, and a client that trusts the server by its certificate."""
+        """A new namespace, and a client that verifies the server's certificate."""
         token, ca_file = cluster.tokens["admin"], str(cluster.certificate)
         client = HttpClient(url=cluster.url, token=token, ca_file=ca_file)
         namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"generateName": "controller-"}}

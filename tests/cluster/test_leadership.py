@@ -1,4 +1,4 @@
-"""Two replicas under load on a real API server: leaders that end, crash, stand still, or can't renew."""
+"""Failover between two replicas under load: the leader exits, crashes, freezes, or cannot renew its Lease."""
 
 import asyncio
 import json
@@ -31,7 +31,7 @@ LEASES = "/apis/coordination.k8s.io/v1/namespaces/{}/leases"
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 async def test_leaders_fail(binaries: Binaries, tmp_path: Path) -> None:
-    """Each Run and Pod is assigned once whatever happens, no candidate gets too much, and work goes on in time."""
+    """After each fault, every item is assigned once, no candidate is overcommitted, and scheduling resumes in time."""
     async with scene_on(binaries, tmp_path, load=0.2) as scene:
         for fault in FAULTS:
             outcome = await scene.play(fault)
@@ -39,7 +39,7 @@ async def test_leaders_fail(binaries: Binaries, tmp_path: Path) -> None:
 
 
 async def test_a_write_in_flight_at_a_stop_is_counted(shared_cluster: Cluster) -> None:
-    """The one way to overcommit: a write passes the fence, and leaves only after the next leader has used the slot."""
+    """The only way to overcommit: a write passes the fence but is delayed until the next leader has used the slot."""
     in_flight, resumed = asyncio.Event(), asyncio.Event()
 
     async def stopped(exchange: Exchange) -> None:
@@ -75,7 +75,6 @@ async def replica(cluster: Cluster, *flags: str, user: str = "admin") -> AsyncIt
 
 
 async def until_scheduled(api: Api, namespace: str) -> JSON:
-    """Wait until a Run of the namespace is assigned, and return it."""
     async with asyncio.timeout(60):
         while True:
             runs: list[JSON] = (await api.send("GET", path_of("Run", namespace)))["items"]
@@ -86,7 +85,7 @@ async def until_scheduled(api: Api, namespace: str) -> JSON:
 
 
 async def test_callers_are_led_to_the_leader(shared_cluster: Cluster) -> None:
-    """A follower answers reads without reservations, names the leader for the rest, and writes nothing."""
+    """A follower serves reads without reservations, redirects other calls to the leader, and writes nothing."""
     async with admin(shared_cluster) as api:
         namespace = await api.new_namespace()
         pod = await add_pod(api, namespace, "p", {"runs": 1})
@@ -108,7 +107,7 @@ async def test_callers_are_led_to_the_leader(shared_cluster: Cluster) -> None:
 
 
 async def test_a_reader_sends_no_write(shared_cluster: Cluster) -> None:
-    """It has every right and a Run to place; from its start to its end the API server's audit log has only reads."""
+    """A reader has every right and sees a pending Run, but the audit log shows only reads from start to exit."""
     async with admin(shared_cluster) as api:
         namespace = await api.new_namespace()
         pod = await add_pod(api, namespace, "p", {"runs": 1})
@@ -129,7 +128,7 @@ async def test_a_reader_sends_no_write(shared_cluster: Cluster) -> None:
 
 
 async def test_the_other_schedulers_lease_is_waited_for(shared_cluster: Cluster) -> None:
-    """As long as it holds its Lease Berth assigns nothing, and says who does; then it takes over."""
+    """While the other scheduler holds the Lease, Berth logs the holder and writes nothing. Then it takes over."""
     name = "kruntimes-scheduler.kruntimes.com"
     async with admin(shared_cluster) as api:
         namespace = await api.new_namespace()
@@ -158,7 +157,7 @@ async def test_the_other_schedulers_lease_is_waited_for(shared_cluster: Cluster)
 
 
 async def test_nothing_is_decided_on_a_watch_that_is_behind(shared_cluster: Cluster) -> None:
-    """The follower has not seen that the last slot was taken: it lists before it decides, so nothing gets too much."""
+    """The follower's watch missed that the last slot was taken. It relists on takeover, so it does not overcommit."""
     async with admin(shared_cluster) as api, observing(shared_cluster) as observer:
         namespace = await api.new_namespace()
         for name in ("a", "b"):
@@ -173,7 +172,7 @@ async def test_nothing_is_decided_on_a_watch_that_is_behind(shared_cluster: Clus
                 first = (await until_scheduled(api, namespace))["metadata"]["name"]
                 pair.leader.process.signal(signal.SIGTERM)
                 await pair.follower_leads()
-                # One after the other, and the second only when there is room.
+                # The second Run fits only after the first one is deleted.
                 await api.send("DELETE", path_of("Run", namespace, first))
                 second = await until_scheduled(api, namespace)
             assert second["status"]["assignedPodUID"] == pod["metadata"]["uid"]

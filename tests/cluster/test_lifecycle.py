@@ -1,4 +1,4 @@
-"""Runs from Pending to their end with the other components at work, and what Berth writes on the way."""
+"""The lifecycle of Runs with simulated kruntimes components, and the status and Events that Berth writes."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -29,7 +29,7 @@ FOREIGN: JSON = {
 
 
 class Components:
-    """runtimed of every Pod of a namespace, and the reaper."""
+    """Simulates the runtimed of every Pod in a namespace, and the reaper."""
 
     def __init__(self, api: Api, namespace: str) -> None:
         self._api = api
@@ -38,7 +38,7 @@ class Components:
         self.stuck: set[str] = set()
         """Names of Runs that start and never end."""
         self.ran: list[tuple[str, int, str]] = []
-        """(Run, attempt, Pod) of what was started, in order."""
+        """(Run, attempt, Pod) of each started execution, in order."""
 
     async def run(self) -> None:
         """Work until cancelled."""
@@ -78,7 +78,6 @@ class Components:
 
 @asynccontextmanager
 async def working(components: Components) -> AsyncIterator[None]:
-    """Let them work."""
     task = asyncio.create_task(components.run())
     try:
         yield
@@ -89,7 +88,6 @@ async def working(components: Components) -> AsyncIterator[None]:
 
 
 async def status_of(api: Api, namespace: str, name: str) -> JSON:
-    """Return the status of a Run as the API server has it."""
     return (await api.get("Run", namespace, name)).get("status") or {}
 
 
@@ -104,13 +102,12 @@ async def until_status(api: Api, namespace: str, name: str, **want: Any) -> JSON
 
 
 def condition(status: JSON, kind: str) -> JSON:
-    """Return one condition."""
     found: JSON = next(each for each in status["conditions"] if each["type"] == kind)
     return found
 
 
 async def test_runs_run_and_are_tried_again(shared_cluster: Cluster) -> None:
-    """Scheduled, Running, Succeeded; capacity comes back; a Run whose Pod is lost goes to another after its delay."""
+    """Finished Runs free their capacity. A Run whose Pod is lost moves to another Pod after its retry delay."""
     async with admin(shared_cluster) as api:
         namespace = await api.new_namespace()
         pods = [await add_pod(api, namespace, f"p{index}", {"runs": 2}) for index in range(3)]
@@ -141,7 +138,7 @@ async def test_runs_run_and_are_tried_again(shared_cluster: Cluster) -> None:
 
 
 async def test_foreign_conditions_stay_as_they_are(shared_cluster: Cluster) -> None:
-    """Through a waiting message, an assignment, a cancellation and a failure, keys that we do not know included."""
+    """They survive a waiting message, an assignment, a cancellation and a failure, including unknown keys."""
     async with admin(shared_cluster) as api:
         namespace = await api.new_namespace()
         odd: JSON = {"resources": {"requests": {"gpu": "much"}}}
@@ -172,13 +169,12 @@ async def test_foreign_conditions_stay_as_they_are(shared_cluster: Cluster) -> N
 
 
 async def events_of(api: Api, namespace: str) -> list[JSON]:
-    """Return the Events of a namespace."""
     found: list[JSON] = (await api.send("GET", path_of("Event.events.k8s.io", namespace)))["items"]
     return found
 
 
 async def until_told(api: Api, namespace: str, name: str, reason: str) -> dict[tuple[str, str], JSON]:
-    """Wait until an Event is there; return all of them by name and reason, of which none is there twice."""
+    """Wait for an Event, then return all Events by object name and reason. Fail if there are duplicates."""
     async with asyncio.timeout(60):
         while True:
             events = await events_of(api, namespace)
@@ -190,7 +186,7 @@ async def until_told(api: Api, namespace: str, name: str, reason: str) -> dict[t
 
 
 async def test_events_tell_what_happened(shared_cluster: Cluster) -> None:
-    """One for the wait, one for the assignment; what repeats is no second one."""
+    """There is one FailedScheduling and one Scheduled Event. A repeated failure creates no second Event."""
     async with admin(shared_cluster) as api:
         namespace = await api.new_namespace()
         run = await api.create(run_manifest(namespace, "a"))
@@ -212,7 +208,6 @@ async def test_events_tell_what_happened(shared_cluster: Cluster) -> None:
 
 
 async def test_events_can_be_switched_off(shared_cluster: Cluster) -> None:
-    """One flag, and not one is written."""
     async with admin(shared_cluster) as api:
         namespace = await api.new_namespace()
         await api.create(run_manifest(namespace, "a"))

@@ -1,4 +1,4 @@
-"""The linter beside the API server: what it calls right the server takes, what it refuses the server refuses."""
+"""Checks that the linter and a real API server accept and reject the same objects."""
 
 import json
 import random
@@ -36,7 +36,7 @@ def server(
 
 
 async def answer(api: Api, body: dict[str, Any], namespace: str) -> int:
-    """Return the code of a strict dry run of the object's creation, at the place that its apiVersion and kind name."""
+    """Create the object in a strict dry run, at the path for its apiVersion and kind, and return the status code."""
     api_version, plural = str(body.get("apiVersion", "")), str(body.get("kind", "")).lower() + "s"
     root = f"/apis/{api_version}" if "/" in api_version else f"/api/{api_version}"
     place = root if body.get("kind") == "PriorityClass" else f"{root}/namespaces/{namespace}"
@@ -74,7 +74,6 @@ async def answer(api: Api, body: dict[str, Any], namespace: str) -> int:
     ],
 )  # fmt: skip
 async def test_mistakes(body: dict[str, Any], server: tuple[Cluster, Target]) -> None:
-    """One object by one."""
     cluster, target = server
     async with admin(cluster) as api:
         code = await answer(api, body, await api.new_namespace())
@@ -83,7 +82,7 @@ async def test_mistakes(body: dict[str, Any], server: tuple[Cluster, Target]) ->
 
 
 async def test_typos_are_refused_by_the_server_too(server: tuple[Cluster, Target]) -> None:
-    """A sample of those that are all tried on the linter alone; spaces and slashes would make another path."""
+    """Sends a sample of the linter's typo cases, except those whose spaces or slashes would change the URL path."""
     words = [
         {**body, field: word}
         for body in (WORKLOAD, POD_GROUP)

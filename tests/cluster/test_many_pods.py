@@ -1,4 +1,4 @@
-"""Berth and 2,000 Pods on 1,000 Nodes of a real API server: all bound once, none over. `make bench` tells how fast."""
+"""Binds 2,000 Pods to 1,000 Nodes on a real API server. `make bench` measures the speed."""
 
 import pytest
 
@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 async def test_two_thousand_pods(shared_cluster: Cluster) -> None:
-    """All are bound, no Node has more than it can take, and nothing is left over."""
+    """All Pods are bound, no Node is overcommitted, and no reservation remains."""
     async with admin(shared_cluster) as api:
         namespace = await api.new_namespace()
         await create_nodes(api)

@@ -1,4 +1,4 @@
-"""Berth and 2,000 Runs on a real API server: all placed, none twice, no Pod over its capacity at any version."""
+"""Places 2,000 Runs on a real API server, each once, with no Runtime Pod overcommitted at any resource version."""
 
 import pytest
 
@@ -13,14 +13,14 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 async def test_two_thousand_runs(shared_cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
-    """All are placed; a witness finds CAP and ONE at every version; the metrics say the same; nothing is left over."""
+    """An observer checks CAP and ONE at every resource version. The metrics agree, and no reservation remains."""
     async with admin(shared_cluster) as api, observing(shared_cluster) as observer:
         namespaces = [await api.new_namespace() for _ in range(TENANTS)]
         pods = await create_pods(api, namespaces)
         observer.knows(*pods)
         bare = await api.new_namespace()
         async with beating(api, pods):
-            # All of them before Berth starts or after it has ended: it would have something to say about them.
+            # Measure the baseline only while Berth is stopped, or it would write to those Runs too.
             before = await bare_rate(shared_cluster, await create_runs(api, [bare], RUNS // 2))
             await create_runs(api, namespaces, RUNS)
             async with serving(shared_cluster.kubeconfig(), driven=False) as berth:

@@ -1,4 +1,4 @@
-"""Pods on a real API server: the contract of bindings, and Berth placing Pods beside another scheduler's."""
+"""Pods on a real API server: the binding contract, and scheduling alongside another scheduler."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -29,11 +29,11 @@ SCHEDULING = Config(pods=PodsConfig("schedule", (SCHEDULER,)))
 
 
 class TestContract(BindContract):
-    """The suite that the embedded store passes, too."""
+    """Runs the same suite as the embedded store."""
 
     @pytest.fixture
     async def subject(self, shared_cluster: Cluster) -> AsyncIterator[BindSubject]:
-        """A namespace of its own."""
+        """A store and a new namespace."""
         kinds = Kinds([PodKind(Ownership())])
         metrics = new_metrics(kinds)
         scheme = Scheme(kinds.followed, kinds.decoder)
@@ -47,7 +47,7 @@ class TestContract(BindContract):
 async def create_node(api: Api, name: str, cpu: str) -> None:
     """Create a Node that is ready for Pods."""
     made = await api.create({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}})
-    # The server taints what is new as not ready.
+    # Remove the not-ready taint that the API server puts on a new Node.
     await api.update({**made, "spec": {}})
     room = {"cpu": cpu, "memory": "8Gi", "pods": "10"}
     await api.patch("Node", "", name, {"status": {"allocatable": room, "capacity": room}})
@@ -72,7 +72,7 @@ async def _until_condition(api: Api, namespace: str, name: str, status: str) -> 
 
 
 async def test_places_pods(shared_cluster: Cluster) -> None:
-    """Ours are bound where they fit and told why where they do not; another scheduler's are counted and left alone."""
+    """Berth binds its own Pods or marks them Unschedulable, and leaves another scheduler's Pod unbound."""
     async with admin(shared_cluster) as api:
         namespace = await api.new_namespace()
         await create_node(api, "pods-1", "2")
@@ -96,7 +96,7 @@ async def test_places_pods(shared_cluster: Cluster) -> None:
 
 
 async def test_events_tell_what_happened_to_pods(shared_cluster: Cluster) -> None:
-    """FailedScheduling while it waits and Scheduled when it is bound, on the Pod itself, in our name."""
+    """The Pod gets a FailedScheduling Event while it waits, and a Scheduled Event when it is bound."""
     async with admin(shared_cluster) as api:
         namespace = await api.new_namespace()
         await create_node(api, "told-1", "1")
@@ -119,7 +119,7 @@ async def test_events_tell_what_happened_to_pods(shared_cluster: Cluster) -> Non
 
 
 async def test_keeps_room_that_another_scheduler_made(shared_cluster: Cluster) -> None:
-    """A Pod of equal priority waits while another one is nominated, and gets the room once that nomination is gone."""
+    """A Pod waits while a Pod of equal priority is nominated for the Node, and is bound when the nomination ends."""
     async with admin(shared_cluster) as api:
         namespace = await api.new_namespace()
         await create_node(api, "kept-1", "2")

@@ -1,4 +1,4 @@
-"""Proxies on the way to a cluster, by the kubeconfig and by the environment."""
+"""Connections to the API server through a proxy that the kubeconfig or the environment names."""
 
 import asyncio
 import base64
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.cluster
 
 @pytest.mark.parametrize("where", ["kubeconfig", "variable"])
 async def test_a_proxy(secured: Secured, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, where: str) -> None:
-    """The proxy learns its own password and the name of the server, and the server nothing of the proxy."""
+    """The proxy sees its own password and the server's name, but not the token. The server sees no proxy password."""
     token = secured.cluster.tokens["admin"]
     async with proxying(secured.cluster, tls=secured.server_tls()) as recorder:
         recorder.on(lambda request: True, passing, times=100)
@@ -47,7 +47,7 @@ async def test_a_proxy(secured: Secured, tmp_path: Path, monkeypatch: pytest.Mon
 
 
 async def test_a_proxy_and_a_client_certificate(secured: Secured, tmp_path: Path) -> None:
-    """Both ends of TLS are proven through a proxy, also under another name than the proxy was told."""
+    """Mutual TLS works through a proxy, even if the TLS server name differs from the CONNECT host."""
     certificate, key = (base64.b64encode(content).decode() for content in secured.issue("jane"))
     async with running_proxy(ConnectProxy(secured.port)) as proxy:
         cluster = {**secured.entry, "server": "https://other.example", "proxy-url": f"http://127.0.0.1:{proxy.port}"}
@@ -57,7 +57,7 @@ async def test_a_proxy_and_a_client_certificate(secured: Secured, tmp_path: Path
 
 
 async def test_a_proxy_by_tls(secured: Secured, tmp_path: Path) -> None:
-    """The way to the proxy may be TLS, too, whose certificate the same authority has signed."""
+    """The connection to the proxy may use TLS too, with a certificate from the cluster's CA."""
     async with running_proxy(ConnectProxy(secured.port), tls=secured.server_tls()) as proxy:
         cluster = {**secured.entry, "proxy-url": f"https://127.0.0.1:{proxy.port}"}
         user = {"token": secured.cluster.tokens["admin"]}
@@ -66,7 +66,7 @@ async def test_a_proxy_by_tls(secured: Secured, tmp_path: Path) -> None:
 
 
 async def test_a_wrong_password_for_the_proxy(secured: Secured, tmp_path: Path) -> None:
-    """What the proxy says comes through, without the password; nothing was sent."""
+    """The error has the proxy's status code but not the password, and shows that no request was sent."""
     async with running_proxy(ConnectProxy(secured.port, users=frozenset({"berth:right"}))) as proxy:
         cluster = {**secured.entry, "proxy-url": f"http://berth:wrong@127.0.0.1:{proxy.port}"}
         path = kubeconfig(tmp_path, cluster, user={"token": "x"})
@@ -77,7 +77,7 @@ async def test_a_wrong_password_for_the_proxy(secured: Secured, tmp_path: Path) 
 
 
 async def test_a_proxy_that_never_connects(secured: Secured, tmp_path: Path) -> None:
-    """A watch, whose answer has no end, does not wait for ever for its beginning."""
+    """A watch has no overall timeout, but it times out if the proxy never responds."""
     async with running_proxy(ConnectProxy(secured.port, silent=True)) as proxy:
         cluster = {**secured.entry, "proxy-url": f"http://127.0.0.1:{proxy.port}"}
         path = kubeconfig(tmp_path, cluster, user={"token": "x"})

@@ -1,4 +1,4 @@
-"""An API server whose etcd is restored from a backup: the view goes back with it, without a restart of Berth."""
+"""After etcd is restored from a backup, Berth's view follows the restored state without a restart."""
 
 from collections.abc import Callable
 
@@ -18,21 +18,21 @@ WRITES = 300
 
 
 def config_map(namespace: str, name: str) -> JSON:
-    """Build an object that Berth does not follow."""
+    """Build an object that Berth does not watch."""
     return {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"namespace": namespace, "name": name}}
 
 
 async def test_an_etcd_that_is_restored(new_cluster: Callable[[], Cluster]) -> None:
-    """What the backup has is in view again, what came after it is gone, and both are said in one line."""
+    """The view returns to the objects in the backup and drops later ones. Berth logs the restore once."""
     cluster = new_cluster()
     async with world(cluster) as here, serving(cluster.kubeconfig()) as berth:
         await here.create("ended", "deleted", "same")
         await until(lambda: berth.scheduled == 3, "three are placed")
         await berth.quiet()
-        # Blocking on purpose: a program dies with the thread that started it, and Berth has nothing to do meanwhile.
+        # Block on purpose: a child process dies with the thread that started it, and Berth is idle meanwhile.
         cluster.save()
-        await rest()  # so that connections which ended meanwhile are found to be closed
-        # More than what the restart itself writes, so that the restored store is older by its versions.
+        await rest()  # lets the event loop notice connections that were closed meanwhile
+        # Write more than the restart itself does, so that the restored store has a lower resource version.
         writes = [f"n{number}" for number in range(WRITES)]
         await in_parallel(here.api.create(config_map(here.namespace, name)) for name in writes)
         await here.create("later", "latest")

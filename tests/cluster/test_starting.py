@@ -1,4 +1,4 @@
-"""How Berth starts: rights that lack, APIs that are not there yet, what it asks for, and the command itself."""
+"""Startup: missing rights, missing APIs, the initial lists, and the `serve` command."""
 
 import asyncio
 import signal
@@ -30,7 +30,7 @@ pytestmark = pytest.mark.cluster
 
 @asynccontextmanager
 async def starting(path: Path, config: Config | None = None) -> AsyncIterator[tuple[Berth, "asyncio.Task[None]"]]:
-    """Start Berth where it can't start yet."""
+    """Start Berth in a background task, for cases in which startup blocks."""
     async with built(path, config) as berth:
         task = asyncio.create_task(berth.service.start())
         try:
@@ -42,12 +42,11 @@ async def starting(path: Path, config: Config | None = None) -> AsyncIterator[tu
 
 
 def said(berth: Berth, part: str) -> list[str]:
-    """Return the lines that say that."""
     return [line for line, _ in berth.log.lines if part in line]
 
 
 async def test_rights_that_lack(shared_cluster: Cluster) -> None:
-    """Berth says once what the API server says, and goes on as soon as the right is there."""
+    """Berth logs the API server's error once, and finishes starting as soon as the right is granted."""
     role: JSON = {"kind": "ClusterRole", "name": "cluster-admin", "apiGroup": "rbac.authorization.k8s.io"}
     binding = {
         "apiVersion": "rbac.authorization.k8s.io/v1",
@@ -74,7 +73,7 @@ async def test_rights_that_lack(shared_cluster: Cluster) -> None:
 async def test_a_server_that_is_not_trusted(
     shared_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Berth says once which certificate it does not trust and why, and goes on as soon as the authority is right."""
+    """Berth logs the untrusted certificate and the cause once, and finishes starting when the CA file is fixed."""
     monkeypatch.setattr(connections, "_RENEW_PAUSE_SECONDS", 0.1)
     authority, path = tmp_path / "ca.crt", shared_cluster.kubeconfig()
     authority.write_bytes(trustme.CA().cert_pem.bytes())
@@ -116,7 +115,7 @@ async def test_a_required_kind_that_is_not_there_yet(bare_cluster: Cluster) -> N
 
 
 async def test_lists_come_in_pages(shared_cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Many pages are one list of one version, also while objects change between them."""
+    """A paginated list is a consistent snapshot, even if objects change between pages."""
     monkeypatch.setattr(informer, "PAGE", 3)
     async with admin(shared_cluster) as api, proxying(shared_cluster) as proxy:
         namespace = await api.new_namespace()
@@ -142,7 +141,7 @@ async def test_lists_come_in_pages(shared_cluster: Cluster, monkeypatch: pytest.
 
 
 async def test_of_nodes_only_the_metadata_is_asked_for(shared_cluster: Cluster) -> None:
-    """Lists and watches of Nodes bring names and labels, and nothing of what the kubelet writes every few seconds."""
+    """Lists and watches of Nodes fetch only metadata, not the status that the kubelet updates often."""
     node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1", "labels": {"rack": "r1"}}}
     async with admin(shared_cluster) as api, proxying(shared_cluster) as proxy:
         proxy.on(lambda request: "/nodes?" in request.target, passing, times=2)
@@ -158,7 +157,7 @@ async def test_of_nodes_only_the_metadata_is_asked_for(shared_cluster: Cluster) 
 
 
 async def test_the_command(shared_cluster: Cluster) -> None:
-    """`berth-server serve --cluster kubernetes` places a Run, and ends in order."""
+    """`berth-server serve --cluster kubernetes` places a Run and exits cleanly on SIGTERM."""
     async with admin(shared_cluster) as api:
         namespace = await api.new_namespace()
         flags = ("--cluster", "kubernetes", "--kubeconfig", str(shared_cluster.kubeconfig()), "--log-format", "json")

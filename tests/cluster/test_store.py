@@ -1,4 +1,4 @@
-"""The contract of every store, on a real API server."""
+"""Runs the Store contract against a real API server."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -13,11 +13,11 @@ pytestmark = pytest.mark.cluster
 
 
 class TestContract(StoreContract):
-    """The suite that the embedded store passes, too."""
+    """Runs the same suite as the embedded store."""
 
     @pytest.fixture
     async def subject(self, shared_cluster: Cluster) -> AsyncIterator[Subject]:
-        """A namespace of its own; history is forgotten by compaction and a restart, which empties the watch cache."""
+        """A new namespace. To drop history, compact etcd and restart the API server, which empties its watch cache."""
 
         async def forget_history() -> None:
             shared_cluster.compact()

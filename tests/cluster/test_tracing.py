@@ -1,4 +1,4 @@
-"""A trace goes on to a real API server: the write of a bind names the bind's span, and nothing else names any."""
+"""Trace propagation to a real API server: only a bind's write carries trace context, that of the bind span."""
 
 import asyncio
 import signal
@@ -35,7 +35,7 @@ METADATA: Final = (("traceparent", f"00-{TRACE}-{PARENT}-01"), ("tracestate", "v
 
 
 class Collector(trace_service_pb2_grpc.TraceServiceServicer):
-    """Takes spans as OpenTelemetry's collector does, those of one trace."""
+    """A fake OpenTelemetry collector that keeps the spans of one trace."""
 
     def __init__(self) -> None:
         self.spans: dict[str, Span] = {}
@@ -43,7 +43,7 @@ class Collector(trace_service_pb2_grpc.TraceServiceServicer):
     async def Export(  # noqa: N802 -- named in the proto
         self, request: trace_service_pb2.ExportTraceServiceRequest, context: object
     ) -> trace_service_pb2.ExportTraceServiceResponse:
-        """Keep them by their name."""
+        """Store the spans by name."""
         found = [span for each in request.resource_spans for scope in each.scope_spans for span in scope.spans]
         self.spans |= {span.name: span for span in found if span.trace_id.hex() == TRACE}
         return trace_service_pb2.ExportTraceServiceResponse()
@@ -63,7 +63,7 @@ async def collecting() -> AsyncIterator[tuple[Collector, str]]:
 
 
 def header(request: Request, name: str) -> str:
-    """Return a header of a request; empty: it is not there."""
+    """Return a request header, or "" if it is absent."""
     lines = request.head.decode().split("\r\n")[1:]
     values = [value.strip() for key, _, value in (line.partition(":") for line in lines) if key.lower() == name]
     return ",".join(values)
@@ -72,7 +72,7 @@ def header(request: Request, name: str) -> str:
 async def test_the_write_of_a_bind_goes_on_with_its_span(
     shared_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The driver places a Run: the PATCH names the bind, which belongs to the cycle; no list or watch names any."""
+    """The PATCH carries the context of the bind span, which has a parent. No other request carries trace context."""
     exporter = InMemorySpanExporter()
     monkeypatch.setattr(wiring, "otlp_tracer", lambda: OtelTracer(SimpleSpanProcessor(exporter)))
     async with admin(shared_cluster) as api, proxying(shared_cluster) as proxy:
@@ -97,7 +97,7 @@ async def test_the_write_of_a_bind_goes_on_with_its_span(
 
 
 async def test_the_trace_of_a_caller(shared_cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Through the whole command: what a caller names is in the spans, in the write, and in the line about it."""
+    """In a server process, the caller's trace context reaches the spans, the write and the log line."""
     async with admin(shared_cluster) as api, proxying(shared_cluster) as proxy, collecting() as (collector, url):
         namespace = await api.new_namespace()
         pod = await add_pod(api, namespace, "p", {"runs": 1})

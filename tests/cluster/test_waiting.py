@@ -1,4 +1,4 @@
-"""Runs that wait, on a real API server: for a hold to end, behind one that is refused for ever, and told why."""
+"""Waiting Runs on a real API server: expiring holds, a Run whose bind is always refused, and status messages."""
 
 import asyncio
 from collections.abc import Callable
@@ -22,28 +22,27 @@ pytestmark = pytest.mark.cluster
 
 OWNER = "tests"
 REFUSALS = 25
-"""More than those that stop the driver when they are of several Runs."""
+"""Enough refusals to trip the circuit breaker, if they were spread over several Runs."""
 
 
 def named(here: World, name: str) -> ExistingItem:
-    """Name a Run."""
     return ExistingItem("Run", here.namespace, name)
 
 
 async def planned(here: World, berth: Berth, name: str, hold: float = 30.0) -> results.PlanOutcome:
-    """Plan a Run, and hold its room for so many seconds."""
+    """Plan a Run, and reserve its capacity for `hold` seconds."""
     return (await berth.service.plan(PlanRequest(named(here, name), OWNER, hold=hold))).result
 
 
 async def until_says(here: World, name: str, what: str) -> None:
-    """Wait until the message of a Run has that in it."""
+    """Wait until the Run's status message contains `what`."""
     async with asyncio.timeout(PATIENCE):
         while what not in (await here.status(name)).get("message", ""):
             await asyncio.sleep(0.05)
 
 
 async def until_event(here: World, name: str, what: str) -> None:
-    """Wait until an Event about a Run has that in its note."""
+    """Wait until the note of an Event about the Run contains `what`."""
     path = f"/apis/events.k8s.io/v1/namespaces/{here.namespace}/events"
     async with asyncio.timeout(PATIENCE):
         while True:
@@ -57,7 +56,7 @@ async def until_event(here: World, name: str, what: str) -> None:
 
 
 async def test_a_hold_ends_at_its_moment(shared_cluster: Cluster) -> None:
-    """The first question after `held_until` finds the room, and nothing of the hold."""
+    """The first Plan after `held_until` gets the capacity, and the expired reservation is gone."""
     async with world(shared_cluster) as here:
         await here.create("a")
         await here.create("b")
@@ -75,7 +74,7 @@ async def test_a_hold_ends_at_its_moment(shared_cluster: Cluster) -> None:
 
 
 async def test_who_waits_for_a_hold_is_woken_by_its_end(shared_cluster: Cluster) -> None:
-    """The Run is placed without another event, and the sweep rescues nothing."""
+    """The expiry alone gets a Run placed, without another event or the sweep."""
     async with world(shared_cluster) as here:
         await here.create("a")
         async with serving(here.cluster.kubeconfig(), driven=False) as berth:
@@ -89,11 +88,11 @@ async def test_who_waits_for_a_hold_is_woken_by_its_end(shared_cluster: Cluster)
             assert not berth.metric("berth_queue_activations_total", cause="sweep")
 
 
-# --- one that is refused for ever ----------------------------------------------------------------------------------
+# --- a Run whose bind is always refused ----------------------------------------------------------------------------
 
 
 def policy(namespace: str) -> tuple[JSON, JSON]:
-    """Build an admission policy, and its binding, that lets nobody assign the Run `bad`."""
+    """Build an admission policy and its binding that deny any assignment of the Run `bad`."""
     rule = {
         "apiGroups": ["kruntimes.io"],
         "apiVersions": ["*"],
@@ -121,7 +120,7 @@ def policy(namespace: str) -> tuple[JSON, JSON]:
 
 
 async def deny(here: World) -> None:
-    """Create the policy, and wait until the API server goes by it."""
+    """Create the policy, and wait until the API server enforces it."""
     for each, plural in zip(
         policy(here.namespace),
         ("validatingadmissionpolicies", "validatingadmissionpolicybindings"),
@@ -136,7 +135,7 @@ async def deny(here: World) -> None:
 
 
 async def test_one_run_that_is_refused_for_ever(shared_cluster: Cluster) -> None:
-    """By a caller and by the driver: younger Runs are placed, no brake is on, and the one says why it waits."""
+    """Refusals of one Run neither trip the breaker nor block newer Runs. Its status and an Event give the reason."""
     async with world(shared_cluster) as here:
         pod = await here.tenant.add_candidate("Run", 20)
         await here.create("bad")
@@ -158,11 +157,11 @@ async def test_one_run_that_is_refused_for_ever(shared_cluster: Cluster) -> None
             await asyncio.gather(driving, return_exceptions=True)
 
 
-# --- the reason is told, whatever fails ----------------------------------------------------------------------------
+# --- the status message is written despite failures ----------------------------------------------------------------
 
 
 def touching(here: World) -> Fault:
-    """Return a fault: somebody changes the Run just before the message gets there, which makes it a conflict."""
+    """Return a fault that modifies the Run just before the message is written, which causes a conflict."""
 
     async def touch(exchange: Exchange) -> None:
         touched = {"metadata": {"annotations": {"touched": "yes"}}}
@@ -173,7 +172,6 @@ def touching(here: World) -> Fault:
 
 
 def always(fault: Fault) -> Callable[[World], Fault]:
-    """Return what gives that fault in every world."""
     return lambda _: fault
 
 
@@ -191,7 +189,7 @@ def always(fault: Fault) -> Callable[[World], Fault]:
 async def test_a_message_is_owed_until_it_is_written(
     shared_cluster: Cluster, monkeypatch: pytest.MonkeyPatch, fault: Callable[[World], Fault]
 ) -> None:
-    """Its first write fails, and nothing else happens: the Run says why it waits all the same."""
+    """The first write of the status message fails, and the Run gets its message without any further event."""
     monkeypatch.setattr(reporter, "NOTE_PAUSE_SECONDS", 1.0)
     async with world(shared_cluster) as here:
         await here.create("a")

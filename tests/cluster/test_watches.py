@@ -1,4 +1,4 @@
-"""Watches that break: nothing is lost, nothing is doubled, and the metrics say how old the view is."""
+"""Broken watches: no event is lost or duplicated, and the metrics report the age of the view."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
@@ -29,7 +29,7 @@ TERM = {"topologyKey": "kruntimes.io/runtime-pod"}
 
 @dataclass(frozen=True)
 class World:
-    """Room for a hundred Runs on four Pods. `since`: a version before the first Run."""
+    """Capacity for 100 Runs on four Pods. `since` is a resource version from before the first Run."""
 
     cluster: Cluster
     api: Api
@@ -39,7 +39,6 @@ class World:
     since: int
 
     async def create(self, *names: str) -> None:
-        """Create Runs."""
         await in_parallel(self.api.create(run_manifest(self.namespace, name)) for name in names)
 
     async def check(self, berth: Berth, want: int) -> None:
@@ -58,7 +57,7 @@ class World:
         await self.same(berth)
 
     async def same(self, berth: Berth) -> None:
-        """What Berth believes of every Run comes to be what the API server has."""
+        """Wait until Berth's view of every Run matches the API server."""
         listing = await self.api.send("GET", path_of("Run", self.namespace))
         want = {
             (each["metadata"]["uid"], int(each["metadata"]["resourceVersion"])): each["status"].get(
@@ -76,7 +75,6 @@ class World:
 
 @asynccontextmanager
 async def world(cluster: Cluster) -> AsyncIterator[World]:
-    """Make one."""
     async with admin(cluster) as api, proxying(cluster) as proxy:
         namespace, since = await api.new_namespace(), cluster.revision()
         pods = [await add_pod(api, namespace, f"p{index}", {"runs": SLOTS // 4}) for index in range(4)]
@@ -95,7 +93,7 @@ async def watching(cluster: Cluster) -> AsyncIterator[tuple[World, Berth]]:
 
 
 def restarts(berth: Berth, cause: str) -> int:
-    """Return how often the watch of Runs was opened anew for that cause."""
+    """Return the number of restarts of the Run watch with that cause."""
     return int(berth.metric(RESTARTS, resource="runs", cause=cause))
 
 
@@ -111,7 +109,7 @@ def runs_watch(proxy: Proxy) -> Exchange:
 
 
 async def test_a_watch_that_is_cut(shared_cluster: Cluster) -> None:
-    """It goes on from where it was, without a list; what happened meanwhile is told."""
+    """The watch resumes from its last version without a relist, and delivers the events that it missed."""
     async with watching(shared_cluster) as (here, berth):
         for round_ in range(3):
             runs_watch(here.proxy).reset()
@@ -123,11 +121,11 @@ async def test_a_watch_that_is_cut(shared_cluster: Cluster) -> None:
 
 
 async def test_a_watch_that_goes_silent(shared_cluster: Cluster) -> None:
-    """The age rises while nothing comes; a watch that is silent for too long is given up, and the age falls."""
+    """The age metric rises while the watch is silent, and falls after the watch times out and is reopened."""
     async with watching(shared_cluster) as (here, berth):
         store = berth.service.api.store
         assert isinstance(store, KubernetesStore)
-        # The watch that is open keeps the time it was opened with: the next one is the one to go silent.
+        # An open watch keeps its original timeout, so reopen it before silencing it.
         store._informers["Run"]._silence = 3.0
         old = runs_watch(here.proxy)
         old.reset()
@@ -143,7 +141,7 @@ async def test_a_watch_that_goes_silent(shared_cluster: Cluster) -> None:
 
 @pytest.mark.parametrize("code", [400, 401, 403, 404, 409, 422, 429, 500, 503, 504])
 async def test_an_error_event(shared_cluster: Cluster, code: int) -> None:
-    """Whatever it says but 410: the watch goes on from where it was, after a while."""
+    """After any ERROR event other than 410, the watch resumes from its last version."""
     async with watching(shared_cluster) as (here, berth):
         status = {"kind": "Status", "code": code, "message": "injected", "metadata": {}}
         here.proxy.on(
@@ -158,7 +156,7 @@ async def test_an_error_event(shared_cluster: Cluster, code: int) -> None:
 
 @pytest.mark.parametrize("code", [401, 403, 429, 500, 503])
 async def test_a_watch_that_is_refused(shared_cluster: Cluster, code: int) -> None:
-    """A code in place of a stream: it is tried again, not before Retry-After, and says so once."""
+    """A watch that gets an HTTP error with Retry-After is retried, and the error is logged once."""
     async with watching(shared_cluster) as (here, berth):
         refusal = answering(code, {"kind": "Status", "code": code, "message": "injected"}, retry_after="1")
         here.proxy.on(lambda request: request.is_watch_of("runs"), refusal, times=3)
@@ -180,7 +178,7 @@ GONE = {"kind": "Status", "code": 410, "reason": "Expired", "message": "too old 
     ],
 )
 async def test_gone(shared_cluster: Cluster, code: int, body: JSON) -> None:
-    """The version is too old: a list is compared with what is held, by UID. Changes meanwhile are not lost."""
+    """After a 410, Berth relists and compares the result with its view by UID, so no change is lost."""
     async with watching(shared_cluster) as (here, berth):
         release = asyncio.Event()
 
@@ -202,7 +200,7 @@ async def test_gone(shared_cluster: Cluster, code: int, body: JSON) -> None:
 
 
 async def test_a_run_nested_too_deeply(shared_cluster: Cluster) -> None:
-    """What one tenant may write keeps nobody else waiting: not by a watch, and not by the list at a start."""
+    """One tenant's undecodable Run blocks no other Run, whether it arrives in a watch or in the initial list."""
     async with watching(shared_cluster) as (here, berth):
         raw = run_manifest(
             here.namespace, "deep", affinity={"runAffinity": {REQUIRED: [{**TERM, "labelSelector": {}}]}}
@@ -223,7 +221,7 @@ async def test_a_run_nested_too_deeply(shared_cluster: Cluster) -> None:
 
 
 async def test_objects_that_cannot_be_decoded(shared_cluster: Cluster) -> None:
-    """In a watch and in a list: what is gone is gone, with its room, and what is there stays until it is well again."""
+    """In a watch or a list, an undecodable object is removed if it was deleted, and otherwise keeps its last state."""
     async with watching(shared_cluster) as (here, berth):
         await here.create("c", "d")
         await until(lambda: berth.scheduled == 4, "all are placed")
@@ -259,12 +257,12 @@ async def test_objects_that_cannot_be_decoded(shared_cluster: Cluster) -> None:
 
 
 async def load(here: World, count: int) -> None:
-    """Create Runs one after the other, whatever the API server does meanwhile."""
+    """Create Runs one at a time, and retry while the API server is unavailable."""
     for index in range(count):
         while True:
             try:
                 await here.create(f"load{index}")
-            except Exception as error:  # noqa: BLE001 -- away, starting, or it had landed
+            except Exception as error:  # noqa: BLE001 -- the server is down or starting, or the write was applied
                 if "already exists" in str(error):
                     break
                 await asyncio.sleep(0.1)
@@ -274,7 +272,7 @@ async def load(here: World, count: int) -> None:
 
 @pytest.mark.slow
 async def test_the_server_is_killed_under_load(new_cluster: Callable[[], Cluster]) -> None:
-    """Twice, in the middle of binds. All Runs are placed once, and the age of the view rises and falls."""
+    """The API server is killed twice during binds. Each Run is placed once, and the view's age rises and falls."""
     cluster = new_cluster()
     async with world(cluster) as here, serving(cluster.kubeconfig()) as berth:
         loading = asyncio.create_task(load(here, SLOTS - 20))
@@ -291,7 +289,7 @@ async def test_the_server_is_killed_under_load(new_cluster: Callable[[], Cluster
 
 @pytest.mark.slow
 async def test_history_is_compacted_while_the_server_is_away(new_cluster: Callable[[], Cluster]) -> None:
-    """The version to resume from is gone after the restart: a list finds what changed meanwhile."""
+    """The watch's version is compacted away during the restart, so Berth relists to find the changes."""
     cluster = new_cluster()
     async with world(cluster) as here, serving(cluster.kubeconfig()) as berth:
         await here.create("a", "b")

@@ -1,4 +1,4 @@
-"""The corpora of verdicts, asked of API servers anew: a newer one shows which of its answers moved."""
+"""Replays the recorded API server responses against real servers, to show what a newer release changed."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.cluster
 
 @dataclass(frozen=True)
 class Server:
-    """A release, and the gates that are open in it."""
+    """A Kubernetes release and its enabled feature gates."""
 
     release: str
     gates: frozenset[str]
@@ -35,9 +35,9 @@ class Server:
 
 
 class AnyServer:
-    """An API server that is restarted, on the same data, whenever another is asked for.
+    """An API server that restarts on the same data whenever a test needs another release or other gates.
 
-    No older release is run on the data of a newer one, which no upgrade of a cluster does either.
+    A switch to an older release starts with empty data, because a cluster upgrade never goes that way.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -46,7 +46,7 @@ class AnyServer:
         self._server: Server | None = None
 
     def run(self, server: Server) -> Cluster:
-        """Return the cluster, serving so."""
+        """Return the cluster, running with that release and those gates."""
         flags, binaries = workload_flags(server.gates, server.release), require(server.release)
         if self._server is not None and age(self._server.release) > age(server.release):
             self.stop()
@@ -59,7 +59,7 @@ class AnyServer:
         return self._cluster
 
     def stop(self) -> None:
-        """End it; the next one starts with no data."""
+        """Stop the server. The next one starts with no data."""
         if self._cluster is not None:
             self._cluster.stop()
         self._cluster = self._server = None
@@ -67,7 +67,7 @@ class AnyServer:
 
 @pytest.fixture(scope="module")
 def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AnyServer]:
-    """A cluster of this module's own: it makes PriorityClasses that are the default of every Pod."""
+    """A cluster for this module only, because its cases create global default PriorityClasses."""
     found = AnyServer(tmp_path_factory.mktemp("corpus"))
     try:
         yield found
@@ -76,7 +76,7 @@ def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AnyServer]:
 
 
 def age(release: str) -> int:
-    """Return the place of a release in time."""
+    """Return the index of a release, oldest first."""
     return list(RELEASES).index(release)
 
 
@@ -86,15 +86,15 @@ def server_of(case: CorpusCase) -> Server:
 
 
 def old_server_of(case: CorpusCase) -> Server:
-    """Return the server that stored the object that it starts from."""
+    """Return the server that stores the case's initial object."""
     gates = case.data.get("old_gates", case.data.get("gates", RELEASES[case.old_kubernetes].all_gates))
     return Server(case.old_kubernetes, frozenset(gates))
 
 
 def by_server_and_file() -> list[Any]:
-    """One test for the cases of a file on the same server.
+    """Return one test parameter per corpus file and server.
 
-    The oldest releases come first, and all gates before some, so that each server is started once.
+    They are sorted by release, and then with all gates first, so that each server is started once.
     """
     found: dict[tuple[Server, str], list[CorpusCase]] = {}
     for case in all_cases():
@@ -112,7 +112,7 @@ def by_server_and_file() -> list[Any]:
 
 
 async def replayed(cases: list[CorpusCase], servers: AnyServer) -> list[str]:
-    """Ask the server every case, all on the same one; return what moved."""
+    """Replay cases that share a server, and return the differences from the recorded responses."""
     server = server_of(cases[0])
     found: list[str] = []
     questions: dict[str, Question] = {}
@@ -134,7 +134,7 @@ async def replayed(cases: list[CorpusCase], servers: AnyServer) -> list[str]:
 
 @contextmanager
 def named(case: CorpusCase, found: list[str]) -> Iterator[None]:
-    """Note what the server refuses before the request itself, and go on to the next case."""
+    """Record an API error, such as one in a case's setup, and continue with the next case."""
     try:
         yield
     except KubeError as error:
@@ -142,7 +142,7 @@ def named(case: CorpusCase, found: list[str]) -> Iterator[None]:
 
 
 async def test_what_moved_is_named(servers: AnyServer) -> None:
-    """A replay that finds nothing whatever the server says would pass for ever."""
+    """Checks that the replay can detect a difference at all."""
     case = next(
         case for case in all_cases() if (case.data["id"], case.kubernetes) == ("priority-podgroup-default", RELEASE)
     )
@@ -157,6 +157,6 @@ async def test_what_moved_is_named(servers: AnyServer) -> None:
 
 @pytest.mark.parametrize("cases", by_server_and_file())
 async def test_the_server_still_answers_so(cases: list[CorpusCase], servers: AnyServer) -> None:
-    """Verdict, code, reason, every cause's field and reason, and the stored values."""
+    """Compares the verdict, code, reason, each cause's field and reason, and the stored values."""
     found = await replayed(cases, servers)
     assert not found, "\n".join([f"{len(found)} of {len(cases)} verdicts moved:", *found])

@@ -1,4 +1,4 @@
-"""Assignments that go wrong on the way: each item is assigned once, no candidate takes too much, nothing is left."""
+"""Binds whose writes fail: each item is assigned once, no candidate is overcommitted, and no reservation leaks."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -39,20 +39,17 @@ class World:
         )
 
     async def create(self, name: str) -> JSON:
-        """Create an item."""
         return await self.tenant.create(self.kind, name)
 
     async def get(self, name: str) -> JSON:
-        """Return an item as the API server has it."""
         return await self.api.get(self.kind, self.namespace, name)
 
     async def status(self, name: str) -> JSON:
-        """Return the status of an item as the API server has it."""
         status: JSON = (await self.get(name)).get("status") or {}
         return status
 
     async def until_waits(self, berth: Berth, name: str) -> None:
-        """Wait until Berth has found no room for an item."""
+        """Wait until the queue shows that the item was rejected for lack of capacity."""
 
         def waits() -> bool:
             shown = (shown_row(berth.service.reader, row) for row in berth.service.queue.rows())
@@ -62,7 +59,7 @@ class World:
         await until(waits, f"{name} waits for room")
 
     async def check(self, berth: Berth) -> None:
-        """One item comes to be assigned and counted; ONE and CAP at every version; nothing is left over."""
+        """Check that exactly one item is assigned and counted, with no overcommit and no reservation left."""
         await until(lambda: berth.scheduled > 0, "an item is counted as scheduled")
         await berth.quiet()
         await self.tenant.caught_up()
@@ -75,24 +72,22 @@ class World:
 
 @asynccontextmanager
 async def world(cluster: Cluster, kind: str = "Run") -> AsyncIterator[World]:
-    """Make one."""
     async with proxying(cluster) as proxy, tenant_on(cluster, {kind: [1]}) as tenant:
         yield World(cluster, tenant.api, proxy, tenant.namespace, kind, tenant)
 
 
 def assignment(request: Request) -> bool:
-    """Whether it assigns an item."""
     return request.is_assignment
 
 
 def fence(request: Request) -> bool:
-    """Whether it settles one."""
+    """Return whether the request invalidates a write of unknown outcome."""
     return request.is_fence
 
 
 @pytest.fixture
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Berth waits half a second for an answer, and the server for long."""
+    """Make Berth time out a write after 0.5 s, long before the API server does."""
     monkeypatch.setattr(kube_cluster, "CLIENT_TIMEOUT_SECONDS", 0.5)
     monkeypatch.setattr(kube_cluster, "_WRITE_QUERY", "timeout=30s")
 
@@ -103,7 +98,7 @@ both_kinds = pytest.mark.parametrize("kind", ["Run", "Pod"])
 @both_kinds
 @pytest.mark.parametrize("fault", [*LANDED, *LOST])
 async def test_an_outcome_that_nobody_knows(shared_cluster: Cluster, kind: str, fault: str) -> None:
-    """Two items want the only slot, and the watch shows nothing: whether the write landed or not, one gets it."""
+    """Two items compete for one slot while the watch is stalled. One gets it, whether or not the write was applied."""
     async with world(shared_cluster, kind) as here:
         lag = Withheld()
         here.proxy.always(lambda request: request.is_watch_of(f"{kind.lower()}s"), watching(lag))
@@ -119,7 +114,7 @@ async def test_an_outcome_that_nobody_knows(shared_cluster: Cluster, kind: str, 
 
 @both_kinds
 async def test_a_write_that_lands_late_is_kept_out(shared_cluster: Cluster, kind: str, impatient: None) -> None:
-    """Its last byte is held back; the fence takes the version; then it comes, and is refused."""
+    """The proxy delays the write's last byte until Berth has invalidated it, so the write gets a conflict."""
     async with world(shared_cluster, kind) as here:
         held = Held()
         here.proxy.on(assignment, held)
@@ -132,7 +127,7 @@ async def test_a_write_that_lands_late_is_kept_out(shared_cluster: Cluster, kind
 
 @both_kinds
 async def test_a_write_that_lands_before_the_fence(shared_cluster: Cluster, kind: str, impatient: None) -> None:
-    """While it is out a read shows "unassigned, same version" and the room stays taken; it lands, and is found."""
+    """The capacity stays reserved while the write is in flight. When it is applied, Berth detects the assignment."""
     async with world(shared_cluster, kind) as here:
         held, fenced = Held(), Held()
         here.proxy.on(assignment, held)
@@ -153,11 +148,11 @@ async def test_a_write_that_lands_before_the_fence(shared_cluster: Cluster, kind
 @both_kinds
 @pytest.mark.slow
 async def test_the_server_kills_a_late_write(shared_cluster: Cluster, kind: str) -> None:
-    """Held back for longer than `?timeout`: the server answers 504, and nothing lands however late the rest comes."""
+    """A write that is delayed beyond its `?timeout` gets a 504 and is never applied."""
     async with world(shared_cluster, kind) as here:
         held = Held()
         here.proxy.on(assignment, held)
-        # No fence: what keeps the write out is the server alone.
+        # Block the invalidating write, so that only the server's timeout stops the late one.
         here.proxy.on(fence, resetting, times=3)
         created = await here.create("a")
         async with here.serving() as berth:
@@ -169,7 +164,7 @@ async def test_the_server_kills_a_late_write(shared_cluster: Cluster, kind: str)
 
 
 async def test_throttling_is_honoured(shared_cluster: Cluster) -> None:
-    """After a 429 nothing was written, and no write goes out before the server's time is over."""
+    """After a 429, Berth does not write again until Retry-After has passed."""
     async with world(shared_cluster) as here:
         sent: list[float] = []
         clock = asyncio.get_running_loop().time
@@ -192,7 +187,7 @@ async def test_throttling_is_honoured(shared_cluster: Cluster) -> None:
 
 @pytest.mark.parametrize("code", [400, 401, 403, 405, 413, 415, 422])
 async def test_a_refusal_gives_the_room_back(shared_cluster: Cluster, code: int) -> None:
-    """It says for sure that nothing was written: no fence, the Run backs off and is placed."""
+    """These codes prove that nothing was written, so Berth invalidates nothing. The Run is placed on a retry."""
     async with world(shared_cluster) as here:
         # A request that was not authenticated is sent once more with fresh credentials.
         here.proxy.on(assignment, answering(code, {"kind": "Status", "code": code}), times=2 if code == 401 else 1)

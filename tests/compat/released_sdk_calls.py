@@ -11,7 +11,7 @@ import berth
 
 
 def read(client):
-    """Lists and questions."""
+    """Call the read-only RPCs."""
     assert client.server_info().synced
     assert len(list(client.each(berth.listing.runs, namespace="ns"))) == 6
     assert "web" in [each.key.name for each in client.list_pods().pods]
@@ -43,7 +43,7 @@ def place(client):
 
 
 def place_group(client):
-    """The same for a gang."""
+    """Plan, reserve, release and bind a gang."""
     (group,) = client.list_groups().groups
     assert client.plan_group(group).root.placed == 2
     client.reserve_group(group)

@@ -32,19 +32,16 @@ class Copy:
             path.write_text(re.sub(pattern, replacement, path.read_text()))
 
     def check(self, *arguments):
-        """Run the check."""
         environment = os.environ | {"PYTHONPATH": f"{self.root}/client{os.pathsep}{self.root}/server"}
         command = [sys.executable, "-m", "tools.compat", *arguments]
         return subprocess.run(command, cwd=self.root, env=environment, capture_output=True, text=True, check=False)  # noqa: S603
 
     def snapshots(self):
-        """Return the content of every snapshot."""
         return {path.name: path.read_bytes() for path in (self.root / "tools/compat/snapshots").iterdir()}
 
 
 @pytest.fixture
 def copy(tmp_path):
-    """An unedited copy."""
     return Copy(tmp_path)
 
 
@@ -105,7 +102,7 @@ def copy(tmp_path):
     ],
 )
 def test_a_breaking_change_fails_and_cannot_be_recorded(copy, files, pattern, replacement, want):
-    """With and without --update."""
+    """The check fails with and without --update."""
     before, surface = copy.snapshots(), want.partition(":")[0]
     copy.edit(files, pattern, replacement)
     for result in (copy.check(surface), copy.check(surface, "--update")):
@@ -135,7 +132,7 @@ def test_an_addition_is_protected_once_it_is_recorded(copy, surface, files, patt
     ("reason", "want_code"), [pytest.param("Why.", 0, id="with-a-reason"), pytest.param("", 1, id="without")]
 )
 def test_an_accepted_change_can_be_recorded(copy, reason, want_code):
-    """Only if its entry gives a reason."""
+    """The update succeeds only if the entry in accepted.toml gives a reason."""
     copy.edit("charts/berth/values.yaml", "replicaCount: 2", "replicaCount: 3")
     entry = f'[[accepted]]\nchange = "chart: values replicaCount changed from 2 to 3"\nreason = "{reason}"\n'
     copy.edit("tools/compat/accepted.toml", r"\Z", entry)
@@ -154,5 +151,5 @@ def test_an_accepted_change_can_be_recorded(copy, reason, want_code):
     ],
 )
 def test_which_changes_break(new, want):
-    """Of a function with one required argument."""
+    """The baseline is a function with one required argument."""
     assert list(breaking_changes({"f": "function", "f a": REQUIRED}, new)) == want

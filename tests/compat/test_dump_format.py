@@ -45,7 +45,7 @@ def restricted_to(expected, actual):
 
 @pytest.mark.parametrize("name", NAMES)
 def test_format_1_lists_the_same_objects_use_and_reservations(name):
-    """Every list of `berth get`."""
+    """Compares every list that `berth get` prints."""
     for what, expected in json.loads((DUMPS / f"{name}.lists.json").read_text()).items():
         result = berth("get", what, "-A", "-o", "json", "--cluster", "-", text=stored(name))
         assert result.exit_code == 0, result.output
@@ -82,13 +82,13 @@ def test_the_schema_is_the_committed_one():
 
 
 def test_every_record_is_documented():
-    """In the table of records."""
+    """Each record must appear in docs/reference/dump-format.md."""
     text = (ROOT / "docs" / "reference" / "dump-format.md").read_text()
     assert [name for name in RECORDS.by_name if f"`{name}`" not in text] == []
 
 
 def test_every_record_of_format_1_still_exists():
-    """Including those that no stored dump contains."""
+    """This includes records that no stored dump contains."""
     assert set(format1.RECORD_NAMES.values()) <= RECORDS.by_name.keys()
 
 
@@ -131,7 +131,7 @@ def test_the_schema_check_fails_exactly_when_a_stored_record_breaks(fields, name
 
 
 def test_an_enum_member_keeps_its_name_in_the_format():
-    """After a rename in Python."""
+    """Renaming a member in Python does not change its stored name."""
     state = Enum("State", ["READY"])
     registry = Registry(Record("State", state, renamed={"READY": "OK"}))
     raw = Encoder(registry, redact=False).encode(state.READY)

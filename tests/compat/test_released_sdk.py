@@ -21,7 +21,7 @@ HERE = Path(__file__).parent
 
 @pytest.mark.e2e
 def test_the_released_sdk_calls_every_rpc(tmp_path):
-    """In a process that imports `berth` from the archive."""
+    """The calls run in a process that imports `berth` from the archive."""
     with tarfile.open(HERE / "sdk-b25db46.tar.gz") as archive:
         archive.extractall(tmp_path, filter="data")
     runs = run("a"), run("b"), run("c"), run("waits", runtime="none"), member_run("g1"), member_run("g2")

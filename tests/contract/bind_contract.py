@@ -1,4 +1,4 @@
-"""What a binding of a Pod is, for every store: the embedded one and a real API server must agree."""
+"""The contract for binding a Pod, which the embedded store and a real API server must both meet."""
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -15,7 +15,7 @@ JSON = dict[str, Any]
 
 @dataclass
 class BindSubject:
-    """A store that knows Pods, and what others do to its cluster."""
+    """A store for Pods, with functions that create and delete objects as another client would."""
 
     store: Store
     namespace: str
@@ -37,22 +37,20 @@ class BindSubject:
         return ObjectRef("Pod", self.namespace, name, metadata["uid"]), int(metadata["resourceVersion"])
 
     async def now(self, ref: ObjectRef) -> Pod:
-        """Read a Pod."""
         found = await self.store.read(ref)
         assert isinstance(found, Pod)
         return found
 
 
 def condition(kind: str, status: str, message: str = "") -> JSON:
-    """Build a condition."""
     return {"type": kind, "status": status, "message": message}
 
 
 class BindContract:
-    """Bindings, and status patches of what merges its conditions."""
+    """Tests of Pod bindings, and of status patches that merge conditions."""
 
     async def test_a_binding_names_the_node(self, subject: BindSubject) -> None:
-        """It lands at the newest version, brings the condition, and nobody looks whether the Node is there."""
+        """A binding sets nodeName and PodScheduled and raises the version. The Node need not exist."""
         ref, version = await subject.pod("a")
         await subject.store.bind(ref, "nowhere", version=version)
         found = await subject.now(ref)
@@ -63,7 +61,7 @@ class BindContract:
         assert found.metadata.version > version
 
     async def test_the_version_is_a_condition(self, subject: BindSubject) -> None:
-        """A status write at the version of a binding keeps that binding out for ever."""
+        """A status write invalidates any binding that carries the earlier version."""
         ref, version = await subject.pod("a")
         fence = {"conditions": [condition("PodScheduled", "False", f"version {version}")]}
         fenced = await subject.store.patch_status(ref, fence, version=version)
@@ -72,14 +70,14 @@ class BindContract:
         await subject.store.bind(ref, "n1", version=version_of(fenced))
 
     async def test_a_binding_fences_the_fence(self, subject: BindSubject) -> None:
-        """Whichever comes second is refused."""
+        """Once a binding is applied, a status write with the same version is a conflict."""
         ref, version = await subject.pod("a")
         await subject.store.bind(ref, "n1", version=version)
         with pytest.raises(ConflictError):
             await subject.store.patch_status(ref, {"conditions": [condition("PodScheduled", "False")]}, version=version)
 
     async def test_a_bound_pod_stays_where_it_is(self, subject: BindSubject) -> None:
-        """Binding again is a conflict, to the same Node, too."""
+        """A second binding is a conflict, even to the same Node."""
         ref, version = await subject.pod("a")
         await subject.store.bind(ref, "n1", version=version)
         newest = (await subject.now(ref)).metadata.version
@@ -88,27 +86,26 @@ class BindContract:
                 await subject.store.bind(ref, node, version=newest)
 
     async def test_another_uid_is_refused(self, subject: BindSubject) -> None:
-        """A Pod that was created anew under the same name is not the one that was meant."""
+        """A binding must not apply to a Pod that was recreated under the same name."""
         ref, version = await subject.pod("a")
         other = ObjectRef("Pod", ref.namespace, ref.name, "00000000-0000-4000-8000-000000000000")
         with pytest.raises(ConflictError):
             await subject.store.bind(other, "n1", version=version)
 
     async def test_a_gated_pod_is_refused(self, subject: BindSubject) -> None:
-        """Gates are the API's to enforce as well."""
+        """The API server also enforces scheduling gates."""
         ref, version = await subject.pod("a", schedulingGates=[{"name": "example.com/wait"}])
         with pytest.raises(ConflictError):
             await subject.store.bind(ref, "n1", version=version)
 
     async def test_a_pod_that_is_gone_is_not_found(self, subject: BindSubject) -> None:
-        """Nothing is made for it."""
         ref, version = await subject.pod("a")
         await subject.delete(ref)
         with pytest.raises(NotFoundError):
             await subject.store.bind(ref, "n1", version=version)
 
     async def test_a_status_patch_keeps_conditions_of_others(self, subject: BindSubject) -> None:
-        """It names ours alone; theirs stay, and ours is replaced."""
+        """A patch replaces the condition that it names and keeps the others."""
         ref, version = await subject.pod("a")
         for own in (condition("Theirs", "True"), condition("Ours", "False", "1"), condition("Ours", "False", "2")):
             version = version_of(await subject.store.patch_status(ref, {"conditions": [own]}, version=version))

@@ -1,6 +1,6 @@
-"""What the example controller does on any API server, as tests that the one in memory and a real one must both pass.
+"""Tests of the example controller that must pass on both the in-memory API server and a real one.
 
-An API server gets its suite by a subclass whose name starts with Test and which has a fixture `place`.
+To run the suite, subclass it with a name that starts with Test and define the fixture `place`.
 """
 
 from dataclasses import dataclass
@@ -19,7 +19,7 @@ from tests.unit.examples.jobs import gang, job, rack, role, tree
 
 @dataclass(frozen=True)
 class Place:
-    """An API server, and a namespace in it that is the test's own and empty."""
+    """An API server client, and an empty namespace for one test."""
 
     client: Client
     namespace: str
@@ -49,10 +49,10 @@ def _counts(groups: list[Group]) -> list[int | None]:
 
 
 class ControllerContract:
-    """The groups of a Workload that exists, and of a job."""
+    """Tests that create groups from an existing Workload and from a job."""
 
     def test_the_documented_tree_gives_exactly_the_documented_groups(self, place: Place) -> None:
-        """`workload-root`, `workload-workers`, `workload-driver`, in this order, with their parents."""
+        """The groups are `workload-root`, `workload-workers` and `workload-driver`, in order and with their parents."""
         workload = stored_workload(place.client, place.namespace)
         groups = create_groups(place.client, workload, "workload")
         assert [write(_as_sent(group)) for group in groups] == [write(group) for group in WANTED_GROUPS]
@@ -62,7 +62,7 @@ class ControllerContract:
         assert sorted(map(repr, stored)) == sorted(map(repr, groups))
 
     def test_a_changed_template_reaches_the_next_group_and_no_other(self, place: Place) -> None:
-        """Groups are self-contained: who wants the new count makes a new group."""
+        """A group copies its template, so only a new group gets the new count."""
         workload = stored_workload(place.client, place.namespace)
         before = create_groups(place.client, workload, "workload")
         changed = place.client.replace(with_counts(workload, {"workers": 5}))
@@ -72,7 +72,7 @@ class ControllerContract:
         assert len(_groups(place.client, place.namespace)) == 6
 
     def test_the_controller_makes_a_tree_and_follows_its_counts(self, place: Place) -> None:
-        """All three kinds and the Pods are taken as built, and so is the update of Workload and group."""
+        """The server accepts the three kinds and the Pods as built, and the updates of the Workload and its group."""
         metadata = {"namespace": place.namespace}
         small, big = (
             tree(role("workers", count, schedulingPolicy=gang(), schedulingConstraints=rack()), role("driver"))

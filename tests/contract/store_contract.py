@@ -1,7 +1,7 @@
-"""What `api.ports.Store` promises, as tests that the embedded store and a real API server must both pass.
+"""The contract of `api.ports.Store`, which the embedded store and a real API server must both meet.
 
-An implementation gets its suite by a subclass whose name starts with Test and which has a fixture `subject`. The tests
-use only what both can do, so writes that are not in the Protocol go through `WritableStore`.
+To run the suite, subclass it with a name that starts with Test and define the fixture `subject`. The tests use only
+what both stores support, so writes that are not in the Protocol go through `WritableStore`.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ from testkit.listing import listed
 
 JSON = dict[str, Any]
 PATIENCE = 10.0
-"""Seconds after which a test that waits for an event has failed; never waited for otherwise."""
+"""The timeout in seconds for an expected event. A passing test never waits this long."""
 
 
 class WritableStore(Store, Protocol):
@@ -42,7 +42,7 @@ class WritableStore(Store, Protocol):
 
 @dataclass(frozen=True)
 class Subject:
-    """A store under test, a namespace of the test's own, and a way to make the store forget its history up to now."""
+    """The store under test, a namespace for one test, and a function that drops the store's watch history."""
 
     store: WritableStore
     namespace: str
@@ -62,18 +62,16 @@ class Subject:
 
 
 def ref_of(raw: JSON) -> ObjectRef:
-    """Return the reference to an object as stored, with its uid."""
     metadata = raw["metadata"]
     return ObjectRef(raw["kind"], metadata["namespace"], metadata["name"], metadata["uid"])
 
 
 def version(raw: JSON) -> int:
-    """Return the version of an object as stored."""
     return int(raw["metadata"]["resourceVersion"])
 
 
 def at(raw: JSON, newest: int) -> JSON:
-    """Return the object with that version, as its writer would have read it."""
+    """Return a copy of the object with resource version `newest`."""
     return {**raw, "metadata": {**raw["metadata"], "resourceVersion": str(newest)}}
 
 
@@ -91,7 +89,7 @@ class Follower:
         self._events: asyncio.Queue[WatchEvent | Exception] = asyncio.Queue()
 
     async def follow(self, events: AsyncIterator[WatchEvent]) -> None:
-        """Collect until cancelled; an error is kept for the reader."""
+        """Collect events until cancelled. A GoneError is queued for `take` to raise."""
         try:
             async for event in events:
                 if event.type is not EventType.BOOKMARK:
@@ -113,7 +111,7 @@ class Follower:
 
 @asynccontextmanager
 async def following(store: Store, kind: str, since: int) -> AsyncIterator[Follower]:
-    """Follow a kind; leaving cancels the watch and waits for its end."""
+    """Watch a kind. On exit, cancel the watch and wait for it to end."""
     follower = Follower()
     task = asyncio.create_task(follower.follow(store.watch(kind, since)))
     try:
@@ -130,10 +128,10 @@ def told(events: list[WatchEvent]) -> list[tuple[str, str]]:
 
 
 class StoreContract:
-    """Versions, conflicts, the status subresource, watches."""
+    """Tests of resource versions, conflicts, the status subresource and watches."""
 
     async def test_every_write_has_a_higher_version(self, subject: Subject) -> None:
-        """Versions grow over all objects, and the list is at least as new as what was written."""
+        """Versions increase across all objects, and a list is at least as new as the last write."""
         first = await subject.store.create(subject.run("a"))
         second = await subject.store.create(subject.run("b"))
         await subject.store.patch_status(ref_of(first), {"phase": "Pending"}, version=version(first))
@@ -143,7 +141,7 @@ class StoreContract:
         assert version(first) < version(second) < version_of(patched) <= listing.version
 
     async def test_a_new_object_gets_an_identity(self, subject: Subject) -> None:
-        """The store gives uid, creation time, generation; one recreated under the same name is another object."""
+        """The store sets the UID, creation time and generation. A recreated object gets a new UID."""
         first = await subject.store.create(subject.run("a"))
         await subject.store.delete(ref_of(first))
         again = subject.run("a")
@@ -155,7 +153,7 @@ class StoreContract:
         assert first["metadata"]["creationTimestamp"]
 
     async def test_a_name_is_given_once(self, subject: Subject) -> None:
-        """POST of a name that is there is a conflict and changes nothing."""
+        """A POST with an existing name is a conflict and changes nothing."""
         first = await subject.store.create(subject.run("a"))
         with pytest.raises(ConflictError):
             await subject.store.create(subject.run("a", runtime="node"))
@@ -164,7 +162,7 @@ class StoreContract:
         assert version_of(left) == version(first)
 
     async def test_a_new_object_has_no_status(self, subject: Subject) -> None:
-        """POST and PUT ignore a status that is a subresource."""
+        """POST and PUT ignore the status, because it is a subresource."""
         created = await subject.store.create({**subject.run("a"), "status": {"phase": "Succeeded"}})
         await subject.store.update({**created, "status": {"phase": "Succeeded"}})
         run = await stored(subject, "Run", "a")
@@ -172,7 +170,7 @@ class StoreContract:
         assert run.status is None or not run.status.phase
 
     async def test_a_status_patch_merges(self, subject: Subject) -> None:
-        """RFC 7386: null removes, what is not named stays, a list is replaced whole."""
+        """As in RFC 7386, null removes a field, omitted fields stay, and a list is replaced as a whole."""
         run = await subject.store.create(subject.run("a"))
         first = await subject.store.patch_status(
             ref_of(run),
@@ -221,7 +219,7 @@ class StoreContract:
         assert left == newest
 
     async def test_one_of_two_writers_wins(self, subject: Subject) -> None:
-        """Of two writes at one version exactly one succeeds, and it is the one that is there."""
+        """Of two writes with the same version, exactly one succeeds and is stored."""
         run = await subject.store.create(subject.run("a"))
         outcomes = await asyncio.gather(
             *(
@@ -240,7 +238,7 @@ class StoreContract:
         assert await stored(subject, "Run", "a") == winners[0]
 
     async def test_a_patch_that_changes_nothing_moves_no_version(self, subject: Subject) -> None:
-        """It succeeds, is no fence against late writes, and nobody is told."""
+        """A no-op patch succeeds, sends no watch event, and does not invalidate late writes."""
         run = await subject.store.create(subject.run("a"))
         first = await subject.store.patch_status(ref_of(run), {"phase": "Pending"}, version=version(run))
         async with following(subject.store, "Run", version_of(first)) as follower:
@@ -250,7 +248,7 @@ class StoreContract:
         assert version_of(again) == version_of(first)
 
     async def test_an_update_leaves_the_status(self, subject: Subject) -> None:
-        """PUT on the object changes spec and labels, and no status; the generation counts changes of the spec."""
+        """PUT changes the spec and labels but not the status. Only a spec change increments the generation."""
         run = await subject.store.create(subject.run("a"))
         patched = await subject.store.patch_status(ref_of(run), {"phase": "Pending"}, version=version(run))
         new = {**run, "metadata": {**run["metadata"], "labels": {"app": "web"}}, "status": {"phase": "Failed"}}
@@ -270,7 +268,7 @@ class StoreContract:
             await subject.store.update({**run, "spec": {"runtime": "node"}})
 
     async def test_what_is_not_there(self, subject: Subject) -> None:
-        """A missing object is NotFound for every write; so is, for deletion, one that was deleted."""
+        """Patching or deleting a deleted object raises NotFoundError."""
         run = await subject.store.create(subject.run("a"))
         await subject.store.delete(ref_of(run))
         with pytest.raises(NotFoundError):
@@ -279,7 +277,7 @@ class StoreContract:
             await subject.store.delete(ref_of(run))
 
     async def test_a_recreated_object_is_not_the_one_that_was_meant(self, subject: Subject) -> None:
-        """A write meant for the object that had the name before never lands on the new one."""
+        """A write for a deleted object never applies to a new object with the same name."""
         first = await subject.store.create(subject.run("a"))
         await subject.store.delete(ref_of(first))
         second = await subject.store.create(subject.run("a"))
@@ -290,7 +288,7 @@ class StoreContract:
         assert version_of(left) == version(second)
 
     async def test_what_berth_does_not_know_survives(self, subject: Subject) -> None:
-        """Fields that no struct of ours names pass through a status patch and an update unchanged."""
+        """Fields that Berth's structs do not declare survive a status patch and an update."""
         pod = await subject.store.create(subject.pod("p"))
         condition = {"type": "Ready", "status": "True", "message": "all containers are up"}
         patched = await subject.store.patch_status(
@@ -304,7 +302,7 @@ class StoreContract:
         assert condition.items() <= after["status"]["conditions"][0].items()
 
     async def test_a_read_gives_one_object_as_it_is(self, subject: Subject) -> None:
-        """It is what the last write made; a name that nobody has is not found."""
+        """A read returns the result of the last write, and raises NotFoundError after a deletion."""
         run = await subject.store.create(subject.run("a"))
         patched = await subject.store.patch_status(ref_of(run), {"phase": "Pending"}, version=version(run))
         assert await subject.store.read(ref_of(run)) == patched
@@ -313,7 +311,7 @@ class StoreContract:
             await subject.store.read(ref_of(run))
 
     async def test_a_watch_tells_all_that_happens_after_its_version(self, subject: Subject) -> None:
-        """In order, with growing versions, also what happened before it began; a deletion carries the last state."""
+        """Events come in version order, even those from before the watch opened. DELETED has the last state."""
         await subject.store.create(subject.run("before"))
         listing = await listed(subject.store, "Run")
         run = await subject.store.create(subject.run("a"))
@@ -330,7 +328,7 @@ class StoreContract:
         assert events[1].resource.status == events[0].resource.status  # type: ignore[union-attr]
 
     async def test_every_watch_gets_every_event(self, subject: Subject) -> None:
-        """Watches from different versions at once do not take events from each other."""
+        """Concurrent watches from different versions each get all their events."""
         start = (await listed(subject.store, "Run")).version
         first = await subject.store.create(subject.run("a"))
         async with (
@@ -344,7 +342,7 @@ class StoreContract:
             assert told(await late.take(1)) == [("ADDED", "b")]
 
     async def test_a_watch_has_an_age(self, subject: Subject) -> None:
-        """It is told in seconds, and small while the watch of a store at hand works."""
+        """The age is in seconds, and is small while the watch is healthy."""
         listing = await listed(subject.store, "Run")
         async with following(subject.store, "Run", listing.version) as follower:
             await subject.store.create(subject.run("a"))
@@ -352,7 +350,7 @@ class StoreContract:
             assert 0 <= subject.store.age("Run") < PATIENCE
 
     async def test_a_forgotten_version_is_gone(self, subject: Subject) -> None:
-        """A watch from before the history kept must list again; one from the list that follows works."""
+        """A watch from a compacted version raises GoneError. A watch from a new list works."""
         start = (await listed(subject.store, "Run")).version
         await subject.store.create(subject.run("a"))
         await subject.forget_history()

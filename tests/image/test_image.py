@@ -1,4 +1,4 @@
-"""The image: small, without tools, and it serves where nothing may be written and nothing is privileged."""
+"""The container image is small, has no build tools, and serves unprivileged on a read-only file system."""
 
 import json
 import os
@@ -16,7 +16,7 @@ MIB = 2**20
 
 @pytest.fixture(scope="module")
 def image() -> Image:
-    """The image of this checkout; in CI it must be possible to build one."""
+    """Build the image of this checkout. If that is not possible, skip the test, or fail in CI."""
     reason = missing()
     if reason and os.environ.get("CI"):
         pytest.fail(reason)
@@ -26,7 +26,7 @@ def image() -> Image:
 
 
 def test_it_is_small_and_says_what_it_is(image: Image) -> None:
-    """Less than 250 MB beyond its base; the labels name version and revision."""
+    """The image adds less than 250 MiB to its base, and its labels give the title and revision."""
     assert image.size() < 250 * MIB
     labels = image.labels()
     assert labels["org.opencontainers.image.title"] == "berth"
@@ -34,7 +34,7 @@ def test_it_is_small_and_says_what_it_is(image: Image) -> None:
 
 
 def test_there_is_nothing_to_build_or_install_with(image: Image) -> None:
-    """No pip, no uv, no compiler; what runs is compiled, and nothing can be written."""
+    """The image has no pip, uv or compiler. Berth is byte-compiled, and runs unprivileged and read-only."""
     script = (
         "for name in pip pip3 uv gcc cc make; do command -v $name && exit 1; done\n"
         "python3 -m pip --version 2>/dev/null && exit 2\n"
@@ -54,10 +54,10 @@ def test_there_is_nothing_to_build_or_install_with(image: Image) -> None:
 
 
 def test_its_bill_of_materials_is_the_lock(image: Image) -> None:
-    """Name and version of everything that is installed, as it is locked."""
+    """The name and version of every package in the SBOM match the lock file."""
     bill = json.loads(image.run("/opt/berth/sbom.cdx.json", entrypoint="cat"))
     found = {each["name"].lower().replace("_", "-"): each["version"] for each in bill["components"]}
-    # Of a library there may be a version for each range of Pythons.
+    # The lock may pin a library to different versions for different Python versions.
     lock = (ROOT / "requirements/server.lock").read_text()
     locked = set(re.findall(r"^([a-z0-9-]+)==([^ ;]+)", lock, re.MULTILINE))
     assert {"grpcio", "numpy", "kubernetes-asyncio"} <= found.keys()
@@ -67,7 +67,7 @@ def test_its_bill_of_materials_is_the_lock(image: Image) -> None:
 
 
 def test_it_serves(image: Image) -> None:
-    """Read-only, as nobody, without capabilities: both programs work, and a signal ends it."""
+    """The server and the CLI work read-only, as non-root and without capabilities. SIGTERM stops the server."""
     assert image.run("--version").startswith("berth-server")
     mount = f"{ROOT / 'examples'}:/examples:ro"
     flags = ("--listen", "127.0.0.1:0", "--metrics-listen", "off", "--log-format", "json")

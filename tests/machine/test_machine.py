@@ -20,7 +20,7 @@ WANT_EVENTS = (
 
 
 def test_the_first_histories_violate_no_invariant() -> None:
-    """The sample of `make test`."""
+    """The subset that `make test` runs."""
     ran = run_machine(span(CI_HISTORIES[:SAMPLE]))
     assert ran.returncode == 0, ran.stderr
     assert int(ran.stdout.split()[0].replace(",", "")) >= 50 * SAMPLE
@@ -29,7 +29,7 @@ def test_the_first_histories_violate_no_invariant() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("shard", [CI_HISTORIES[at : at + SHARD] for at in CI_HISTORIES[::SHARD]], ids=span)
 def test_no_history_violates_an_invariant(shard: range) -> None:
-    """Every shard takes all its steps without a violation, and reaches the paths that matter."""
+    """Every shard runs all its steps without a violation, and reaches every event in WANT_EVENTS."""
     ran = run_machine(span(shard))
     assert ran.returncode == 0, ran.stderr
     assert int(ran.stdout.split()[0].replace(",", "")) >= 50 * len(shard)

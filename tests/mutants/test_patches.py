@@ -1,4 +1,4 @@
-"""The mutants stay usable between two runs of `make mutants`."""
+"""Checks that the mutant patches stay valid between runs of `make mutants`."""
 
 import ast
 from pathlib import Path
@@ -13,7 +13,7 @@ MUTANT = Mutant("m", "server/m.py", "f", "    return 1", "    return 2")
 
 
 def test_there_are_enough() -> None:
-    """A patch that no longer applies is to be updated, not deleted."""
+    """Update a patch that no longer applies; do not delete it."""
     assert len(PATCHES) >= 25
 
 
@@ -47,7 +47,7 @@ def test_an_outdated_patch_fails(source: str) -> None:
 
 @pytest.mark.slow
 def test_the_machine_kills_a_mutant() -> None:
-    """One mutant goes the whole way, so CI notices a machine that can no longer fail."""
+    """Runs one mutant end to end, so that CI notices if the state machine can no longer fail."""
     history, result = attack(PATCHES[0].with_name("release-on-500.patch"))
     assert history, result
     assert result.startswith("CAP: ")

@@ -1,7 +1,7 @@
-"""The life of one release on a real node, from `helm install` to `helm uninstall`.
+"""The lifecycle of one release on a real node, from `helm install` to `helm uninstall`.
 
 Each step builds on those before it. pytest runs this file inside the node's namespaces, for `make node` and for
-`test_node.py`. The latter leaves out the one step that judges wall-clock time, because it shares the machine.
+`test_node.py`. The latter skips the one step that asserts on wall-clock time, because it shares the machine.
 """
 
 import asyncio
@@ -38,14 +38,13 @@ Handovers = dict[str, list[Handover]]
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
-    """The node."""
     with running_node() as node:
         yield node
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module", autouse=True)
 async def release(cluster: Cluster) -> AsyncIterator[Release]:
-    """The witnesses of the release. What the containers logged is saved at the end."""
+    """The observers of the release. The container logs are saved at the end."""
     async with prepared(cluster) as made:
         yield made
         await sh("cp -r /var/log/pods ~; kubectl get pods,events --all-namespaces > ~/objects.log")
@@ -53,12 +52,12 @@ async def release(cluster: Cluster) -> AsyncIterator[Release]:
 
 @pytest.fixture(scope="module")
 def handovers() -> Handovers:
-    """The changes of leader, by what caused them."""
+    """The leader changes, by cause."""
     return {}
 
 
 async def follow_the_notes() -> str:
-    """Run the commands in Helm's notes, in place of an earlier port-forward; return what they print."""
+    """Run the commands in Helm's notes, replacing any earlier port-forward, and return their output."""
     commands = "\n".join(re.findall(r"^  (.+)$", await sh("helm get notes berth -n berth"), re.MULTILINE))
     forward, calls = commands.split(" &\n")
     await sh("kill -KILL $(cat ~/forward.pid) || true; rm -f ~/forward.log")
@@ -74,14 +73,14 @@ async def test_install_with_defaults(release: Release) -> None:
 
 
 async def test_the_notes_work_as_printed() -> None:
-    """The port-forward, grpcurl, the CLI and doctor."""
+    """The notes cover the port-forward, grpcurl, the CLI and doctor."""
     output = await follow_the_notes()
     assert "berth.v1.PlacementService" in output
     assert '"status": "SERVING"' in output
 
 
 async def test_the_examples_are_scheduled_or_explained() -> None:
-    """One Run is assigned; for the other `berth why` says what is lacking; a simulation counts the free room."""
+    """One Run is assigned, `berth why` explains the other, and a simulation counts how many more fit."""
     await sh("kubectl apply -f examples/cluster/")
     assert re.search(r"hello .*Scheduled .*python-0", await until_prints(f"{BERTH} get runs", "Scheduled"))
     await until_prints("kubectl get run too-large -o jsonpath={.status.message}", "0/1")
@@ -97,7 +96,7 @@ async def test_a_wrong_audience_is_one_line_with_the_fix() -> None:
 
 
 async def test_200_runs_fill_their_runtime_pods(release: Release) -> None:
-    """Four Pods with room for 50 get 50 each."""
+    """Four Pods with a capacity of 50 get 50 Runs each."""
     runs = [await release.api.create(run_manifest("batch", f"r{number}")) for number in range(200)]
     await release.until_assigned(runs)
     placed = Counter(run["status"]["assignedPod"] for run in await release.items("Run", "batch"))
@@ -105,7 +104,7 @@ async def test_200_runs_fill_their_runtime_pods(release: Release) -> None:
 
 
 async def test_grpcurl_through_the_services() -> None:
-    """The cluster IP and each endpoint answer a ServiceAccount's token, with a certificate for the Service's name."""
+    """The cluster IP and each endpoint accept a ServiceAccount token, and have a certificate for the Service."""
     service = await sh("kubectl -n berth get service berth -o jsonpath={.spec.clusterIP}")
     slices = "endpointslices -l kubernetes.io/service-name=berth-replicas"
     endpoints = (await sh(f"kubectl -n berth get {slices} -o 'jsonpath={{..addresses[0]}}'")).split()
@@ -180,7 +179,7 @@ async def test_upgrade(release: Release, handovers: Handovers) -> None:
 
 
 async def test_a_gang_is_simulated_and_then_placed() -> None:
-    """Simulating changes no resourceVersion and reserves nothing; once applied, the gang goes where it said."""
+    """Simulating changes no resourceVersion and reserves nothing. The real gang is then placed as predicted."""
     await follow_the_notes()
     state = f"kubectl get runs,podgroups -o custom-columns=:metadata.resourceVersion; {BERTH} get reservations"
     before = await sh(state)
@@ -210,7 +209,7 @@ async def test_50_pods_are_bound_and_started(release: Release) -> None:
 
 
 async def test_interrupted_binds_are_settled(release: Release) -> None:
-    """A Run and a Pod whose first bind has an unknown outcome are placed all the same."""
+    """A Run and a Pod are placed even though their first bind has an unknown outcome."""
     async with interrupting(release.cluster, release.api, "interrupted"):
         await release.api.create(run_manifest("load", "interrupted"))
         await release.api.create(idle_pod("load", "interrupted", schedulerName="berth"))
@@ -238,7 +237,7 @@ async def test_a_repeated_failure_is_one_event(release: Release) -> None:
 
 
 async def test_nothing_was_bound_twice(release: Release) -> None:
-    """According to the audit log, and to every version of every Run."""
+    """Checks the audit log and every version of every Run."""
     binds = Counter(each.target for each in release.audit.requests() if each.binds)
     print(f"\n  {binds.total()} binds", end=" ")
     assert set(binds.values()) == {1}
@@ -249,7 +248,7 @@ async def test_the_roles_are_exactly_what_was_used(release: Release) -> None:
     """Nothing was refused, and the verbs in the audit log equal the rendered rules, for scheduler and reader."""
     requests = release.audit.requests()
     assert [each for each in requests if each.refused] == []
-    # Doctor asks this, which every user may.
+    # Doctor sends this review, which every user is allowed to do.
     own_rights = ("authorization.k8s.io", "selfsubjectaccessreviews", "create")
     for namespace, name, account in (("berth", "berth", "berth"), ("default", "planner", "planner-berth")):
         rendered = Rendered(await sh(f"helm get manifest {name} -n {namespace}"))

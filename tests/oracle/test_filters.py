@@ -1,4 +1,4 @@
-"""Each filter reason on hand-made cases: where it begins, where it ends, and which reason comes first."""
+"""Tests each filter reason of the oracle on hand-written cases: its boundaries and its precedence."""
 
 from typing import Any
 
@@ -64,7 +64,7 @@ READY, HEARTBEAT = pod("p1")["status"]["conditions"]
     ],
 )
 def test_availability(candidate: Json, want_reason: str | None) -> None:
-    """A Pod takes a plain Run while it is there, ready, fresh, legible and not full."""
+    """A Pod is feasible if it is not terminating, is ready, has a fresh heartbeat and has valid, free capacity."""
     assert reasons(decide(run(), candidate)).get("p1") == want_reason
 
 
@@ -123,14 +123,14 @@ FULL = pod("p1", runs="1")
     ],
 )
 def test_who_holds_capacity(*, holder: Json, want_full: bool) -> None:
-    """Active Runs hold capacity on the Pod of their UID, or of their name as it is now; a Run never against itself."""
+    """An active Run uses capacity on the Pod with its assigned UID, or else name. It never counts against itself."""
     judged = holder if holder["metadata"]["name"] == "a" else run()
     others = [] if judged is holder else [holder]
     assert (decide(judged, FULL, *others).chosen is None) == want_full
 
 
 def test_reservation_counts_once_beside_its_assignment() -> None:
-    """A Run that is both active and reserved on one Pod UID holds its requests there once."""
+    """A Run that is both assigned to and reserved on the same Pod is counted there once."""
     p1, p2 = pod("p1"), pod("p2", runs="1")
     holder = active("b", p1)
     verdict = decide(run(), p1, p2, holder, reserved=[reservation(holder, p1), reservation(holder, p2)])
@@ -138,7 +138,7 @@ def test_reservation_counts_once_beside_its_assignment() -> None:
 
 
 def test_own_reservation_is_left_out() -> None:
-    """A Run's own reservation takes no room from it, while another's does."""
+    """A Run's own reservation does not count against it, but another Run's does."""
     judged, other = run("a"), run("b")
     assert decide(judged, FULL, other, reserved=[reservation(judged, FULL)]).chosen == "p1"
     assert reasons(decide(judged, FULL, other, reserved=[reservation(other, FULL)])) == {"p1": "InsufficientCapacity"}
@@ -212,7 +212,7 @@ P1, P2, NODE = pod("p1"), pod("p2"), pod("n1", runtime="node")
     ],
 )
 def test_workspace(found: Json | None, unbound: str, want_reasons: dict[str, str]) -> None:
-    """A bound workspace pins its Run; one that is absent or not bound restricts only if told to wait."""
+    """A bound workspace pins its Run. A missing or unbound one rejects Pods only with `unbound: wait`."""
     others = [P1, P2, NODE, pod("p3", namespace="y"), *([found] if found else [])]
     verdict = decide(run(workspace={"name": "w"}), *others, unbound=unbound)
     assert reasons(verdict) == want_reasons
@@ -251,13 +251,13 @@ WEB = {"app": "web"}
     ],
 )
 def test_required_affinity(others: list[Json], labels: Json, want_reasons: dict[str, str]) -> None:
-    """A required term wants a target on this very Pod, or none in the namespace and a Run that matches it itself."""
+    """A required term needs a target on the Pod, unless the namespace has none and the Run matches the term itself."""
     judged = run(labels=labels, affinity=joins(term(**WEB)))
     assert reasons(decide(judged, P1, P2, NODE, *others)) == want_reasons
 
 
 def test_terms_are_seeded_one_by_one() -> None:
-    """One term may join a target while the other is seeded: the exception is judged per term."""
+    """Seeding is decided per term, so one term may match a target while another is seeded."""
     judged = run(labels={"app": "web", "tier": "y"}, affinity=joins(term(app="web"), term(tier="y")))
     target = active("b", P2, labels={"app": "web"})
     assert reasons(decide(judged, P1, P2, target)) == {"p1": "UnsatisfiedRunAffinity"}
@@ -265,7 +265,7 @@ def test_terms_are_seeded_one_by_one() -> None:
 
 
 def test_reserved_run_is_a_target_and_joins_a_full_pod_never() -> None:
-    """A reservation attracts as an assignment does, and a target on a full Pod is not left for another Pod."""
+    """A reserved Run is an affinity target. If the target's Pod is full, the Run does not go to another Pod."""
     assumed, full = run("b", labels=WEB), pod("p2", runs="1")
     judged = run(labels=WEB, affinity=joins(term(**WEB)))
     want_reasons = {"p1": "UnsatisfiedRunAffinity", "p2": "InsufficientCapacity"}
@@ -273,7 +273,7 @@ def test_reserved_run_is_a_target_and_joins_a_full_pod_never() -> None:
 
 
 def test_own_assignment_is_no_target() -> None:
-    """An active Run that is judged again neither repels nor attracts itself."""
+    """An active Run is not a target of its own affinity or anti-affinity terms."""
     judged = active("a", P2, labels=WEB, affinity=joins(term(**WEB)) | avoids(term(**WEB)))
     assert reasons(decide(judged, P1, P2, reserved=[reservation(judged, P1)])) == {}
 
@@ -303,7 +303,7 @@ EMPTY_IN = {"labelSelector": {"matchExpressions": [{"key": "app", "operator": "I
     ],
 )
 def test_existing_anti_affinity(terms: list[Json], phase: str, want_reason: str | None) -> None:
-    """A Run that is on a Pod keeps off it whom its required anti-affinity selects."""
+    """An active Run's required anti-affinity keeps the Runs that it selects off its Pod."""
     existing = active("b", P1, phase=phase, affinity=avoids(*terms))
     verdict = decide(run(labels=WEB), P1, P2, existing)
     assert reasons(verdict).get("p1") == want_reason
@@ -312,7 +312,7 @@ def test_existing_anti_affinity(terms: list[Json], phase: str, want_reason: str 
 
 
 def test_existing_anti_affinity_of_a_reserved_run_and_of_another_namespace() -> None:
-    """An assumed Run repels like an active one; nobody repels across namespaces."""
+    """A reserved Run's anti-affinity applies like an active Run's. It never applies across namespaces."""
     assumed = run("b", affinity=avoids(term(**WEB)))
     elsewhere = active("b", pod("p1", namespace="y"), affinity=avoids(term(**WEB)))
     verdict = decide(run(labels=WEB), P1, assumed, elsewhere, reserved=[reservation(assumed, P1)])

@@ -1,4 +1,4 @@
-"""The parser of quantities against values that Kubernetes' own parser gives, and the texts on which it must differ."""
+"""Tests the oracle's quantity parser against the values of Kubernetes' parser, and where the two must differ."""
 
 from fractions import Fraction
 
@@ -52,7 +52,7 @@ from testkit.oracle.quantity import parse_quantity
     ],
 )
 def test_parse_quantity(text: str, want_value: Fraction) -> None:
-    """A quantity has one exact value, with neither rounding nor cap."""
+    """Parsing is exact, with no rounding and no upper limit."""
     assert parse_quantity(text) == want_value
 
 
@@ -65,7 +65,7 @@ def test_parse_quantity(text: str, want_value: Fraction) -> None:
     ],
 )
 def test_unparsable_quantity(text: str) -> None:
-    """What is outside the grammar, or has no digit, 65 characters or an exponent beyond 32, is no quantity."""
+    """Text is rejected if it has bad syntax, no digit, over 64 characters, or an exponent beyond 32."""
     assert parse_quantity(text) is None
 
 
@@ -87,7 +87,7 @@ def test_unparsable_quantity(text: str) -> None:
     ],
 )
 def test_parse_instant(text: str | None, want_seconds: Fraction | None) -> None:
-    """An instant is RFC 3339 with a zone, exact below the microsecond."""
+    """A timestamp is RFC 3339 with a time zone, and keeps nanosecond precision."""
     assert parse_instant(text) == want_seconds
 
 
@@ -110,5 +110,5 @@ def test_parse_instant(text: str | None, want_seconds: Fraction | None) -> None:
     ],
 )
 def test_parse_duration(text: str | None, want_seconds: Fraction | None) -> None:
-    """A duration is one of Go's."""
+    """Durations use Go's syntax."""
     assert parse_duration(text) == want_seconds

@@ -1,4 +1,4 @@
-"""Eligibility in its order, the message of a waiting Run, and what a verdict shows of a Run that can't be judged."""
+"""Tests the oracle's order of eligibility checks, its waiting message, and its verdict on an ineligible Run."""
 
 from typing import Any
 
@@ -49,12 +49,12 @@ INVALID = asks(gpu="-1")
     ],
 )
 def test_eligibility(judged: Json, want_eligibility: str) -> None:
-    """The first reason in Plan's order why a Run is not placed now."""
+    """The oracle reports the first reason for ineligibility, in the order that Plan checks them."""
     assert decide(judged, P1).eligibility == want_eligibility
 
 
 def ended(seconds_ago: float | None, attempt: int, status: str = "False") -> Json:
-    """Build the status of a Run whose attempt ended a while ago."""
+    """Build the status of a Run whose attempt ended `seconds_ago`."""
     when = {} if seconds_ago is None else {"lastTransitionTime": ago(seconds_ago)}
     return {"phase": "Pending", "attempt": attempt, "conditions": [FAILED_ONCE | {"status": status} | when]}
 
@@ -78,7 +78,7 @@ def ended(seconds_ago: float | None, attempt: int, status: str = "False") -> Jso
     ],
 )
 def test_retry_delay(*, status: Json, policy: Json | None, want_waits: bool) -> None:
-    """From the second attempt on a Run waits backoff * 2^(attempt-2), at most 60 s; it can be judged all the same."""
+    """From the second attempt on, a Run waits backoff * 2^(attempt-2), at most 60 s. It is still evaluated."""
     verdict = decide(run(status=status, retryPolicy=policy), P1)
     assert verdict.eligibility == ("RetryDelay" if want_waits else "Eligible")
     assert verdict.chosen == "p1"
@@ -155,14 +155,14 @@ LATER_LINE = line(operator="Gt", values=["1"])
     ],
 )
 def test_spec(spec: Json, want_eligibility: str) -> None:
-    """What is wrong by every rule known is invalid, what is not known is unsupported, and that one wins."""
+    """A value that breaks a known rule is invalid, and an unknown one is unsupported. Unsupported takes precedence."""
     verdict = decide(run(**spec), pod("p1", gpu="1", cpu="1"))
     assert verdict.eligibility == want_eligibility
     assert verdict.considered == (1 if want_eligibility == "Eligible" else 0)
 
 
 def test_ineligible_run_has_rows() -> None:
-    """A terminal or cancelled Run is judged as if it were Pending; one without runtime has no pool."""
+    """A terminal or cancelled Run is evaluated as if it were Pending. A Run without a runtime has no pool."""
     assert decide(active("a", P1, phase="Failed"), P1).chosen == "p1"
     assert decide(run(cancelRequested=True), P1).chosen == "p1"
     assert decide(run(runtime=""), P1).considered == 0
@@ -181,7 +181,7 @@ def test_ineligible_run_has_rows() -> None:
     ],
 )
 def test_waiting_message(rejected: list[str], want_message: str) -> None:
-    """The status text counts reasons: most frequent first, equals in the order of the filter chain."""
+    """The message lists reasons by descending count, with ties in filter order."""
     assert waiting_message({f"p{i}": ("", reason) for i, reason in enumerate(rejected)}) == want_message
 
 
@@ -194,7 +194,7 @@ def test_pool_is_one_runtime_of_one_namespace() -> None:
 
 
 def test_hypothetical_run_stands_beside_the_world() -> None:
-    """A Run that is only asked about counts nobody out, unless it carries the UID of a Run of the world."""
+    """A hypothetical Run replaces an existing Run only if it has the same UID."""
     full = pod("p1", runs="1")
     existing = active("a", full)
     twin = run("a")
@@ -209,6 +209,5 @@ def test_names_of_kinds_are_apart() -> None:
 
 
 def test_unknown_run() -> None:
-    """A Run that is not in the world can't be judged."""
     with pytest.raises(KeyError):
         judge([P1], AS_OF, ("x", "a"))

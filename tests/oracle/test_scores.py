@@ -1,4 +1,4 @@
-"""Scores and the choice on hand-computed cases."""
+"""Tests the oracle's scores and choice on hand-computed cases."""
 
 from fractions import Fraction
 
@@ -10,7 +10,7 @@ from testkit.oracle.scores import normalize_load, normalize_preference
 
 
 def column(verdict: Verdict, plugin: str) -> dict[str, tuple[int, int, int]]:
-    """Give the scores of one plugin, by Pod."""
+    """Return one plugin's scores by Pod name."""
     return {name: score.plugins[plugin] for name, score in verdict.scores.items()}
 
 
@@ -28,7 +28,7 @@ def column(verdict: Verdict, plugin: str) -> dict[str, tuple[int, int, int]]:
     ],
 )
 def test_ranks(ratios: list[int], want_scores: list[int]) -> None:
-    """A group of equals that starts at position s of n scores (n-1-s)*100 // (n-1)."""
+    """Tied Pods whose first position is s of n all score (n-1-s)*100 // (n-1)."""
     loads = {str(i): (Fraction(ratio), Fraction(ratio)) for i, ratio in enumerate(ratios)}
     assert list(normalize_load(loads).values()) == want_scores
 
@@ -42,12 +42,12 @@ def test_ranks(ratios: list[int], want_scores: list[int]) -> None:
     ],
 )
 def test_preference_is_scaled(wishes: list[int], want_scores: list[int]) -> None:
-    """The largest sum of weights is 100, the others raw*100 // max."""
+    """The largest sum of weights scores 100, and the others raw*100 // max."""
     assert list(normalize_preference({str(i): wish for i, wish in enumerate(wishes)}).values()) == want_scores
 
 
 def test_load_looks_at_every_advertised_resource() -> None:
-    """The largest ratio decides, of resources that are requested or not; raw is in millionths, rounded down."""
+    """The load is the largest ratio of any resource, requested or not. The raw score is in millionths, rounded down."""
     p1, p2, p3 = pod("p1", runs="3"), pod("p2", runs="10", gpu="4", tpu="0"), pod("p3", runs="10")
     holders = [active("b", p2, resources=asks(gpu="3")), active("c", p3, resources=asks(runs="2"))]
     want_scores = {"p1": (333_333, 50, 50), "p2": (750_000, 0, 0), "p3": (300_000, 100, 100)}
@@ -67,7 +67,7 @@ def test_equal_largest_ratios_are_told_apart_by_their_sum() -> None:
 
 
 def test_load_is_exact_where_doubles_are_not() -> None:
-    """Capacities of 2^53 and 2^53+1 are not equal, and overcommitted ratios above the int64 range stop at its end."""
+    """Capacities of 2^53 and 2^53+1 differ, and the raw score of an overcommitted Pod saturates at the int64 limit."""
     pods = [pod("p1", mem=str(2**53)), pod("p2", mem=str(2**53 + 1))]
     assert decide(run(resources=asks(mem=str(2**53))), *pods).chosen == "p2"
     tiny = pod("p1", mem="1")
@@ -83,14 +83,14 @@ def test_capacity_above_the_limit_counts_as_the_limit() -> None:
 
 
 def test_ranks_are_taken_over_feasible_pods() -> None:
-    """A Pod that is rejected takes no position."""
+    """A rejected Pod does not count in the ranking."""
     full = pod("p0", runs="1")
     verdict = decide(run(), full, pod("p1", runs="4"), active("b", full))
     assert column(verdict, "LeastLoaded") == {"p1": (250_000, 100, 100)}
 
 
 def test_preference_sums_the_weights_that_a_pod_satisfies() -> None:
-    """A preferred affinity term wants a target there, a preferred anti-affinity term wants none."""
+    """A Pod satisfies a preferred affinity term if it has a target, and an anti-affinity term if it has none."""
     p1, p2, p3 = (pod(name, runs="9") for name in ("p1", "p2", "p3"))
     affinity = joins(preferred=[(10, term(app="web"))]) | avoids(preferred=[(30, term(app="db"))])
     others = [active("b", p1, labels={"app": "web"}), active("c", p2, labels={"app": "db"})]
@@ -102,5 +102,5 @@ def test_preference_sums_the_weights_that_a_pod_satisfies() -> None:
 
 
 def test_tie_goes_to_the_smallest_name() -> None:
-    """Equal totals are told apart by name, as text: p10 comes before p9."""
+    """Ties are broken by name in string order, so p10 comes before p9."""
     assert decide(run(), pod("p9"), pod("p10"), pod("p11", runs="1")).chosen == "p10"

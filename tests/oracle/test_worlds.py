@@ -1,4 +1,4 @@
-"""Random worlds: reproducible, well formed, rich enough, and rules of the oracle that hold whatever the world."""
+"""Random worlds are reproducible, well formed and varied, and the oracle's invariants hold on all of them."""
 
 import json
 from collections import Counter
@@ -17,7 +17,7 @@ LEAST_SHARE = 0.05
 
 
 def judge_all(world: World) -> list[Verdict]:
-    """Judge every Run that a world names."""
+    """Evaluate every Run in `world.runs`."""
     return [
         judge(world.objects, world.as_of, key, reserved=world.reserved, unbound=world.unbound) for key in world.runs
     ]
@@ -25,25 +25,24 @@ def judge_all(world: World) -> list[Verdict]:
 
 @pytest.fixture(scope="module")
 def sample() -> list[tuple[World, list[Verdict]]]:
-    """Give worlds and their verdicts."""
     worlds = [random_world(seed) for seed in range(WORLDS)]
     return [(world, judge_all(world)) for world in worlds]
 
 
 def small(sample: list[tuple[World, list[Verdict]]]) -> Iterator[tuple[World, list[Verdict]]]:
-    """Give the worlds of a sample that are cheap to judge again."""
+    """Return the sampled worlds that are small enough to evaluate again."""
     return ((world, verdicts) for world, verdicts in sample if len(world.objects) < 40)
 
 
 def test_same_seed_same_world() -> None:
-    """A seed names one world, and another seed another."""
+    """The same seed gives the same world, and another seed gives a different one."""
     assert random_world(7) == random_world(7)
     assert random_world(7) != random_world(8)
 
 
 @pytest.mark.slow
 def test_worlds_are_well_formed(sample: list[tuple[World, list[Verdict]]]) -> None:
-    """Objects are JSON with unique names and UIDs, and what is judged or reserved exists."""
+    """Objects are JSON with unique names and UIDs, and every evaluated or reserved Run exists."""
     for world, _ in sample:
         assert json.loads(json.dumps(world.objects)) == world.objects
         names = {(thing["kind"], meta(thing, "namespace"), meta(thing, "name")) for thing in world.objects}
@@ -68,7 +67,7 @@ def test_sizes(sample: list[tuple[World, list[Verdict]]]) -> None:
 
 
 def test_every_pod_is_either_scored_or_rejected(sample: list[tuple[World, list[Verdict]]]) -> None:
-    """Rows are whole, totals are sums in range, and the message speaks exactly when nothing fits."""
+    """Each total is the sum of scores from 0 to 100, and there is a message only when no Pod fits."""
     for _, verdicts in sample:
         for verdict in verdicts:
             assert not verdict.scores.keys() & verdict.rejections.keys()
@@ -82,7 +81,7 @@ def test_every_pod_is_either_scored_or_rejected(sample: list[tuple[World, list[V
 
 
 def test_order_of_objects_does_not_matter(sample: list[tuple[World, list[Verdict]]]) -> None:
-    """A world that is listed in another order is the same world."""
+    """Shuffling the objects changes no verdict."""
     for world, verdicts in small(sample):
         shuffled = list(world.objects)
         Random(1).shuffle(shuffled)
@@ -90,7 +89,7 @@ def test_order_of_objects_does_not_matter(sample: list[tuple[World, list[Verdict
 
 
 def test_other_namespaces_do_not_matter(sample: list[tuple[World, list[Verdict]]]) -> None:
-    """What is in other namespaces changes nothing, even where names are the same."""
+    """Objects in other namespaces change no verdict, even if they have the same names."""
     for world, verdicts in small(sample):
         for key, verdict in zip(world.runs, verdicts, strict=True):
             near = [thing for thing in world.objects if meta(thing, "namespace") == key[0]]
@@ -110,7 +109,6 @@ def test_a_run_is_judged_as_if_it_were_nowhere(sample: list[tuple[World, list[Ve
 
 
 def pending(run: Json) -> Json:
-    """Copy a Run as if it had never been assigned."""
     return run | {"status": {"phase": "Pending"}} if run["kind"] == "Run" else run
 
 

@@ -1,4 +1,4 @@
-"""What a plugin says of one row in plain integers is what it says of it in arrays, however odd the Node is."""
+"""Each plugin's single-row (scalar) path gives the same results as its array path, even for unusual Nodes."""
 
 from dataclasses import replace
 from random import Random
@@ -31,7 +31,7 @@ ASKED: tuple[dict[str, str], ...] = (
 
 @pytest.mark.parametrize("strategy", ["LeastAllocated", "MostAllocated", "RequestedToCapacityRatio"])
 def test_one_row_is_judged_and_scored_as_all_are(strategy: str) -> None:
-    """Codes and keys of random Nodes: full, overcommitted, nominated, without a resource, beyond float64."""
+    """The random Nodes are full, overcommitted, nominated, missing a resource, or beyond float64 precision."""
     rng = Random(base_seed())
     choice = PluginConfig("NodeResourcesFit", arguments={"scoringStrategy": strategy}, path="plugins[0]")
     profile = build("default", (choice,), PLUGINS)

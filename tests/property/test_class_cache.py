@@ -1,4 +1,4 @@
-"""The class cache against computing all anew, under whatever happens to the rows between two decisions."""
+"""Compares the class cache with a full recomputation, under random changes to the rows between decisions."""
 
 from random import Random
 from typing import Any
@@ -41,7 +41,7 @@ CLASSES: list[dict[str, Any]] = [
     {"affinity": avoids(preferred=[(7, term(app="db"))])},
     {"affinity": joins(preferred=[(5, term(app="web"))])},
 ]
-"""Specs of the items that are decided: plain requests, then some that make more plugins speak."""
+"""Specs of the items to schedule: first plain requests, then specs that activate more plugins."""
 CAPACITIES: list[dict[str, int]] = [
     {},
     {"runs": 5},
@@ -54,7 +54,7 @@ CAPACITIES: list[dict[str, int]] = [
 
 
 class Churn:
-    """A state to which things happen at random, and an engine that decides in between."""
+    """A cluster state that changes at random, and an engine that makes decisions between the changes."""
 
     def __init__(self, seed: int) -> None:
         self.rng = Random(seed)
@@ -81,11 +81,11 @@ class Churn:
         return NOW + round((self.now - MONOTONIC) * 1e6)
 
     def name(self) -> str:
-        """Name one of few candidates."""
+        """Return one of seven candidate names at random."""
         return f"p{self.rng.randrange(7)}"
 
     def candidate_seen(self) -> None:
-        """A candidate comes, changes, moves to another pool or is recreated."""
+        """Add, update or recreate a candidate, or move it to another pool."""
         rng, name = self.rng, self.name()
         seen = candidate(
             name,
@@ -99,24 +99,24 @@ class Churn:
         see(self.state, seen, monotonic=self.now)
 
     def candidate_goes(self) -> None:
-        """A candidate goes, rarely."""
+        """Remove a candidate, with low probability."""
         if self.state.candidates and self.rng.random() < 0.2:
             self.state.remove_candidate(self.rng.choice(sorted(self.state.candidates)))
 
     def heartbeat(self) -> None:
-        """All candidates are heard from."""
+        """Send a fresh heartbeat for every candidate."""
         for uid in sorted(self.state.candidates):
             known = self.state.candidates[uid]
             fresh = candidate(known.name, runtime=known.pool.name, uid=uid, age=(NOW - self.wall) / 1e6)
             see(self.state, fresh, monotonic=self.now)
 
     def time_passes(self) -> None:
-        """Some heartbeats expire."""
+        """Advance the clock, which may expire heartbeats."""
         self.now += self.rng.choice((0.0, 1.0, 6.0))
         self.state.advance(monotonic=self.now, wall=self.wall)
 
     def run_moves(self) -> None:
-        """A Run is assigned somewhere, with another size and labels."""
+        """Assign a Run to a random candidate, with new requests and labels."""
         requests = self.rng.choice(({}, {"runs": 2}, {"gpu": 1}, {"mem": 2**61}, {"mem": 3, "gpu": 2}))
         labels = {"app": self.rng.choice(("web", "db"))}
         see(self.state, item(f"r{self.rng.randrange(12)}", on=self.name(), requests=requests, labels=labels))
@@ -127,7 +127,7 @@ class Churn:
         self.state.remove_item(uid)
 
     def hold(self) -> None:
-        """Room is reserved for a Run."""
+        """Reserve capacity for a random Run."""
         if self.state.items and self.state.candidates:
             uid = self.rng.choice(sorted(self.state.items))
             self.state.hold(self.state.items[uid], self.rng.choice(sorted(self.state.candidates)))
@@ -137,13 +137,13 @@ class Churn:
         self.state.unhold(f"ns/r{self.rng.randrange(12)}")
 
     def decided(self, judged: Item) -> tuple[int, list[int]]:
-        """Decide by the engine, with what it keeps."""
+        """Decide with the engine and its class cache."""
         decision = self.engine.decide(self.engine.cycle(judged, self.state.view(judged)))
         counts = list(decision.counts)
         return decision.row, counts + [0] * (classes.MAX_CODES - len(counts))
 
     def computed(self, judged: Item) -> tuple[int, list[int]]:
-        """Decide by asking every plugin about every row."""
+        """Decide without the cache, by running every plugin on every row."""
         cycle = cycle_of(self.state, judged)
         codes = cycle.filter()
         row = cycle.score(np.flatnonzero(codes == 0)).best()
@@ -163,7 +163,7 @@ class Churn:
 def test_what_is_kept_is_what_is_computed(
     monkeypatch: pytest.MonkeyPatch, log_bound: int, max_classes: int, decisions: float
 ) -> None:
-    """After any changes of rows, every class is decided as if nothing had been kept, and counted alike."""
+    """After any row changes, the cached and uncached paths choose the same row and give the same counts."""
     monkeypatch.setattr(pools, "_LOG_BOUND", log_bound)
     monkeypatch.setattr(classes, "MAX_CLASSES", max_classes)
     churn = Churn(base_seed())
@@ -180,7 +180,7 @@ def test_what_is_kept_is_what_is_computed(
 
 
 def test_a_row_is_judged_alike_alone_and_among_all(seed: int) -> None:
-    """On random worlds the verdict on any subset of rows is the subset of the verdict on all."""
+    """Filtering a subset of the rows gives the same codes as filtering all of them."""
     for world_seed in range(seed, seed + 60):
         rng = Random(world_seed)
         reader = reader_of(random_world(world_seed))
@@ -194,7 +194,7 @@ def test_a_row_is_judged_alike_alone_and_among_all(seed: int) -> None:
 
 
 def test_a_pool_that_comes_back_is_not_mistaken_for_the_old_one() -> None:
-    """All Pods go and others come under the same names: what was kept of the old pool speaks of nothing."""
+    """When all Pods are replaced by new ones with the same names, the old pool's cached results are not used."""
     churn = Churn(1)
     see(churn.state, candidate("p1"), candidate("p2"), item("r", on="p1"))
     judged = item("judged")

@@ -1,8 +1,8 @@
-"""Whatever the network, the clocks and the scheduler do: no write of an old leader is under way when a new one leads.
+"""Leader election is safe: no write of an old leader is in flight when a new one leads.
 
-Replicas are real electors over one Lease. Each has its own monotonic clock; requests and answers take any time, are
-refused, or land long after anybody waits for them; a process stands still and goes on without knowing. What can't be
-excluded, a process that is stopped between its last look at the clock and the write itself, is not part of this world.
+Replicas are real electors that share one Lease, each with its own monotonic clock. Requests and responses are delayed,
+refused, or applied long after the caller timed out, and processes are paused without noticing. One case cannot be
+prevented and is not modeled: a process that is paused between its last clock check and the write itself.
 """
 
 import asyncio
@@ -28,28 +28,26 @@ TICK = 0.25
 
 @dataclass(eq=False)
 class OwnClock:
-    """A machine's clock: another start, and a wall clock that is anywhere."""
+    """A machine's clock, with its own monotonic offset and wall-clock skew."""
 
     true: FakeClock
     offset: float
     skew: int = 0
 
     def monotonic(self) -> float:
-        """See Clock."""
         return self.true.monotonic() + self.offset
 
     def wall(self) -> int:
-        """See Clock."""
         return self.true.wall() + self.skew
 
     def call_at(self, when: float, call: Callable[[], object]) -> Timer:
-        """See Clock; nobody here asks for it."""
+        """Not used in these tests."""
         raise NotImplementedError
 
 
 @dataclass(eq=False)
 class Replica:
-    """One process. `stopped`: it stands still until then, in true time."""
+    """One process. It is paused until the true clock reaches `stopped`."""
 
     name: str
     clock: OwnClock
@@ -59,19 +57,18 @@ class Replica:
     task: asyncio.Task[None] = field(init=False)
 
     def __post_init__(self) -> None:
-        """Begin."""
         self.election = Election(self.name)
         self.task = asyncio.create_task(Elector(self, self.election, self.clock, NullLog(), sleep=self.sleep).run())
 
     async def sleep(self, seconds: float) -> None:
-        """Sleep, and oversleep while the process stands still."""
+        """Sleep, and keep sleeping while the process is paused."""
         true = self.clock.true
         await true.sleep(seconds)
         while true.monotonic() < self.stopped:
             await true.sleep(self.stopped - true.monotonic())
 
     async def read(self, seconds: float) -> LeaseRecord | None:
-        """See elector.Lease; the answer is taken when the process goes on."""
+        """Read the Lease. A paused process gets the response only when it resumes."""
         try:
             found = await self.way.read(seconds)
         except KubeError:
@@ -81,7 +78,6 @@ class Replica:
         return found
 
     async def write(self, record: LeaseRecord, version: str, seconds: float) -> LeaseRecord:
-        """See elector.Lease."""
         try:
             written = await self.way.write(record, version, seconds)
         except KubeError:
@@ -92,7 +88,7 @@ class Replica:
 
     @property
     def awake(self) -> bool:
-        """Whether it runs now."""
+        """Whether the process is alive and not paused."""
         return self.clock.true.monotonic() >= self.stopped and not self.task.done()
 
 
@@ -106,7 +102,7 @@ class World:
         self.replicas: list[Replica] = []
         self.born = 0
         self.last_write: tuple[str, float] = ("", -1e9)
-        """Who wrote last, and when that write is over."""
+        """The replica that wrote last, and the time at which that write ends."""
         self.terms: list[str] = []
 
     def start(self) -> None:
@@ -116,7 +112,7 @@ class World:
         self.replicas.append(Replica(f"r{self.born}", clock, self.lease.way(self.true.sleep)))
 
     def disturb(self) -> None:
-        """Do something to one of them."""
+        """Inject a random fault into one replica, or repair its network."""
         random = self.random
         victim = random.choice(self.replicas)
         match random.randrange(8):
@@ -137,7 +133,7 @@ class World:
                 victim.way.refusing = False
 
     def look(self) -> None:
-        """Let whoever may write do so, and check that nobody else's write is under way when one leads."""
+        """Start a write on each replica that may write, and assert that no other replica's write is in flight."""
         now = self.true.monotonic()
         for replica in self.replicas:
             if not replica.awake:
@@ -150,14 +146,13 @@ class World:
                     self.terms.append(replica.name)
 
     async def close(self) -> None:
-        """End all of them."""
         for replica in self.replicas:
             replica.task.cancel()
         await asyncio.gather(*(replica.task for replica in self.replicas), return_exceptions=True)
 
 
 async def live(seed: int, *, seconds: float = 200.0) -> World:
-    """Let a world live for so long, with something happening every few seconds."""
+    """Simulate a world for `seconds`, with a random fault every few seconds."""
     world = World(seed)
     for _ in range(2):
         world.start()
@@ -177,12 +172,12 @@ async def live(seed: int, *, seconds: float = 200.0) -> World:
 
 @pytest.mark.parametrize("seed", range(3))
 async def test_somebody_leads_in_these_worlds(seed: int) -> None:
-    """They are not so bad that nothing ever happens: leadership moves."""
+    """Leadership changes at least once, so the safety test is not vacuous."""
     assert len((await live(seed)).terms) >= 2
 
 
 @settings(max_examples=25)
 @given(seed=st.integers(0, 2**32))
 def test_no_write_of_an_old_leader_is_under_way_when_a_new_one_leads(seed: int) -> None:
-    """Checked four times a second, whenever anybody may write."""
+    """The invariant is checked four times per simulated second."""
     asyncio.run(live(seed))

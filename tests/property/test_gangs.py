@@ -1,4 +1,4 @@
-"""GANG, CAP, ONE, SAME and WAKE for groups of Runs and of Pods, in random weather."""
+"""Checks the invariants GANG, CAP, ONE, SAME and WAKE for groups of Runs and of Pods under random cluster changes."""
 
 from random import Random
 
@@ -23,7 +23,7 @@ QUIET = 3
 @pytest.mark.parametrize("members", KINDS, ids=lambda kind: kind.kind)
 @pytest.mark.parametrize("number", SEEDS)
 async def test_gangs_in_random_weather(members: Members, number: int) -> None:
-    """Whatever happens, a decision gives a tree all that it needs; when all is quiet none waits that would fit."""
+    """Each decision gives a tree all that it needs. Once the cluster is idle, no tree that would fit still waits."""
     rng = Random(f"{base_seed()}/gangs/{members.kind}/{number}")
     weather = GangWeather(rng, members)
     harness = await weather.start()
@@ -45,7 +45,7 @@ async def test_gangs_in_random_weather(members: Members, number: int) -> None:
 
 
 async def missed(harness: Harness) -> list[str]:
-    """WAKE: titles of the trees that would fit now and that nobody is going to try."""
+    """Return the WAKE violations: trees that would fit now but are not due for an attempt."""
     found = []
     for group in list(harness.service.state.groups):
         if group.parent or harness.service.queue.state_of(group.uid) not in (PendingState.UNSCHEDULABLE, None):
@@ -59,7 +59,7 @@ async def missed(harness: Harness) -> list[str]:
 
 
 async def _settle(harness: Harness) -> None:
-    """Let everything that is on its way arrive, until nothing comes of it any more."""
+    """Deliver all pending writes and events, and run the driver until it writes nothing more."""
     harness.store.held = False
     quiet = 0
     for _ in range(60):

@@ -1,4 +1,4 @@
-"""Trees of groups on random worlds: the oracle's placements exactly, and GANG whatever the rules of scoring are."""
+"""Group trees on random worlds: placements match the oracle exactly, and GANG holds regardless of scoring."""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -17,7 +17,7 @@ from testkit.property.group_worlds import World, engines_evaluated, evaluated, n
 
 
 def test_everybody_goes_where_the_oracle_says(seed: int) -> None:
-    """One tree in a world, of members alike and not alike."""
+    """Each world has one tree, with either identical or mixed members."""
     placed = 0
     for number in range(400):
         world = World(Random(f"{seed}/{number}"), alike=bool(number % 2))
@@ -29,7 +29,7 @@ def test_everybody_goes_where_the_oracle_says(seed: int) -> None:
 
 
 def test_every_order_of_members(seed: int) -> None:
-    """Placement is greedy, so the order of mixed members matters; each order comes out as the oracle has it."""
+    """Placement is greedy, so the order of mixed members matters. Each order gives the oracle's result."""
     order_mattered = 0
     for number in range(200):
         world = World(Random(f"{seed}/orders/{number}"))
@@ -47,7 +47,7 @@ def test_every_order_of_members(seed: int) -> None:
 
 
 def test_all_or_nothing(seed: int) -> None:
-    """GANG: a leaf that is placed has its minimum in one domain, and nobody is placed twice or for a failed group."""
+    """GANG: a placed leaf has its minimum in one domain, and no member is placed twice or for a failed group."""
     for number in range(200):
         world = World(Random(f"{seed}/gang/{number}"))
         before = canonical(world.state)
@@ -58,7 +58,7 @@ def test_all_or_nothing(seed: int) -> None:
 
 @pytest.mark.parametrize("alike", [True, False], ids=["alike", "mixed"])
 def test_surveys_of_runs_equal_one_by_one(seed: int, monkeypatch: pytest.MonkeyPatch, *, alike: bool) -> None:
-    """Both ways agree on what every domain takes, who goes where, who is refused and what is said."""
+    """Batch and one-by-one evaluation agree on each domain's result, the placements, the rejections and the reasons."""
     for number in range(200):
         world = World(Random(f"{seed}/surveyed/{number}"), alike=alike)
         with monkeypatch.context() as patch:
@@ -70,7 +70,7 @@ def test_surveys_of_runs_equal_one_by_one(seed: int, monkeypatch: pytest.MonkeyP
 
 @pytest.mark.parametrize("alike", [True, False], ids=["alike", "mixed"])
 def test_surveys_of_pods_equal_one_by_one(seed: int, monkeypatch: pytest.MonkeyPatch, *, alike: bool) -> None:
-    """The same holds on Nodes with several resources and taints, spreading or packing, however the work is cut."""
+    """Both also agree on Nodes with several resources and taints, for spreading and packing, at any batch size."""
     count = 0
     for number in range(150):
         rng = Random(f"{seed}/pods/{number}")
@@ -91,14 +91,14 @@ def test_surveys_of_pods_equal_one_by_one(seed: int, monkeypatch: pytest.MonkeyP
 
 
 def _one_reason_a_shape(outcome: Outcome) -> Outcome:
-    """Give each refused member the reason of the first one of its shape, as a survey does."""
+    """Give each rejected member the reason of the first member with the same requests, as batch evaluation does."""
     whys: dict[object, object] = {}
     refused = tuple(replace(each, why=whys.setdefault(each.item.requests, each.why)) for each in outcome.refused)
     return replace(outcome, refused=refused, children=tuple(map(_one_reason_a_shape, outcome.children)))
 
 
 def test_a_tree_that_was_decided_can_be_taken(seed: int) -> None:
-    """What is placed fits one after another in the end, whatever was tried and taken back on the way."""
+    """Reserving all placed members overcommits no candidate, whatever the evaluation tried and rolled back."""
     for number in range(200):
         world = World(Random(f"{seed}/taken/{number}"))
         before = set(world.state.overcommits)
@@ -110,7 +110,7 @@ def test_a_tree_that_was_decided_can_be_taken(seed: int) -> None:
 
 
 def _check(world: World, outcome: Outcome) -> None:
-    """Check what was decided on a root, against the tree and the world."""
+    """Check the outcome for a root group against the tree and the world."""
     placed = Counter(each.item.uid for each in outcome.placed)
     assert not placed or max(placed.values()) == 1
     if not outcome.fits:

@@ -1,4 +1,4 @@
-"""Reason by event: an event wakes who waits for a reason if and only if the plugin of that reason says so."""
+"""An event requeues a waiting item if and only if a queueing hint for its rejection reason matches the event."""
 
 from contextlib import suppress
 from itertools import product
@@ -44,7 +44,7 @@ REACH = {
     [pytest.param(*of, change, id=f"{of[1]} x {change.value}") for of, change in product(DECLARED, ChangeKind)],
 )
 def test_every_pair(kind: str, reason: str, change: ChangeKind) -> None:
-    """By kind of change and by place, while it waits and while it is in flight."""
+    """Covers each kind of change at each location, both while the item waits and while it is in flight."""
     for (place, where), in_flight in product(PLACES.items(), (False, True)):
         queue = PendingQueue({reason: DECLARED[kind, reason]}, lambda: 0.0)
         queue.add(QueueKey("a", PoolKey(kind, "ns", "py"), 0, 0), 0.0)
@@ -59,12 +59,12 @@ def test_every_pair(kind: str, reason: str, change: ChangeKind) -> None:
         assert (queue.state_of("a") is PendingState.BACKOFF) is wants, (place, in_flight)
 
 
-# --- what really happens -------------------------------------------------------------------------------------------
+# --- events from real object changes -------------------------------------------------------------------------------
 
 BESIDE = pod("x1", runtime="js", capacity={"runs": 2, "gpu": 1})
 BYSTANDERS = [BESIDE, run("busy", runtime="js", labels={"role": "other"}, on=BESIDE), workspace("unused", bound="x1")]
 OF_THE_ITEM = {"UnsupportedField", "MemberOfGroup"}
-"""No plugin's: only a change of the item cures them."""
+"""Reasons that no plugin owns. Only a change to the item itself resolves them."""
 EVENTS: dict[str, Event] = {
     "a Pod comes beside": comes(pod("x2", runtime="js")),
     "a Pod beside goes": gone("Pod", "x1"),
@@ -90,14 +90,13 @@ EVENTS: dict[str, Event] = {
 
 
 class _Listening:
-    """The queue, and what it was told."""
+    """Wraps the queue and records the events that it receives."""
 
     def __init__(self, queue: PendingQueue) -> None:
         self._queue = queue
         self.told: list[ClusterEvent] = []
 
     def happened(self, event: ClusterEvent, now: float) -> int:
-        """Note it and pass it on."""
         self.told.append(event)
         return self._queue.happened(event, now)
 
@@ -111,7 +110,7 @@ class _Listening:
     [pytest.param(reason, objects, id=reason) for reason, objects, _ in HINTS if reason not in OF_THE_ITEM],
 )
 async def test_every_reason_and_event(reason: str, objects: list[dict[str, Any]], event: str) -> None:
-    """Run a waits; it is woken by exactly those facts that the plugins of its reasons name, wherever they come from."""
+    """Run `a` is requeued by exactly the events that match the hints of its reasons, whichever object caused them."""
     engine = ENGINES["wait" if reason in WAITS else "ignore"]
     harness = await Harness(*objects, *BYSTANDERS, standing=False, engine=engine).start()
     await harness.drive()

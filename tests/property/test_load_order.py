@@ -1,4 +1,4 @@
-"""Loads compare as rational numbers do: on near-ties, on huge values, without a common denominator, beyond measure."""
+"""Loads compare as exact fractions, even with near-ties, huge values, coprime capacities and extreme overcommit."""
 
 from dataclasses import dataclass, replace
 from fractions import Fraction
@@ -22,13 +22,13 @@ PRIMES = (2, 3, 5, 7, 1_000_003, 999_999_937, 2_147_483_647, 67_280_421_310_721,
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """Rows of a pool, and what a Run asks for."""
+    """The rows of a pool, and a Run's requests."""
 
     rows: list[Row]
     requests: dict[str, int]
 
     def view(self) -> View:
-        """Show the rows to a state."""
+        """Load the rows into a new state and return its view."""
         state = state_of()
         for number, row in enumerate(self.rows):
             name = f"p{number:03}"
@@ -39,7 +39,7 @@ class Case:
         return state.view(item("judged"))
 
     def load(self, row: Row) -> tuple[Fraction, Fraction]:
-        """Compute the load of a row as the rule says it."""
+        """Compute a row's load with exact fractions, as the reference."""
         row = {"runs": (2, 0)} | row
         ratios = [
             Fraction(min(used, MAX_UNITS) + min(self.requests.get(resource, 0), MAX_UNITS), min(capacity, MAX_UNITS))
@@ -49,7 +49,7 @@ class Case:
         return max(ratios, default=Fraction(0)), sum(ratios, Fraction(0))
 
     def fits(self, row: Row) -> bool:
-        """Whether the row has what is asked for."""
+        """Return whether the requests fit into the row."""
         row = {"runs": (2, 0)} | row
         return all(
             resource in row and amount <= min(row[resource][0], MAX_UNITS) - min(row[resource][1], MAX_UNITS)
@@ -58,7 +58,6 @@ class Case:
 
 
 def asked(case: Case) -> tuple[tuple[str, int], ...]:
-    """Give the request vector."""
     return tuple(sorted(case.requests.items()))
 
 
@@ -72,7 +71,7 @@ capacities = st.one_of(small, small, st.sampled_from(PRIMES), huge, st.integers(
 
 @st.composite
 def cells(draw: st.DrawFn) -> tuple[int, int]:
-    """Draw (capacity, used): empty, partly used, full, or overcommitted beyond measure."""
+    """Draw (capacity, used): empty, partly used, full, or hugely overcommitted."""
     capacity = draw(capacities)
     used = draw(st.one_of(st.just(0), st.integers(0, max(capacity, 1)), st.just(capacity), small, huge))
     return capacity, used
@@ -80,12 +79,12 @@ def cells(draw: st.DrawFn) -> tuple[int, int]:
 
 @st.composite
 def near_ties(draw: st.DrawFn) -> list[Row]:
-    """Draw rows whose ratios differ in the last digit, or not at all, on denominators that have little in common."""
+    """Draw rows whose ratios are equal or differ in the last digit, with denominators that share few factors."""
     numerator = draw(st.integers(0, 2**20))
     denominator = draw(st.integers(numerator + 1, 2**21))
     rows = []
     for _ in range(draw(st.integers(2, 7))):
-        # Beyond 2^53 floats can't hold the numbers themselves.
+        # Floats cannot represent every integer beyond 2^53.
         factor = draw(st.one_of(st.sampled_from((1, 2, 3, 10**6, 2**30, *PRIMES[4:7])), st.integers(2**33, 2**40)))
         used = max(numerator * factor + draw(st.sampled_from((0, 0, 0, -1, 1))), 0)
         rows.append({"mem": (denominator * factor, used), "runs": (10, draw(st.integers(0, 1)))})
@@ -108,10 +107,10 @@ def cases(draw: st.DrawFn) -> Case:
 
 
 OVERTAKEN = Case([{"mem": (1, 0), "runs": (2, 1)}, {"mem": (2**40, 2**22)}], {})
-"""The second row's units are many, its ratio is tiny."""
+"""The second row uses more units but has a much smaller ratio."""
 OVERCOMMITTED = Case([{"mem": (1, 2**62)}, {"mem": (2, 2**62)}, {"mem": (3, 2**62), "runs": (2, 1)}], {})
 INEXACT = Case([{"mem": (3 * (2**59 + 1), 2**59 + 1)}, {"mem": (3 * (2**59 + 43), 2**59 + 43)}, {"mem": (9, 3)}], {})
-"""Thirds, all of them; in floats they are not."""
+"""Every ratio is exactly one third, but the ratios differ as floats."""
 EVEN = Case([{"mem": (6, 2)}, {"mem": (3, 1)}, {"mem": (2**61 - 1, 0)}, {"mem": (9, 3)}], {})
 
 
@@ -122,7 +121,7 @@ EVEN = Case([{"mem": (6, 2)}, {"mem": (3, 1)}, {"mem": (2**61 - 1, 0)}, {"mem": 
 @example(EVEN)
 @example(INEXACT)
 def test_ranks_are_those_of_rational_numbers(case: Case) -> None:
-    """Dense ranks of the feasible rows: equal exactly where the loads are equal, in their order."""
+    """The dense ranks of the feasible rows follow their exact loads, and are equal only for equal loads."""
     rows = np.array([number for number, row in enumerate(case.rows) if case.fits(row)], np.intp)
     loads = [case.load(case.rows[row]) for row in rows.tolist()]
     distinct = sorted(set(loads))
@@ -137,7 +136,7 @@ def test_ranks_are_those_of_rational_numbers(case: Case) -> None:
 @example(EVEN)
 @example(INEXACT)
 def test_the_first_is_the_least_loaded_in_name_order(case: Case) -> None:
-    """The short way names the row that comes first among those with the smallest load, or none."""
+    """The fast path returns the first row with the smallest load, or -1 if no row is feasible."""
     feasible = np.array([case.fits(row) for row in case.rows], np.bool_)
     order = LoadOrder(case.view(), asked(case))
     want = min(np.flatnonzero(feasible).tolist(), key=lambda row: (case.load(case.rows[row]), row), default=-1)
@@ -154,8 +153,8 @@ def test_the_first_is_the_least_loaded_in_name_order(case: Case) -> None:
 @given(cases())
 @example(OVERCOMMITTED)
 def test_the_room_of_one_row_is_judged_as_that_of_all(case: Case) -> None:
-    """The code of each row: it fits, it lacks something, it does not have it at all."""
-    # Every Run asks for itself.
+    """`filter_row` and `filter` give each row the same code: fits, insufficient, or not advertised."""
+    # Every Run requests at least one `runs`.
     case = Case(case.rows, {"runs": 1} | case.requests)
     view, judge = case.view(), RuntimePodAvailability()
     prepared = judge.prepare(replace(item("asked"), requests=asked(case)), view)

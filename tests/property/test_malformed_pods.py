@@ -1,4 +1,4 @@
-"""Whatever JSON stands anywhere in a Pod or a Node: it can't be decoded, or it has a named reason, or it is judged."""
+"""With any JSON value in any field, a Pod or Node is undecodable, is invalid for a named reason, or is evaluated."""
 
 import copy
 import json
@@ -25,7 +25,7 @@ DECODER: Final = Decoder(each.struct for each in PodKind.follows)
 ODD: Final[tuple[Any, ...]] = (
     None, True, -1, 1.5, -(2**70), 1e300, "", "x", "9" * 500, "1e32", "\u00fc", [None], ["x"], [{}], {}, {"x": "1e32"},
 )  # fmt: skip
-"""Every kind of JSON value, at the ends of what it may be."""
+"""Every JSON type, with extreme values."""
 Path = tuple[str | int, ...]
 
 _SELECTOR: Final = {
@@ -114,7 +114,7 @@ NODE: Final = node_json("odd", labels={"zone": "a", "disk": "3"}, unschedulable=
 
 
 def _paths(value: Any, at: Path = ()) -> Iterator[Path]:
-    """Yield every place in a JSON value, the whole of it left out."""
+    """Yield the path of every nested value, excluding the root."""
     entries = value.items() if isinstance(value, dict) else enumerate(value) if isinstance(value, list) else ()
     for key, below in entries:
         yield (*at, key)
@@ -135,7 +135,7 @@ def _places(whole: Json) -> list[Path]:
 
 
 def _seen(kind: str, raw: Json) -> Item | Candidate | None:
-    """Return what an object is to the kind; None: it can't be decoded, and is told so."""
+    """Decode and translate an object. Return None if the decoder reports it as undecodable."""
     resources, undecodable = DECODER.decode_all(kind, [json.dumps(raw).encode()])
     if not resources:
         assert undecodable[0].fault
@@ -153,7 +153,7 @@ def _item(raw: Json) -> Item:
 
 @pytest.fixture(scope="module")
 def state() -> ClusterState:
-    """Two Nodes that take everything."""
+    """A state with two schedulable Nodes."""
     state = ClusterState()
     for name in ("n1", "n2"):
         node = _seen("Node", node_json(name, labels={"zone": name, "disk": "3"}))
@@ -163,7 +163,7 @@ def state() -> ClusterState:
 
 
 def _decide(state: ClusterState, item: Item) -> int:
-    """Judge and score all Nodes; return the row that is chosen."""
+    """Filter and score all Nodes, and return the chosen row."""
     cycle = ENGINE.cycle(item, state.view(item))
     codes = cycle.filter()
     cycle.score(np.flatnonzero(codes == 0))
@@ -174,7 +174,7 @@ def _decide(state: ClusterState, item: Item) -> int:
 
 @pytest.mark.parametrize("path", _places(POD), ids=lambda path: ".".join(map(str, path)))
 def test_any_value_anywhere_in_a_pod(path: Path, state: ClusterState) -> None:
-    """Nothing raises; a fault has a name and a sentence, and another Pod is placed wherever that one is."""
+    """Nothing raises, every violation has a reason and a message, and the odd Pod does not block another Pod."""
     for odd in ODD:
         raw = _with(POD, path, odd)
         item = _seen("Pod", raw)
@@ -192,7 +192,7 @@ def test_any_value_anywhere_in_a_pod(path: Path, state: ClusterState) -> None:
 
 @pytest.mark.parametrize("path", _places(NODE), ids=lambda path: ".".join(map(str, path)))
 def test_any_value_anywhere_in_a_node(path: Path, state: ClusterState) -> None:
-    """Nothing raises; a Node that can't be read has a fault, and the others take Pods."""
+    """Nothing raises, an invalid Node records its violation, and the other Nodes stay schedulable."""
     for odd in ODD:
         node = _seen("Node", _with(NODE, path, odd))
         if not isinstance(node, Candidate):

@@ -1,4 +1,4 @@
-"""What Explain shows of every plugin, against the oracle: each filter is asked about each candidate."""
+"""Compares Explain's matrix, in which every filter runs on every candidate, with the oracle."""
 
 from collections import Counter
 from random import Random
@@ -25,7 +25,7 @@ ALL = 1000
 
 @pytest.mark.slow
 def test_the_matrix_agrees_with_the_oracle() -> None:
-    """Every rejection of every filter, every score of what no filter rejects, the best first."""
+    """The matrix has every filter's rejections, and the scores of the feasible candidates with the best first."""
     rejected_twice = 0
     for seed in range(base_seed(), base_seed() + WORLDS):
         world = random_world(seed)
@@ -59,7 +59,7 @@ def test_the_matrix_agrees_with_the_oracle() -> None:
 
 
 async def test_explain_agrees_with_the_oracle_on_pods(seed: int) -> None:
-    """The whole answer: every rejection, every score, the counts, and the most frequent reason as the dominant one."""
+    """Compares all rejections, scores and counts, and checks that the main reason is the most frequent one."""
     seen: Counter[bool] = Counter()
     for number in range(100):
         rng = Random(f"{seed}/explain/{number}")

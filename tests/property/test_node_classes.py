@@ -1,4 +1,4 @@
-"""What is kept of a class of Pods against computing all anew, whatever happens to the Nodes in between."""
+"""Compares the class cache for Pods with a full recomputation, under random changes to the Nodes."""
 
 from random import Random
 from typing import TYPE_CHECKING
@@ -37,7 +37,7 @@ CLASSES = (
 
 
 class Churn:
-    """Nodes to which things happen, and Pods that come and go."""
+    """Random changes to Nodes, and Pods that are added and removed."""
 
     def __init__(self, rng: Random) -> None:
         self.rng = rng
@@ -48,7 +48,7 @@ class Churn:
             self.observe(number)
 
     def observe(self, number: int) -> None:
-        """See a Node anew, as it was or otherwise."""
+        """Add or update a Node with random labels, taints and capacity."""
         rng = self.rng
         taints = [taint for taint in (MILD, MILD | {"key": "o"}, MILD | {"key": "p"}, HARD) if rng.random() < 0.3]
         labels = {"disk": rng.choice(("ssd", "hdd"))} if rng.random() < 0.6 else {}
@@ -59,7 +59,7 @@ class Churn:
         self.state.put_candidate(candidate_of(there), monotonic=0.0, wall=0)
 
     def happen(self) -> None:
-        """Let one thing happen; most often a Pod comes or goes."""
+        """Apply one random change, usually adding or removing a Pod."""
         rng = self.rng
         kind = rng.random()
         if kind < 0.02:
@@ -77,7 +77,7 @@ class Churn:
 
 
 def test_what_is_kept_of_a_class_is_what_a_new_look_gives() -> None:
-    """The row and the counts of every decision, and that something was kept at all."""
+    """Every decision has the same row and counts as without the cache, and the cache is not always empty."""
     rng = Random(base_seed())
     churn, engine, kept = Churn(rng), Engine(PROFILE), 0
     for _ in range(STEPS):

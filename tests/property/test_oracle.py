@@ -24,7 +24,7 @@ LEAST_SHARE = 0.05
 
 
 def eligibility(reader: Reader, item: Item, world: World) -> str:
-    """Return the engine's word for why the item is not planned now, in the oracle's vocabulary."""
+    """Return the engine's eligibility result for the item, under the oracle's name for it."""
     match ineligibility(item, wall=micros(world.as_of), monotonic=1000.0):
         case None:
             return "Eligible"
@@ -39,7 +39,7 @@ def eligibility(reader: Reader, item: Item, world: World) -> str:
 
 
 def engine_verdict(reader: Reader, world: World, key: tuple[str, str]) -> Verdict:
-    """Judge one Run with the engine, by the short way and by the full one."""
+    """Evaluate one Run with the engine, on both the fast path and the full path."""
     item = reader.state.items[reader.state.item_uids["Run", *key]]
     word = eligibility(reader, item, world)
     if KINDS["Run"].unevaluable(item) is not None:
@@ -51,7 +51,7 @@ def engine_verdict(reader: Reader, world: World, key: tuple[str, str]) -> Verdic
     ranked = cycle.score((codes == 0).nonzero()[0])
     names = cycle.view.columns.names
     engine = reader.engine("", "Run")
-    # Three ways to one choice: ranked, led, and led from what the class cache kept.
+    # Three paths must choose the same row: the full ranking, the argmax, and the argmax from the class cache.
     choices = {ranked.best(), cycle.choose(codes), engine.decide(cycle).row, engine.decide(reader.new_cycle(item)).row}
     assert len(choices) == 1, f"the ways to choose disagree: {choices}"
     chosen = choices.pop()
@@ -79,13 +79,12 @@ def engine_verdict(reader: Reader, world: World, key: tuple[str, str]) -> Verdic
 
 
 def oracle_verdict(world: World, key: tuple[str, str]) -> Verdict:
-    """Judge one Run with the oracle."""
     return judge(world.objects, world.as_of, key, reserved=world.reserved, unbound=world.unbound)
 
 
 @pytest.mark.parametrize("chunk", sampled(range(CHUNKS)))
 def test_engine_agrees_with_the_oracle(chunk: int) -> None:
-    """On every random world the engine and the oracle give one answer, whatever the order in which kinds are listed."""
+    """The engine and the oracle agree on every random world, whichever kind is listed first."""
     first = base_seed() + chunk * WORLDS_A_CHUNK
     for seed in range(first, first + WORLDS_A_CHUNK):
         world = random_world(seed)
@@ -100,7 +99,7 @@ def test_engine_agrees_with_the_oracle(chunk: int) -> None:
 
 @pytest.mark.slow
 def test_the_worlds_cover_what_they_promise() -> None:
-    """Each situation that the rules speak of occurs in at least 5 % of the worlds of this run."""
+    """Each situation in REQUIRED_FEATURES occurs in at least 5 % of this run's worlds."""
     seen: dict[str, int] = dict.fromkeys(REQUIRED_FEATURES, 0)
     count = 400
     for seed in range(base_seed(), base_seed() + count):

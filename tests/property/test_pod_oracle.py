@@ -1,4 +1,4 @@
-"""The service on Pods and Nodes against the oracle, on random worlds: feasible set, reasons, scores, choice."""
+"""Compares Pod scheduling with the oracle on random worlds: feasible Nodes, reasons, scores and the choice."""
 
 from random import Random
 
@@ -14,12 +14,12 @@ from tests.conftest import base_seed
 
 CHUNKS, WORLDS_A_CHUNK = 8, 50
 NEVER_ON_AN_API_SERVER = {"OtherNode", "InvalidNode", "ClaimNotFound"}
-"""Reasons of Pods that name their Node, of manifests that no API server takes, and of claims that are gone."""
+"""Reasons for Pods that name their Node, for manifests that an API server rejects, and for missing claims."""
 
 
 @pytest.mark.parametrize("chunk", sampled(range(CHUNKS), 2))
 async def test_the_service_agrees_with_the_oracle(chunk: int) -> None:
-    """Pods that are placed one after another, some of one class, each where the oracle has its best Nodes."""
+    """Pods are placed in sequence, some of the same class, and each goes to one of the oracle's best Nodes."""
     for number in range(chunk * WORLDS_A_CHUNK, (chunk + 1) * WORLDS_A_CHUNK):
         rng = Random(base_seed() * 100_003 + number)
         there, service = world(rng), PodService()
@@ -40,7 +40,7 @@ async def test_the_service_agrees_with_the_oracle(chunk: int) -> None:
 
 
 def test_room_that_was_made_for_others_tells_in_the_worlds() -> None:
-    """In some worlds a Node takes a Pod of high priority, and one of low priority not."""
+    """In some worlds a nomination makes a Node reject a low-priority Pod but accept a high-priority one."""
     told = 0
     for number in range(100):
         rng = Random(number)
@@ -53,7 +53,7 @@ def test_room_that_was_made_for_others_tells_in_the_worlds() -> None:
 
 
 def test_the_worlds_give_every_reason_and_let_every_score_tell_nodes_apart() -> None:
-    """Shown on worlds that are the same in every run."""
+    """Uses fixed seeds, so the result is the same in every run."""
     seen: set[str] = set()
     for number in range(400):
         rng = Random(number)

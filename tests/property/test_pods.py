@@ -1,4 +1,4 @@
-"""CAP, ONE, SAME and WAKE for Pods on Nodes, in random weather, with writes that are held, lost and landing late."""
+"""Checks CAP, ONE, SAME and WAKE for Pods under random cluster changes, with delayed, lost and late writes."""
 
 import asyncio
 import contextlib
@@ -27,7 +27,7 @@ async def _start(rng: Random) -> Harness:
 
 
 async def _move(rng: Random, harness: Harness) -> None:
-    """Let something go on that is Berth's: a batch of the driver, a write, an event, time."""
+    """Take one random step in Berth: run a driver batch, advance a write, deliver events, or advance the clock."""
     store = harness.store
     match rng.choice(("drive", "drive", "write", "write", "late", "pump", "pump", "time")):
         case "drive":
@@ -53,7 +53,7 @@ async def _move(rng: Random, harness: Harness) -> None:
 
 
 def check_cap(harness: Harness) -> None:
-    """CAP: what is bound to a Node in the API and what is reserved there and not bound yet fit together."""
+    """CAP: the Pods that are bound to a Node in the API and those only reserved there fit its capacity together."""
     room = {
         candidate.name: candidate.capacity or {}
         for candidate in harness.service.state.candidates.values()
@@ -79,7 +79,7 @@ def check_cap(harness: Harness) -> None:
 
 
 async def _calm(harness: Harness) -> None:
-    """Let the view see all, and the queue be driven, backoffs included, until it is quiet."""
+    """Deliver all events, let backoffs expire, and run the driver until it is idle."""
     await harness.rest()
     harness.pump()
     await harness.advance(30)
@@ -87,7 +87,7 @@ async def _calm(harness: Harness) -> None:
 
 
 async def _settle(harness: Harness) -> None:
-    """Let everything end: writes are let through, the view sees all, the queue is driven until it is quiet."""
+    """Complete all pending writes, deliver all events, and run the driver until it is idle."""
     harness.store.held = False
     for write in list(harness.store.writes):
         await harness.store.answer(write)
@@ -101,7 +101,7 @@ async def _settle(harness: Harness) -> None:
 @pytest.mark.parametrize("others", [pytest.param(False, id="alone"), pytest.param(True, id="with-another-scheduler")])
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_in_any_weather(seed: int, others: bool) -> None:  # noqa: FBT001
-    """Whatever happens in whatever order; CAP where nobody else binds, the others always."""
+    """The invariants hold in any order of events. CAP is checked only if no other scheduler binds Pods."""
     rng = Random(base_seed() * 100_003 + seed)
     harness = await _start(rng)
     settler = asyncio.create_task(harness.service.settler.run())
@@ -120,7 +120,7 @@ async def test_in_any_weather(seed: int, others: bool) -> None:  # noqa: FBT001
     assert not harness.reservations
     assert misses(harness) == [], f"WAKE: {happened}"
     check_same(harness)
-    # One thing after another: none of them is helped by what wakes for something else.
+    # Apply changes one at a time, so that a wakeup for one change cannot hide a missed wakeup for another.
     for _ in range(HINTS):
         happened.append(await weather.blow())
         await _calm(harness)

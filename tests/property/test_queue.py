@@ -1,4 +1,4 @@
-"""The queue against a model of plain lists, under any order of calls: nothing lost, nothing twice, the right order."""
+"""Compares the queue with a list-based model under random calls: no key is lost, duplicated or out of order."""
 
 from collections import Counter
 from math import inf
@@ -44,7 +44,7 @@ ATTEMPTS = st.integers(0, 5)
 
 
 class Queue(RuleBasedStateMachine):
-    """Does everything to the queue and to the model, and compares them after each step."""
+    """Applies each operation to both the queue and the model, and compares them after each step."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -62,7 +62,7 @@ class Queue(RuleBasedStateMachine):
 
     @rule(uid=UIDS)
     def remove(self, uid: str) -> None:
-        """A Run goes, perhaps while it is tried."""
+        """A Run is deleted, possibly during an attempt."""
         self.queue.remove(uid, self.now)
         record = self.model.records.pop(uid, None)
         if record is not None and record.state is PendingState.IN_FLIGHT:
@@ -70,13 +70,13 @@ class Queue(RuleBasedStateMachine):
 
     @initialize(keys=st.lists(KEYS, min_size=3, max_size=6))
     def begin(self, keys: list[QueueKey]) -> None:
-        """There is something to do."""
+        """Start with a few keys in the queue."""
         for key in keys:
             self.add(key, reset=False)
 
     @rule(uid=UIDS, reset=st.booleans())
     def activate(self, uid: str, *, reset: bool) -> None:
-        """A Run changes on its own."""
+        """A change to the Run itself activates it."""
         known = uid in self.model.records
         assert self.queue.activate(uid, self.now, reset=reset) is known
         if known:
@@ -102,7 +102,7 @@ class Queue(RuleBasedStateMachine):
 
     @rule(reasons=REASONS, event=st.none() | EVENTS)
     def fail_next(self, reasons: tuple[str, ...], event: ClusterEvent | None) -> None:
-        """A whole attempt in vain, with an event under way: what a full cluster does all day."""
+        """Run a whole failed attempt, optionally with an event during it. This is the usual case in a full cluster."""
         self.pop(1)
         if self.model.among(PendingState.IN_FLIGHT):
             self.planned(0)
@@ -118,7 +118,7 @@ class Queue(RuleBasedStateMachine):
     @precondition(lambda self: self.model.among(PendingState.IN_FLIGHT))
     @rule(pick=ATTEMPTS)
     def planned(self, pick: int) -> None:
-        """An attempt looks."""
+        """An attempt takes its snapshot."""
         record = self.flying(pick)
         assert self.queue.planned(record.attempt, self.now)
         record.view = len(self.model.history)
@@ -147,7 +147,7 @@ class Queue(RuleBasedStateMachine):
     @precondition(lambda self: self.over)
     @rule(pick=st.integers(0, 1000))
     def late(self, pick: int) -> None:
-        """An attempt that is over comes back."""
+        """The queue rejects calls for an attempt that has ended."""
         attempt = self.over[pick % len(self.over)]
         assert not self.queue.planned(attempt, self.now)
         assert not self.queue.done(attempt, Conflict(), self.now)
@@ -186,7 +186,7 @@ class Queue(RuleBasedStateMachine):
 
     @invariant()
     def lists_the_active_in_the_order_of_popping(self) -> None:
-        """The list is what a driver would get if nothing else happened."""
+        """`rows` lists the active keys in the order in which a driver would pop them."""
         rows = [row.key.uid for row in self.queue.rows() if row.state is PendingState.ACTIVE]
         turns = {priority: list(pools) for priority, pools in self.model.turns.items()}
         popped: list[Record] = []
@@ -201,7 +201,7 @@ class Queue(RuleBasedStateMachine):
 
     @invariant()
     def keeps_no_event_that_nobody_needs(self) -> None:
-        """The log has the distinct events since the oldest view, and is empty when nothing is in flight."""
+        """The event log holds the distinct events since the oldest in-flight snapshot, and is otherwise empty."""
         views = [record.view for record in self.model.among(PendingState.IN_FLIGHT)]
         unseen = self.model.history[min(views) :] if views else []
         assert self.queue.inflight_events == len(set(unseen))

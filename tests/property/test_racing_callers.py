@@ -1,4 +1,4 @@
-"""The driver and an outside client over gRPC, on one cluster: they get in each other's way and never do harm."""
+"""The driver and an external gRPC client race on one cluster without violating any invariant."""
 
 import tempfile
 from collections import Counter
@@ -43,11 +43,11 @@ ENGINES = {
     for unbound in ("ignore", "wait")
 }
 LOSSES = {"RESERVATION_CONFLICT", "STALE_ITEM", "NOT_ELIGIBLE", "RESERVED_BY_OTHER", "UNKNOWN_RESERVATION"}
-"""What a client may hear that the driver was faster than."""
+"""The error reasons that a client may get when it loses a race to the driver."""
 
 
 class Switch:
-    """The service of the world that is played now: one server serves hundreds of them."""
+    """Forwards to the current world's service, so that one gRPC server can serve hundreds of worlds."""
 
     service: Any = None
 
@@ -57,14 +57,14 @@ class Switch:
 
 @dataclass
 class Client:
-    """An outside client that goes Filter, Score, Reserve, Bind. `heard`: what it was told when it lost."""
+    """An external client that calls Filter, Score, Reserve and Bind. `heard` has the errors of its lost races."""
 
     switch: Switch
     stub: PlacementServiceStub
     heard: list[tuple[str, str, dict[str, str]]] = field(default_factory=list)
 
     async def choose(self, item: Item) -> str:
-        """Filter, then Score; return the candidate that the cycle would take, "" if there is none."""
+        """Call Filter and Score. Return the chosen candidate's name and UID, or "" if there is none."""
         asked = items.run(item.name, namespace=item.namespace, uid=item.uid)
         filtered = await self.stub.Filter(pb.FilterRequest(item=asked, page_size=1000))
         scored = await self.stub.Score(pb.ScoreRequest(item=asked))
@@ -74,7 +74,7 @@ class Client:
         return scored.chosen.uid and f"{scored.chosen.name} {scored.chosen.uid}"
 
     async def reserve(self, item: Item, chosen: str) -> str:
-        """Reserve; return the reservation, "" if it was lost."""
+        """Call Reserve. Return the reservation id, or "" if the race was lost."""
         name, uid = chosen.split(" ")
         asked = items.run(item.name, namespace=item.namespace, uid=item.uid)
         request = pb.ReserveRequest(item=asked, candidate=resources_pb.CandidateRef(name=name, uid=uid))
@@ -84,7 +84,7 @@ class Client:
             return self._hear(error)
 
     async def bind(self, reservation_id: str) -> str:
-        """Bind; return the name of the candidate, "" if it was lost."""
+        """Call Bind. Return the candidate's name, or "" if the race was lost."""
         try:
             return (await self.stub.Bind(pb.BindRequest(reservation_id=reservation_id))).candidate.name
         except grpc.aio.AioRpcError as error:
@@ -98,7 +98,7 @@ class Client:
 
 @asynccontextmanager
 async def a_client() -> AsyncIterator[Client]:
-    """Serve, and connect."""
+    """Start a server and yield a client that is connected to it."""
     switch = Switch()
     with tempfile.TemporaryDirectory() as directory:
         server = build_server([socket_in(Path(directory))], switch, switch, METRICS)
@@ -111,7 +111,7 @@ async def a_client() -> AsyncIterator[Client]:
 
 
 def crowd(objects: Sequence[Json]) -> list[Json]:
-    """Add twins of Runs that wait, so that room is short."""
+    """Return copies of unassigned Runs, to make capacity scarce."""
     runs = [each for each in objects if each["kind"] == "Run" and not (each.get("status") or {}).get("assignedPod")]
     return [
         {
@@ -124,7 +124,7 @@ def crowd(objects: Sequence[Json]) -> list[Json]:
 
 
 async def a_world(seed: int) -> Harness:
-    """Start the random world of a seed, with a crowd in it."""
+    """Start the random world of a seed, with extra unassigned Runs."""
     world = random_world(seed)
     now = micros(world.as_of)
     return await Harness(
@@ -176,7 +176,7 @@ async def race(client: Client, seed: int) -> None:
 
 
 class Recorder:
-    """The service as the driver sees it, with every decision written down."""
+    """Wraps the service for the driver, and records every decision."""
 
     def __init__(self, service: Any) -> None:
         self._service = service
@@ -186,7 +186,6 @@ class Recorder:
         return getattr(self._service, name)
 
     async def plan(self, question: PlanRequest) -> PlanResult:
-        """Decide and write it down."""
         answer: PlanResult = await self._service.plan(question)
         assert isinstance(question.item, ExistingItem)
         self.decisions.append((question.item, answer.result))
@@ -194,7 +193,7 @@ class Recorder:
 
 
 async def follow(client: Client, seed: int) -> int:
-    """Decide as the driver did, in its order, by single calls; return how many Runs were placed."""
+    """Repeat the driver's decisions in order with individual RPCs, and return the number of Runs placed."""
     alone, twin = await a_world(seed), await a_world(seed)
     recorder: Any = Recorder(alone.service)
     alone.driver = Driver(recorder, alone.log)
@@ -217,13 +216,12 @@ async def follow(client: Client, seed: int) -> int:
 
 
 def seeds(seed: int, chunk: int) -> Sequence[int]:
-    """Give the worlds of a chunk."""
     first = seed * 1000 + chunk * CHUNK
     return range(first, first + CHUNK)
 
 
 async def check_races(worlds: Sequence[int]) -> None:
-    """Race in every world; the client hears of each loss in the words of the table."""
+    """Run `race` in every world, and check that each lost race has an expected code and reason."""
     async with a_client() as client:
         for world in worlds:
             try:
@@ -242,7 +240,7 @@ async def check_races(worlds: Sequence[int]) -> None:
 
 
 async def check_twins(worlds: Sequence[int]) -> None:
-    """Follow in every world."""
+    """Run `follow` in every world."""
     async with a_client() as client:
         placed = 0
         for world in worlds:
@@ -255,27 +253,27 @@ async def check_twins(worlds: Sequence[int]) -> None:
 
 @pytest.mark.parametrize("chunk", range(CHUNKS))
 async def test_racing(seed: int, chunk: int) -> None:
-    """Nothing is overcommitted, nothing bound twice, and who loses hears what it lost to."""
+    """No candidate is overcommitted, no Run is bound twice, and the loser of a race gets the reason."""
     await check_races(seeds(seed, chunk))
 
 
 @pytest.mark.parametrize("chunk", range(CHUNKS))
 async def test_same_placements_step_by_step(seed: int, chunk: int) -> None:
-    """When nobody interferes, Filter, Score, Reserve, Bind place as Plan does."""
+    """Without contention, Filter, Score, Reserve and Bind give the same placements as Plan."""
     await check_twins(seeds(seed, chunk))
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("chunk", range(CHUNKS, SLOW_CHUNKS))
 async def test_more_racing(seed: int, chunk: int) -> None:
-    """More of the same: 500 worlds in all."""
+    """Extends `test_racing` to 500 worlds in total."""
     await check_races(seeds(seed, chunk))
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("chunk", range(CHUNKS, SLOW_CHUNKS))
 async def test_more_placements_step_by_step(seed: int, chunk: int) -> None:
-    """More of the same: 500 worlds in all."""
+    """Extends `test_same_placements_step_by_step` to 500 worlds in total."""
     await check_twins(seeds(seed, chunk))
 
 

@@ -30,7 +30,7 @@ from tests.property.test_pods import _move, _start
 
 WORLDS, STEPS = 12, 50
 Setting = tuple[Harness, Callable[[], Awaitable[object]]]
-"""A service, and what makes one random thing happen to its cluster."""
+"""A harness, and a function that makes one random change to its cluster."""
 
 
 async def _runs(rng: Random) -> Setting:

@@ -1,4 +1,4 @@
-"""SAME: the state that followed events equals the one built from the objects, whatever happened on the way."""
+"""SAME: a state that is updated from any sequence of events equals one that is rebuilt from the objects."""
 
 from collections import Counter
 from collections.abc import Mapping
@@ -79,7 +79,7 @@ def _selects(labels: Mapping[str, str], term: Selector) -> bool:
 
 
 def columns(pool: Pool) -> list[Any]:
-    """Give the rows of a pool in order; a column that nobody needs any more is as good as none."""
+    """Return a pool's rows in order, ignoring resources that a row does not advertise."""
     shown = pool.columns()
     return [
         (
@@ -97,7 +97,7 @@ def columns(pool: Pool) -> list[Any]:
 
 
 def decision(state: ClusterState, judged: Item, engine: Engine) -> Any:
-    """Give all that a cycle on one item comes to, by the engine that may have kept something."""
+    """Return the codes, totals, chosen row and counts of one cycle. The engine may use its class cache."""
     cycle = engine.cycle(judged, state.view(judged))
     codes = cycle.filter()
     feasible = np.flatnonzero(codes == 0)
@@ -108,9 +108,9 @@ def decision(state: ClusterState, judged: Item, engine: Engine) -> Any:
 
 
 def snapshot(state: ClusterState, engine: Engine, step: int) -> dict[str, Any]:
-    """Show everything that a state says, in an order that does not depend on how it came about.
+    """Return all that is observable of a state, in an order that does not depend on its history.
 
-    Of its own items a third is decided at each step, in turns.
+    Each step evaluates a different third of the state's items.
     """
     occupancy = state.occupancy
     judged = [*PROBES, *(state.items[uid] for uid in sorted(state.items)[step % 3 :: 3])]
@@ -142,13 +142,13 @@ def snapshot(state: ClusterState, engine: Engine, step: int) -> dict[str, Any]:
 
 
 def padded(found: Any) -> Any:
-    """Counts of codes may be as long as the highest code: compare them at one length."""
+    """Pad the counts to a fixed length, because their length may depend on the highest code."""
     codes, totals, row, counts = found
     return codes, totals, row, counts + [0] * (len(DEFAULT_PROFILE.reasons) + 1 - len(counts))
 
 
 def live(cluster: ChangingCluster, steps: int, name: str) -> None:
-    """Let things happen, and after each compare what was followed with what is built anew."""
+    """Apply random changes, and after each compare the incrementally updated state with a rebuilt one."""
     engine = Engine(DEFAULT_PROFILE)
     for step in range(steps):
         cluster.step()
@@ -160,13 +160,13 @@ def live(cluster: ChangingCluster, steps: int, name: str) -> None:
 
 @pytest.mark.parametrize("world", sampled(range(WORLDS)))
 def test_following_events_is_the_same_as_starting_anew(world: int) -> None:
-    """After every single step all that the state shows and decides equals a rebuild from the objects it was told."""
+    """After every step, the state and its decisions equal those of a rebuild from the objects delivered so far."""
     seed = base_seed() + world
     live(ChangingCluster(Random(seed)), STEPS, f"world {seed}")
 
 
 def test_the_worlds_do_what_they_promise() -> None:
-    """Every kind of change that the invariant speaks of happens, many times in the worlds of one run."""
+    """Every kind of change in MUST_HAPPEN occurs at least three times in one run's worlds."""
     done: Counter[str] = Counter()
     for world in range(WORLDS):
         cluster = ChangingCluster(Random(base_seed() + world))
@@ -177,7 +177,7 @@ def test_the_worlds_do_what_they_promise() -> None:
 
 
 def test_when_everything_has_been_told_the_view_is_the_api() -> None:
-    """Nothing is lost on the way: once no event is late, what was seen is what exists."""
+    """Once all delayed events are delivered, the view equals the objects in the API."""
     cluster = ChangingCluster(Random(base_seed()))
     for _ in range(STEPS):
         cluster.step()

@@ -1,4 +1,4 @@
-"""On 500 random worlds Simulate changes nothing, and says what the driver does when the same is really submitted."""
+"""On 500 random worlds, Simulate changes nothing and predicts what the driver does with the same submissions."""
 
 from collections import Counter
 from collections.abc import Callable
@@ -23,13 +23,13 @@ from testkit.simulating import observable, placements, simulate
 KINDS = Kinds([RunKind(), PodKind(SCHEDULING)], FOLLOWED)
 METRICS = new_metrics(KINDS, POD_PROFILE)
 BYSTANDERS = (pod(namespace="aside"), run("held", namespace="aside"), run("waits", namespace="aside", runtime="none"))
-"""So that there is a reservation and a queue that could be disturbed."""
+"""These provide a reservation and a queue entry that Simulate must not disturb."""
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("make", "worlds"), [(of_runs, 150), (of_pods, 175), (of_groups, 175)])
 async def test_simulate_equals_reality(make: Callable[[Random], Scenario], worlds: int, seed: int) -> None:
-    """The same number of copies, on the same candidates, with and without changes to the cluster."""
+    """Both place the same number of copies on the same candidates, with and without changes to the cluster."""
     seen: Counter[bool] = Counter()
     for number in range(worlds):
         rng = Random(f"{seed}/{make.__name__}/{number}")
@@ -87,7 +87,7 @@ async def _replace(harness: Harness, old: list[Json], new: list[Json]) -> None:
 
 
 async def _submit(harness: Harness, submission: Submission, name: str, count: int) -> tuple[int, dict[str, int]]:
-    """Create copies until one stays pending. What stays pending is withdrawn, as a simulation tries each step once."""
+    """Create copies until one stays pending. Pending items are deleted, because a simulation tries each step once."""
     found: Counter[str] = Counter()
     for number in range(count):
         before, objects = found.total(), submission(f"{name}-{number}")

@@ -1,4 +1,4 @@
-"""Simulate with requests that are nearly right. Wholly random ones, as `make fuzz` sends, seldom pass the decoder."""
+"""Fuzzes Simulate with almost valid requests. The fully random ones of `make fuzz` rarely pass the decoder."""
 
 from collections import Counter
 from typing import Any

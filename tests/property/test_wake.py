@@ -1,4 +1,4 @@
-"""WAKE: whoever would fit is tried again, by the event that makes it fit and by no slow timer; nothing else wakes."""
+"""WAKE: an item is retried on the event that makes it fit, not by a slow timer. Other events do not requeue it."""
 
 from collections.abc import Awaitable, Callable
 from random import Random
@@ -34,7 +34,6 @@ DB = {"role": "db"}
 
 
 def wants(name: str = "a", **spec: Any) -> Json:
-    """Build the Run that waits."""
     return run(name, **spec)
 
 
@@ -47,7 +46,7 @@ async def _run_moves(harness: Harness) -> None:
 
 
 async def _more_room_unseen(harness: Harness) -> None:
-    """The Pod comes back with more room than it left with."""
+    """Recreate the Pod with more capacity, without delivering the events of its deletion."""
     await harness.set_ready("p1", "False")
     harness.pump()
     raw = harness.api.get(harness.ref("Pod", "p1"))
@@ -268,7 +267,7 @@ async def _two(harness: Harness, *events: Event) -> None:
     ],
 )
 async def test_cures(reason: str, objects: list[Json], event: Event) -> None:
-    """Run a waits for that reason; the event itself wakes it, and it is placed."""
+    """Run `a` is rejected for that reason. The event alone requeues it, and it is placed."""
     harness = await Harness(*objects, standing=False, engine=ENGINES["wait" if reason in WAITS else "ignore"]).start()
     await harness.drive()
     assert "ns/a" not in harness.placements()
@@ -297,7 +296,7 @@ RESERVATION_ENDS: dict[str, Event] = {
 
 @pytest.mark.parametrize("event", [pytest.param(event, id=name) for name, event in RESERVATION_ENDS.items()])
 async def test_reservation_ends(event: Event) -> None:
-    """A dropped reservation is capacity released, at once and without another event."""
+    """The end of a reservation releases its capacity and requeues the waiting Run at once, without another event."""
     harness = await Harness(run("a"), run("b", version=2), P1, ELSEWHERE).start()
     await harness.reserve("b", owner="client")
     await harness.drive()
@@ -309,7 +308,7 @@ async def test_reservation_ends(event: Event) -> None:
 
 
 async def test_target_is_assumed() -> None:
-    """S08: a Run that needs another one's label is planned in the next cycle after that one is bound."""
+    """A Run with affinity to another Run is placed as soon as that Run is bound, without waiting for a timer."""
     b = run("b", labels=DB, annotations={"berth.dev/pod-group-name": "g"})
     harness = await Harness(AFFINE, b, P2).start()
     await harness.drive()
@@ -321,18 +320,18 @@ async def test_target_is_assumed() -> None:
     assert harness.clock.monotonic() == 1000.0
 
 
-# --- what wakes nobody ---------------------------------------------------------------------------------------------
+# --- events that requeue nothing -----------------------------------------------------------------------------------
 
 
 def activations(harness: Harness) -> float:
-    """Sum of both families of wake-ups."""
+    """Return the sum of both wakeup metrics."""
     metrics = harness.metrics
     families = (*metrics.pending_run_wakeups.values(), *metrics.queue_activations.values())
     return sum(float(counter._value.get()) for counter in families)
 
 
 async def test_an_hour_in_which_nothing_changes() -> None:
-    """100 Runs wait, Pods give heartbeats: after the first verdicts nobody is woken, planned or written (S04)."""
+    """While 100 Runs wait and Pods send heartbeats, no Run is requeued, planned or written after the first round."""
     runs = [run(f"w{number:03}", requests={"runs": 3}) for number in range(100)]
     pods = [pod(f"p{number}") for number in range(3)]
     harness = await Harness(*runs, *pods, standing=False).start()
@@ -353,7 +352,7 @@ async def test_an_hour_in_which_nothing_changes() -> None:
 
 
 async def test_own_message_wakes_nobody() -> None:
-    """The echo of a status message that Berth wrote activates no key, the Run's own least of all."""
+    """The watch event for a status message that Berth wrote requeues no Run, not even that one."""
     harness = await Harness(run("a"), run("b"), pod("p1", capacity={"runs": 0})).start()
     assert await harness.driver.step(wait=0) == 2
     await harness.driver.step(wait=0)
@@ -375,7 +374,7 @@ METRICS = new_metrics()
 
 
 async def one_world(seed: str) -> None:
-    """Let events and the driver take turns; when all is quiet nobody waits who would fit."""
+    """Interleave random events with the driver. Once all is idle, no Run that would fit is still waiting."""
     rng = Random(seed)
     world = random_world(rng.randrange(2**31))
     harness = Harness(
@@ -391,7 +390,7 @@ async def one_world(seed: str) -> None:
     try:
         for _ in range(EVENTS):
             path.append(await weather.blow())
-            # The view may decide on a capacity that the API has changed again by the time of the check.
+            # Berth may decide on a capacity that has changed again in the API by the time of the check.
             bounds.learn(harness)
             if rng.random() < 0.6:
                 harness.pump(count=rng.randrange(4))
@@ -416,7 +415,7 @@ async def one_world(seed: str) -> None:
 
 @pytest.mark.parametrize("chunk", range(CHUNKS))
 async def test_random_events(seed: int, chunk: int) -> None:
-    """A brute-force look finds nobody that the queue has forgotten."""
+    """A brute-force search finds no Run that fits but was not requeued."""
     for number in range(WORLDS):
         await one_world(f"{seed}/{chunk}/{number}")
 
@@ -424,6 +423,5 @@ async def test_random_events(seed: int, chunk: int) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("chunk", range(CHUNKS, SLOW_CHUNKS))
 async def test_more_random_events(seed: int, chunk: int) -> None:
-    """More of the same."""
     for number in range(WORLDS):
         await one_world(f"{seed}/{chunk}/{number}")

@@ -35,7 +35,7 @@ VERSIONED = [
 @SEVERAL
 @given(data=st.data())
 def test_reading_what_was_written_gives_the_same(data: st.DataObject, version: str, objects: Any) -> None:
-    """No version loses anything that it can say; nothing in a written object is unknown to a reader."""
+    """Each API version round-trips every field that it supports, and writes no unknown field."""
     obj = data.draw(objects)
     body = json.loads(json.dumps(write(obj, version)))
     assert normalise(body, unknown="refuse") == obj
@@ -44,7 +44,7 @@ def test_reading_what_was_written_gives_the_same(data: st.DataObject, version: s
 @SEVERAL
 @given(obj=workloads() | pod_groups() | composite_pod_groups(), extra=st.dictionaries(st.just("newField"), any_json))
 def test_unknown_fields_survive_where_they_are_kept(obj: Any, extra: dict[str, Any]) -> None:
-    """What a later version adds comes back from a reader that keeps it, at its place."""
+    """With `unknown="keep"`, a field from a later version is written back at the same path."""
     body = write(obj)
     body["spec"] |= extra
     assert write(normalise(body, unknown="keep")) == body
@@ -57,7 +57,7 @@ def test_unknown_fields_survive_where_they_are_kept(obj: Any, extra: dict[str, A
 def test_valid_objects_are_accepted_and_stored_as_they_are(
     kubernetes: str, obj: Workload | PodGroup | CompositePodGroup
 ) -> None:
-    """A create of a valid object is accepted; what is stored differs by what the server fills in or drops only."""
+    """A valid object is accepted, a Workload's spec is stored unchanged, and a no-op update changes nothing."""
     classes = _suitable_classes(obj)
     how: dict[str, Any] = {"version": "v1alpha3", "classes": classes, "rules": "server", "kubernetes": kubernetes}
     answer = review("create", obj, **how)
@@ -73,7 +73,7 @@ def test_valid_objects_are_accepted_and_stored_as_they_are(
 @SEVERAL
 @given(data=st.data(), objects=st.sampled_from([workloads(), pod_groups(), composite_pod_groups()]))
 def test_damaged_objects_get_an_answer(data: st.DataObject, objects: Any) -> None:
-    """Whatever is wrong with an object or with the stored one, there is an answer, and a 422 says where it is wrong."""
+    """`review` responds to any damage in the new or stored object, and a 422 names the invalid fields."""
     good = write(data.draw(objects), None)
     bad = data.draw(damaged(json.loads(json.dumps(good))))
     version = good["apiVersion"].partition("/")[2]
@@ -92,7 +92,7 @@ def test_damaged_objects_get_an_answer(data: st.DataObject, objects: Any) -> Non
 @SEVERAL
 @given(kind=st.sampled_from(["Workload", "PodGroup", "CompositePodGroup", "PriorityClass", "Pod"]), body=any_json)
 def test_any_json_gets_an_answer(kind: str, body: Any) -> None:
-    """Random JSON is answered, as the object itself and as each of its parts."""
+    """`review` responds to random JSON as the whole object, as its metadata and as its spec."""
     for new in (body, {"kind": kind, "metadata": body}, {"kind": kind, "metadata": {"name": "a"}, "spec": body}):
         _assert_answered("create", new, "v1alpha3", old=None)
         _assert_answered("status", new, "v1alpha3", old=body)
@@ -110,7 +110,7 @@ SHAPES = [
 
 @pytest.mark.parametrize("shape", SHAPES)
 def test_work_grows_with_the_object(shape: Callable[[int], dict[str, Any]]) -> None:
-    """Four times the object is at most about four times the work, counted in calls."""
+    """An object four times as large takes at most about four times as many function calls."""
     small, large = (_calls(partial(_review_workload, shape(n))) for n in (500, 2000))
     assert large < 4.5 * small
 
@@ -118,7 +118,7 @@ def test_work_grows_with_the_object(shape: Callable[[int], dict[str, Any]]) -> N
 @pytest.mark.slow
 @pytest.mark.parametrize("shape", SHAPES)
 def test_ten_megabytes_get_an_answer(shape: Callable[[int], dict[str, Any]]) -> None:
-    """An object of 10 MB is answered like any other; the time limit of a test is far away."""
+    """A 10 MB object is reviewed within the test's time limit."""
     n = 1000
     n = n * 10_000_000 // len(json.dumps(shape(n)))
     _review_workload(shape(n))
@@ -126,7 +126,7 @@ def test_ten_megabytes_get_an_answer(shape: Callable[[int], dict[str, Any]]) -> 
 
 @pytest.mark.parametrize("depth", [10, 100, 100_000])
 def test_deep_nesting_gets_an_answer(depth: int) -> None:
-    """Trees and unknown fields of any depth are answered without running out of stack."""
+    """Trees and unknown fields of any depth are reviewed without a stack overflow."""
     tree: dict[str, Any] = {"name": "a", "podGroupTemplates": [{"name": "b"}]}
     opaque: list[Any] = []
     for _ in range(depth):
@@ -160,7 +160,7 @@ def _assert_answered(operation: Any, new: Any, version: str, *, old: Any, **how:
 
 
 def _suitable_classes(obj: Workload | PodGroup | CompositePodGroup) -> list[PriorityClass]:
-    """Classes under which admission has nothing against a group."""
+    """Return PriorityClasses with which admission accepts the group."""
     if isinstance(obj, Workload):
         return []
     spec = obj.spec
@@ -175,7 +175,7 @@ def _suitable_classes(obj: Workload | PodGroup | CompositePodGroup) -> list[Prio
 
 
 def _calls(work: Callable[[], Any]) -> int:
-    """How many Python and C functions the work calls."""
+    """Return the number of Python and C function calls that `work` makes."""
     count = 0
 
     def tick(_: Any, event: str, __: Any) -> None:
