@@ -1,4 +1,4 @@
-"""Fuzzes every RPC and both ports of a server with malformed messages, payloads and raw bytes.
+"""Fuzzes every RPC except Drive, and both ports of a server, with malformed messages, payloads and raw bytes.
 
 `python -m testkit.soaks.fuzz INPUTS [SEED]` sends that many inputs and reports the status codes.
 """

@@ -158,7 +158,7 @@ def test_names_are_shown_in_one_line() -> None:
     assert line.startswith('f:1: PodGroup/a\\nb\\x1b[31m: metadata.name: Invalid value: "a\\nb\\x1b[31m"')
 
 
-def test_many_classes_are_read_once() -> None:
+def test_each_group_is_checked_against_its_own_class() -> None:
     """Each group is validated against its own PriorityClass."""
     classes = [
         {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": f"c{each}"}, "value": each}

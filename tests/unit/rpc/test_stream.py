@@ -271,7 +271,7 @@ async def test_drain_refuses_new_calls_and_ends_the_stream(rig: Rig, stream: Any
 # --- the SDK's side -----------------------------------------------------------------------------------------------
 
 
-async def test_calls_that_are_asked_together_share_messages(rig: Rig) -> None:
+async def test_concurrent_calls_share_one_stream(rig: Rig) -> None:
     """Concurrent calls use one stream, reach the service in order, and are all answered."""
     async with berth.StreamClient(str(rig.server.addresses[0])) as client:
         answers = await asyncio.gather(*(client.plan(item(f"r{number}")) for number in range(100)))

@@ -137,10 +137,10 @@ def test_room(capacity: int, used: int, want: int) -> None:
 
 
 def test_a_large_request_does_not_wrap() -> None:
-    """The total request of a thousand huge members is close to the limit of int64, and the count is still exact."""
+    """The total request of 2,000 huge members exceeds int64, and the count is still exact."""
     huge = 2**53 - 1
     state = state_of(candidate("p1", capacity={"runs": 9000, "mem": 5 * huge}))
-    them = alike(context(state), members(*[{"requests": {"mem": huge}}] * 1000))
+    them = alike(context(state), members(*[{"requests": {"mem": huge}}] * 2000))
     assert them is not None
     assert room(them, np.array([0])).tolist() == [5]
 

@@ -91,7 +91,6 @@ async def test_the_same_run_twice_is_one_run() -> None:
 
 
 async def test_a_failed_one_does_not_end_the_others() -> None:
-    """The failed request takes no capacity either."""
     harness = await Harness(pod(capacity=ONE), run("a")).start()
     failed = Failure(Reason.UID_REQUIRED, "uid", {})
     found = await harness.service.plan_batch([failed, PlanRequest(harness.run("a"), "me", dry_run=True)])
