@@ -284,4 +284,4 @@ async def test_a_terminal_shows_progress(cluster):
         with on_terminal(line, server="") as screen:
             await asyncio.to_thread(screen.until, b"listing the cluster: ")
             shown.set()
-            await asyncio.to_thread(screen.until, b"\r\x1b[KPending")
+            await asyncio.to_thread(screen.until, b"\r\x1b[KScheduled by default-scheduler")

@@ -14,7 +14,7 @@ WANT_EVENTS = (
     "HELD ended: expired",
     "HELD ended: rejected",
     "BINDING ended: refused",
-    "UNCONFIRMED ended: fenced",
+    "UNCONFIRMED ended: invalidated",
     "UNCONFIRMED ended: handed_over",
 )
 
