@@ -203,6 +203,6 @@ ID_TOKEN = f"a.{base64.b64encode(json.dumps({'exp': 2**33}).encode()).decode()}.
         pytest.param({"auth-provider": {"name": "gcp", "config": {"access-token": "t"}}}, "Bearer t", id="gcp"),
     ],
 )
-@pytest.mark.filterwarnings("ignore:.*utcfromtimestamp:DeprecationWarning:kubernetes_asyncio.config.kube_config")
+@pytest.mark.filterwarnings("ignore:datetime.datetime.utc:DeprecationWarning:kubernetes_asyncio.config.kube_config")
 async def test_older_authentication_methods(tmp_path, user, want):
     assert (await Source(kubeconfig(tmp_path, {}, user)).read()).authorization == want
