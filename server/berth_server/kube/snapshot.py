@@ -12,7 +12,7 @@ from berth_server.api.ports import FencedError, KubeError, Listing, NotFoundErro
 from berth_server.kube.client.api_errors import UnavailableError
 from berth_server.kube.client.connection import JSON_TYPE, METADATA_LIST, Connection
 from berth_server.kube.client.discovery import serves
-from berth_server.kube.informer.informer import MAX_EMPTY_PAGES, PAGE, listings_of
+from berth_server.kube.informer.informer import PAGE, list_pages
 from berth_server.kube.informer.pages import Page, page_of
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.followed import Absence, Followed
@@ -124,23 +124,18 @@ class Lister:
 
     async def _list(self, followed: Followed, namespace: str) -> list[Listing] | None:
         """Return all pages, decoded, or None if the user may not list the resource."""
-        parts: list[Listing] = []
-        token, given, empty = "", set[str](), 0
-        while True:
-            try:
-                page = await self._page(followed, namespace, token)
-            except RefusedError as error:
-                if error.code == _FORBIDDEN:
-                    return None
-                raise
-            parts += listings_of(page, followed.kind, self.scheme.decoder, first=not token)
+
+        async def fetch(token: str) -> Page:
+            page = await self._page(followed, namespace, token)
             self.progress(len(page.items or ()))
-            if not (token := page.metadata.continue_ or ""):
-                return parts
-            empty = 0 if page.items else empty + 1
-            if token in given or empty > MAX_EMPTY_PAGES:
-                raise UnavailableError("the API server never sends the last page")
-            given.add(token)
+            return page
+
+        try:
+            return [part async for part in list_pages(fetch, followed.kind, self.scheme.decoder)]
+        except RefusedError as error:
+            if error.code == _FORBIDDEN:
+                return None
+            raise
 
     async def _page(self, followed: Followed, namespace: str, token: str) -> Page:
         wanted = {"limit": str(PAGE), "labelSelector": followed.selector, "continue": token}

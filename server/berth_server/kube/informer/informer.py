@@ -10,7 +10,7 @@ optional and Berth is forbidden to list it.
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from typing import Final
 
 import aiohttp
@@ -46,6 +46,24 @@ SAY_AGAIN_SECONDS: Final = 60.0
 _FULL_SECONDS: Final = WATCH_SECONDS * 5 / 6 - 1
 """A watch that lasted at least this long ended because of its timeout."""
 _OK: Final = 200
+
+
+async def list_pages(fetch: Callable[[str], Awaitable[Page]], kind: str, decoder: Decoder) -> AsyncIterator[Listing]:
+    """Yield all pages of one list, decoded. They share the resource version of the first page.
+
+    `fetch` returns the page for a continue token, which is empty for the first page.
+    """
+    token, given, empty = "", set[str](), 0
+    while True:
+        page = await fetch(token)
+        for listing in listings_of(page, kind, decoder, first=not token):
+            yield listing
+        if not (token := page.metadata.continue_ or ""):
+            return
+        empty = 0 if page.items else empty + 1
+        if token in given or empty > MAX_EMPTY_PAGES:
+            raise UnavailableError("the list does not end: the API server never sends the last page")
+        given.add(token)
 
 
 def listings_of(page: Page, kind: str, decoder: Decoder, *, first: bool) -> Iterator[Listing]:
@@ -198,21 +216,8 @@ class Informer:
 
     # --- list -----------------------------------------------------------------------------------------------------
 
-    async def _list(self) -> AsyncIterator[Listing]:
-        """Yield all pages of one list. They share the resource version of the first page."""
-        token, given, empty = "", set[str](), 0
-        while True:
-            page = await self._page(token)
-            rest = page.metadata.continue_ or ""
-            for listing in listings_of(page, self._kind, self._decoder, first=not token):
-                yield listing
-            if not rest:
-                return
-            empty = 0 if page.items else empty + 1
-            if rest in given or empty > MAX_EMPTY_PAGES:
-                raise UnavailableError("the list does not end: the API server never sends the last page")
-            given.add(rest)
-            token = rest
+    def _list(self) -> AsyncIterator[Listing]:
+        return list_pages(self._page, self._kind, self._decoder)
 
     async def _page(self, token: str) -> Page:
         params = {"limit": str(PAGE), **self._selection()}
