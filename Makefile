@@ -137,7 +137,7 @@ chart-docs: venv ## Regenerate the table of values in charts/berth/README.md
 	@$(BIN)/python -m testkit.generators.chart_values
 
 .PHONY: node-tools
-node-tools: apiserver helm grpcurl ## Build kubelet, kube-controller-manager and kube-proxy for the test node
+node-tools: apiserver helm grpcurl ## Build kubelet and kube-proxy for the test node
 	@$(BIN)/python -m testkit.node.binaries
 
 .PHONY: node
@@ -201,7 +201,7 @@ test-programs: venv ## Print which programs of test-all are missing, then build 
 	@$(BIN)/python -m testkit.prepare
 
 .PHONY: apiserver
-apiserver: venv ## Build etcd, kube-apiserver and kube-scheduler 1.38 with Go (10 minutes, once), or find them in KUBEBUILDER_ASSETS
+apiserver: venv ## Build etcd and the control plane of 1.38 with Go (12 minutes, once), or find them in KUBEBUILDER_ASSETS
 	@$(BIN)/python -m testkit.cluster.binaries
 
 .PHONY: apiserver-1.37

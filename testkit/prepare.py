@@ -36,10 +36,10 @@ def steps() -> Iterator[Step]:
     if not needs.find("grpcurl"):
         yield Step("grpcurl", "go", "build grpcurl (about 1 minute)")
     if not is_complete(RELEASE):
-        action = f"build etcd, kube-apiserver and kube-scheduler of {version(RELEASE)} (about 10 minutes)"
+        action = f"build etcd and the control plane of {version(RELEASE)} (about 12 minutes)"
         yield Step("apiserver", "go", action)
     if not missing_on_host() and not all(node.program(name).is_file() for name in node.PACKAGES):
-        yield Step("node-tools", "go", "build kubelet, kube-proxy and kube-controller-manager (about 5 minutes)")
+        yield Step("node-tools", "go", "build kubelet and kube-proxy (about 3 minutes)")
 
 
 def main() -> int | str:

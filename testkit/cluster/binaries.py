@@ -1,4 +1,4 @@
-"""kube-apiserver, etcd and kube-scheduler for tests, in several releases of Kubernetes.
+"""etcd and the control plane of Kubernetes for tests, in several releases.
 
 A release comes from the folder that its variable in `ASSETS` names, else from the cache. `python -m
 testkit.cluster.binaries [RELEASE]` fills the cache: it builds the release's Go module in `apiserver/`, or installs its
@@ -34,6 +34,8 @@ GO_PACKAGES: Final = {
     "kube-apiserver": "k8s.io/kubernetes/cmd/kube-apiserver",
     "kube-scheduler": "k8s.io/kubernetes/cmd/kube-scheduler",
 }
+CONTROLLER_MANAGER: Final = "kube-controller-manager"
+"""Built for `RELEASE` only."""
 PROGRESS_SECONDS: Final = 30.0
 """The interval of progress lines without a terminal: a long silent build looks like a hang."""
 
@@ -89,7 +91,17 @@ def marks_of(*releases: str) -> list[pytest.MarkDecorator]:
 def is_complete(release: str = RELEASE) -> bool:
     """Return whether `obtain` has nothing to do. An interrupted build can leave an API server without a scheduler."""
     found = find(release)
-    return found is not None and bool(found.scheduler or os.environ.get(ASSETS[release]))
+    if found is None:
+        return False
+    return bool(os.environ.get(ASSETS[release])) or all(
+        found.apiserver.with_name(name).is_file() for name in _packages_of(release)
+    )
+
+
+def _packages_of(release: str) -> Mapping[str, str]:
+    if release != RELEASE:
+        return GO_PACKAGES
+    return {**GO_PACKAGES, CONTROLLER_MANAGER: f"k8s.io/kubernetes/cmd/{CONTROLLER_MANAGER}"}
 
 
 def obtain(release: str = RELEASE) -> Binaries:
@@ -98,7 +110,7 @@ def obtain(release: str = RELEASE) -> Binaries:
         if release in CONDA_PACKAGES:
             conda.install(CONDA_PACKAGES[release], _alternative(release))
         else:
-            build(GO_PACKAGES, release, _alternative(release))
+            build(_packages_of(release), release, _alternative(release))
     found = find(release)
     assert found is not None
     return found

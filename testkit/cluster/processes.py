@@ -1,7 +1,7 @@
 """Runs etcd and kube-apiserver for a test on free loopback ports, and kills, restarts and tears them down.
 
 Starting a process never blocks. Waiting for readiness is a separate call, so a test whose event loop serves Berth can
-wait in a thread. No controllers run: only the test claims, reaps or garbage-collects objects.
+wait in a thread. No controllers run unless the test starts them with `controllers.controlling`.
 """
 
 import base64

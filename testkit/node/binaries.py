@@ -13,7 +13,6 @@ from testkit.cluster.binaries import RELEASE, build, cache_of
 PACKAGES: Final = {
     "pause": "./pause",
     "kubelet": "k8s.io/kubernetes/cmd/kubelet",
-    "kube-controller-manager": "k8s.io/kubernetes/cmd/kube-controller-manager",
     "kube-proxy": "k8s.io/kubernetes/cmd/kube-proxy",
 }
 
