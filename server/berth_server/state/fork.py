@@ -1,6 +1,6 @@
 """A private copy of a part of the state, which a simulation may change in any way without affecting the original.
 
-A `Trial` reads the live state and can only add items (Pods and Runs). A fork can also remove items and change
+A `Trial` reads the live state and can only place and remove items (Pods and Runs). A fork can also change
 candidates (Nodes and Runtime Pods). Time stands still in a fork, so its heartbeats do not expire. It shares all
 immutable values with the original.
 """

@@ -34,9 +34,13 @@ class Selected(Struct, frozen=True):
         """Return what one item adds to the count: 1 if it matches, else 0."""
         return int((self.leaving or not target.leaving) and self.selector.matches(dict(target.labels)))
 
+    def by_candidate(self, targets: Targets) -> Iterable[Mapping[str, int]]:
+        """Return the counts of the matches by candidate UID, in parts. Terminating items are always included."""
+        return targets.selected(self.selector)
+
     def count(self, targets: Targets, columns: Columns) -> Int64s:
         """Count from scratch."""
-        counts = _by_row(targets.selected(self.selector), columns)
+        counts = _by_row(self.by_candidate(targets), columns)
         return counts if self.leaving else counts - _by_row(targets.leaving(self.selector), columns)
 
 
@@ -49,9 +53,13 @@ class Having(Struct, frozen=True):
         """Return what one item adds to the count: the number of times it has the term."""
         return target.terms.count(self.term)
 
+    def by_candidate(self, targets: Targets) -> Iterable[Mapping[str, int]]:
+        """Return the counts of the matches by candidate UID, in parts."""
+        return [targets.having(self.term)]
+
     def count(self, targets: Targets, columns: Columns) -> Int64s:
         """Count from scratch."""
-        return _by_row([targets.having(self.term)], columns)
+        return _by_row(self.by_candidate(targets), columns)
 
 
 Query = Selected | Having

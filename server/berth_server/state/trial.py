@@ -1,15 +1,16 @@
-"""A trial: a what-if overlay that reads the live state, never changes it, and stores only its own placements.
+"""A trial: a what-if overlay that reads the live state, never changes it, and stores only its own changes.
 
-Some decisions cover several items (Pods or Runs): a batch of dry runs, a group, a simulation. They place each item in a
-trial, so that the next item sees the resource usage, labels and affinity terms of the earlier ones.
+Some decisions cover several items (Pods or Runs): a batch of dry runs, a group, a preemption. They place and remove
+items in a trial, so that the next item sees the resulting resource usage, labels and affinity terms. Every change can
+be undone back to a checkpoint.
 
 A `View` is the cluster as one item sees it, with one row for each candidate (a Node or a Runtime Pod) in the item's
 pool. A trial may be kept across an await, but its views may not.
 """
 
-from collections.abc import Iterable
+from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
@@ -22,140 +23,163 @@ from berth_server.state.view import Overlay, View
 if TYPE_CHECKING:
     from berth_server.objects.candidate import PoolKey
 
+Presences = Mapping[str, Presence]
+"""What one item contributes to each candidate, by the candidate's UID."""
+_NOWHERE: Final[Presences] = {}
 
-@dataclass(frozen=True, slots=True, eq=False)
-class _Placed:
-    """One placement in the trial. It compares by identity, because hypothetical items have no UID."""
 
-    item: Item
-    candidate: str
-    presence: Presence
+class _Layer:
+    """The items that a trial adds (`sign` 1) or removes (`sign` -1), and their labels and terms."""
+
+    __slots__ = ("items", "sign", "targets")
+
+    def __init__(self, sign: int) -> None:
+        self.sign = sign
+        self.items: dict[Hashable, Presences] = {}
+        self.targets: dict[Place, Targets] = {}
 
 
 @dataclass(slots=True)
 class _Use:
-    """One pool's cached usage, including the trial's placements. It is valid while the pool and state are unchanged."""
+    """One pool's cached usage, including the trial's changes, except on the candidates in `stale`."""
 
     columns: Columns
-    generation: int
     used: Int64s
+    stale: set[str]
 
 
 class Trial:
-    """Tentative placements on top of the state. A trial belongs to the one decision that created it."""
+    """Tentative placements and removals on top of the state. A trial belongs to the one decision that created it."""
 
-    __slots__ = ("_on", "_placed", "_state", "_targets", "_uids", "_use")
+    __slots__ = ("_delta", "_generation", "_log", "_placed", "_removed", "_state", "_uids", "_use")
 
     def __init__(self, state: ClusterState) -> None:
         self._state = state
-        self._placed: list[_Placed] = []
-        self._on: dict[str, list[_Placed]] = {}
+        self._generation = state.generation
+        self._placed, self._removed = _Layer(1), _Layer(-1)
+        self._log: list[tuple[_Layer, Hashable, Presences | None]] = []
+        """Each change, with the value that it replaced."""
+        self._delta: dict[str, dict[str, int]] = {}
+        """Candidate UID -> resource -> the exact difference from the ledger."""
         self._uids: set[str] = set()
-        self._targets: dict[Place, Targets] = {}
         self._use: dict[PoolKey, _Use] = {}
 
     def place(self, item: Item, candidate: str) -> None:
-        """Place an item on the candidate with that UID, replacing its earlier placement in this trial."""
-        if item.uid in self._uids:
-            self.unplace(item.uid)
-        placed = _Placed(item, candidate, presence_of(item))
-        self._placed.append(placed)
-        self._add(placed)
+        """Place an item on the candidate with that UID, replacing its earlier placement in this trial.
+
+        To move an item that the state already has on a candidate, `remove` it first.
+        """
+        # Hypothetical items have no UID, and each placement of one counts.
+        self._change(self._placed, item.uid or object(), {candidate: presence_of(item)})
 
     def unplace(self, uid: str) -> None:
-        """Remove an item from the trial, if it is there."""
-        for placed in [each for each in self._placed if each.item.uid == uid]:
-            self._placed.remove(placed)
-            self._remove([placed])
+        """Take back the trial's placement of an item, if there is one."""
+        if uid in self._placed.items:
+            self._change(self._placed, uid, None)
+
+    def remove(self, uid: str) -> None:
+        """Treat an item of the state as gone: its assignment, its reservation and its nomination no longer count."""
+        if uid not in self._removed.items:
+            self._change(self._removed, uid, _NOWHERE)
+
+    def restore(self, uid: str) -> None:
+        """Take back the removal of an item, if it was removed."""
+        if uid in self._removed.items:
+            self._change(self._removed, uid, None)
 
     def mark(self) -> int:
-        """Return a checkpoint for `undo`.
-
-        If `place` later replaces a placement from before the checkpoint, `undo` does not bring the old one back.
-        """
-        return len(self._placed)
+        """Return a checkpoint for `undo`. It is the number of changes so far."""
+        return len(self._log)
 
     def undo(self, mark: int) -> None:
-        """Remove every placement made since the checkpoint `mark`."""
-        self._remove(self._placed[mark:])
-        del self._placed[mark:]
+        """Revert every change made since the checkpoint `mark`."""
+        while len(self._log) > mark:
+            self._set(*self._log.pop())
 
     def view(self, item: Item) -> View:
-        """Return the view for a decision on `item`, including the trial's placements. It is valid until the next await.
-
-        Like a view of the state, it is live and also reflects later placements.
-        """
+        """Return the view for a decision on `item`. It is valid until the next await or change of the trial."""
         view = self._state.view(item, self._uids)
-        if not self._targets:
+        placed, removed = self._placed, self._removed
+        if not placed.items and not removed.items:
             return view
-        own = item.uid and item.uid in self._uids
-        besides = {each.candidate: each.presence.target for each in self._placed if own and each.item.uid == item.uid}
-        used = self._without(view, item.uid) if own or not view.shared else self._with_all(view)
-        place = (item.kind, item.namespace)
-        return view.with_overlay(Overlay(used, self._targets.get(place), besides, self._targets))
-
-    def _with_all(self, view: View) -> Int64s:
-        """Return each row's usage including all placements. The array is cached and updated in place."""
-        columns = view.columns
-        known = self._use.get(columns.key)
-        if known is None or known.columns is not columns or known.generation != self._state.generation:
-            known = self._use[columns.key] = _Use(columns, self._state.generation, view.used.copy())
-            for candidate in self._on:
-                self._show(known, candidate)
-        shown = known.used.view()
+        self._follow_state()
+        own = placed.items.get(item.uid, _NOWHERE)
+        is_removed = item.uid in removed.items
+        used = self._used(view.columns)
+        left_out = [*own.items(), *(() if is_removed else self._state.occupancy.where(item.uid).items())]
+        if left_out:
+            used = used.copy()
+            for candidate in {candidate for candidate, _ in left_out}:
+                self._show(used, view.columns, candidate, [each for at, each in left_out if at == candidate])
+        shown = used.view()
         shown.flags.writeable = False
-        return shown
+        besides = {candidate: presence.target for candidate, presence in own.items()}
+        targets = placed.targets.get((item.kind, item.namespace))
+        return view.with_overlay(Overlay(shown, targets, besides, placed.targets, removed.targets, is_removed))
 
-    def _without(self, view: View, uid: str) -> Int64s:
-        """Return each row's usage including all placements, but leaving out the item `uid`."""
-        used = view.used.copy()
-        for candidate, placed in self._on.items():
-            row = view.columns.row_of_uid.get(candidate)
-            if row is not None:
-                _pile(used, row, view.columns, (each for each in placed if not uid or each.item.uid != uid))
-        used.flags.writeable = False
-        return used
+    def _follow_state(self) -> None:
+        """Catch up with the state, in which a removed item may have changed, moved or disappeared."""
+        if self._generation != self._state.generation:
+            self._generation = self._state.generation
+            self._use.clear()
+            for uid, presences in list(self._removed.items.items()):
+                if self._state.occupancy.where(str(uid)) is not presences:
+                    self._set(self._removed, uid, presences)
 
-    def _show(self, use: _Use, candidate: str) -> None:
-        row = use.columns.row_of_uid.get(candidate)
-        if row is not None:
-            use.used[:, row] = use.columns.used[:, row]
-            _pile(use.used, row, use.columns, self._on.get(candidate, ()))
+    def _used(self, columns: Columns) -> Int64s:
+        """Return each row's usage with all changes. The array is cached and updated in place."""
+        use = self._use.get(columns.key)
+        if use is None or use.columns is not columns:
+            use = self._use[columns.key] = _Use(columns, columns.used.copy(), set(self._delta))
+        while use.stale:
+            self._show(use.used, columns, use.stale.pop())
+        return use.used
 
-    def _add(self, placed: _Placed) -> None:
-        if placed.item.uid:
-            self._uids.add(placed.item.uid)
-        self._on.setdefault(placed.candidate, []).append(placed)
+    def _show(self, used: Int64s, columns: Columns, candidate: str, without: Iterable[Presence] = ()) -> None:
+        """Write one candidate's usage to its row, clamped at 2^62."""
+        row = columns.row_of_uid.get(candidate)
+        if row is None:
+            return
+        base, delta = self._state.occupancy.ledger.use(candidate), self._delta.get(candidate, {})
+        for presence in without:
+            delta = _plus(dict(delta), presence, -1)
+        used[:, row] = [min(base.get(name, 0) + delta.get(name, 0), MAX_UNITS) for name in columns.resources]
+
+    def _change(self, layer: _Layer, key: Hashable, presences: Presences | None) -> None:
+        self._log.append((layer, key, layer.items.get(key)))
+        self._set(layer, key, presences)
+
+    def _set(self, layer: _Layer, key: Hashable, presences: Presences | None) -> None:
+        """Put an item into a layer, or with None take it out. A removed item gets its presences from the state."""
+        for candidate, presence in layer.items.pop(key, _NOWHERE).items():
+            self._charge(candidate, presence, -layer.sign)
+            layer.targets[presence.place].remove(presence.target, candidate)
+            if not layer.targets[presence.place]:
+                del layer.targets[presence.place]
+        if presences is not None:
+            now = layer.items[key] = presences if layer is self._placed else self._state.occupancy.where(str(key))
+            for candidate, presence in now.items():
+                self._charge(candidate, presence, layer.sign)
+                if presence.place not in layer.targets:
+                    layer.targets[presence.place] = Targets()
+                layer.targets[presence.place].add(presence.target, candidate)
+        if isinstance(key, str):
+            known = key in self._placed.items or key in self._removed.items
+            (self._uids.add if known else self._uids.discard)(key)
+
+    def _charge(self, candidate: str, presence: Presence, sign: int) -> None:
+        delta = _plus(self._delta.setdefault(candidate, {}), presence, sign)
+        if not any(delta.values()):
+            del self._delta[candidate]
         for use in self._use.values():
-            row = use.columns.row_of_uid.get(placed.candidate)
-            if row is not None:
-                _pile(use.used, row, use.columns, (placed,))
-        targets = self._targets.setdefault(placed.presence.place, Targets())
-        targets.add(placed.presence.target, placed.candidate)
-
-    def _remove(self, gone: list[_Placed]) -> None:
-        for placed in gone:
-            self._uids.discard(placed.item.uid)
-            here = self._on[placed.candidate]
-            here.remove(placed)
-            if not here:
-                del self._on[placed.candidate]
-            place = placed.presence.place
-            self._targets[place].remove(placed.presence.target, placed.candidate)
-            if not self._targets[place]:
-                del self._targets[place]
-        for candidate in {placed.candidate for placed in gone}:
-            for use in self._use.values():
-                self._show(use, candidate)
+            use.stale.add(candidate)
 
     def __len__(self) -> int:
-        return len(self._placed)
+        """Count the placements."""
+        return len(self._placed.items)
 
 
-def _pile(used: Int64s, row: int, columns: Columns, placed: Iterable[_Placed]) -> None:
-    """Add the requests of placed items to a row, clamped at 2^62."""
-    for each in placed:
-        for resource, amount in each.presence.requests:
-            index = columns.resources.get(resource)
-            if index is not None:
-                used[index, row] = min(int(used[index, row]) + amount, MAX_UNITS)
+def _plus(amounts: dict[str, int], presence: Presence, sign: int) -> dict[str, int]:
+    for resource, amount in presence.requests:
+        amounts[resource] = amounts.get(resource, 0) + sign * amount
+    return amounts

@@ -2,12 +2,13 @@
 
 A view is made for one item (a Pod or a Run) and covers its pool: the candidates (Nodes or Runtime Pods) that it can be
 placed on. A row is one candidate's index in the pool. A target is a placed item that affinity terms can match, and a
-trial is a set of what-if placements.
+trial is a set of what-if placements and removals.
 
 A view leaves out the item that is being placed: its resource usage, its reservation, and its role as a target. A view
 is read-only and valid only until the next await.
 """
 
+from collections import Counter
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
@@ -60,16 +61,20 @@ class Found:
 
 @dataclass(frozen=True, slots=True)
 class Overlay:
-    """What a trial adds to a view."""
+    """What a trial changes in a view."""
 
     used: Int64s
-    """The resource usage of each row, including the trial's placements."""
+    """The resource usage of each row, with the trial's placements and removals."""
     targets: Targets | None
     """The trial's targets with the item's kind and namespace."""
     besides: Mapping[str, Target]
     """The item's own placement in the trial, by candidate UID."""
     everywhere: Mapping[Place, Targets]
     """All of the trial's targets."""
+    removed: Mapping[Place, Targets]
+    """The targets of the state that the trial has removed."""
+    is_removed: bool
+    """Whether the item itself is among them."""
 
 
 class View:
@@ -131,6 +136,8 @@ class View:
         """Find the assigned or reserved items in the item's namespace that match `selector`."""
         found = self._targets.matching(selector, self._besides)
         overlay = self._overlay
+        if overlay is not None and (removed := overlay.removed.get(self._place)) is not None:
+            found -= self._emptied(removed, [Selected(selector, leaving=True)])
         if overlay is not None and overlay.targets is not None:
             found |= overlay.targets.matching(selector, overlay.besides)
         return self._found(found)
@@ -139,6 +146,8 @@ class View:
         """Find the items in this item's namespace with an affinity term for which `bears` returns true."""
         found = self._targets.bearing(bears, self._besides)
         overlay = self._overlay
+        if overlay is not None and (removed := overlay.removed.get(self._place)) is not None:
+            found -= self._emptied(removed, [Having(term) for term in self._targets.terms() if bears(term)])
         if overlay is not None and overlay.targets is not None:
             found |= overlay.targets.bearing(bears, overlay.besides)
         return self._found(found)
@@ -213,6 +222,8 @@ class View:
     def with_overlay(self, overlay: Overlay) -> "View":
         """Apply a trial's overlay to this view and return it. `shared` becomes false, so results must not be cached."""
         self._overlay = overlay
+        if overlay.is_removed:
+            self._besides = _NOWHERE
         self.used = overlay.used.view() if overlay.used is self.columns.used else overlay.used
         return self
 
@@ -279,7 +290,21 @@ class View:
                 row = self.columns.row_of_uid.get(uid)
                 if row is not None:
                     counts[row] -= query.weight(target)
+        removed = None if self._overlay is None else self._overlay.removed.get((self.pool.key.kind, namespace))
+        if removed is not None:
+            counts -= row_counts(self.pool, removed, query, (namespace, "removed"))
         return counts
+
+    def _emptied(self, removed: Targets, queries: Sequence[Query]) -> set[str]:
+        """Return the candidates on which the trial has removed the last of the state's matches of `queries`."""
+        left: Counter[str] = Counter()
+        for query in queries:
+            for counts in query.by_candidate(self._targets):
+                left.update(counts)
+            for counts in query.by_candidate(removed):
+                left.subtract(counts)
+            left.subtract({uid: query.weight(target) for uid, target in self._besides.items()})
+        return {uid for uid, count in left.items() if count <= 0}
 
     def _found(self, uids: set[str]) -> Found:
         # Ignore targets on unknown candidates. The item cannot be placed next to them, and counting them would deny it

@@ -1,4 +1,4 @@
-"""Trial: its placements count for later items in the trial, and do not change the state."""
+"""Trial: its placements and removals count for later items in the trial, and do not change the state."""
 
 from random import Random
 from typing import Any
@@ -10,6 +10,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
+from berth_server.state.view import View
 from testkit.builders import DEFAULT_PROFILE, avoids, candidate, cycle_of, item, joins, selector, state_of, term
 from testkit.invariants import canonical
 
@@ -133,3 +134,53 @@ def test_it_decides_as_the_state_would(seed: int) -> None:
                 trial.place(judged, uid)
                 twin.put_item(judged)
                 twin.hold(judged, uid)
+
+
+def _seen(view: View) -> Any:
+    """Return everything that a plugin can read of the placed items."""
+    queries = [selector(app="web"), selector(app="db")]
+    found = [view.targets(each) for each in queries] + [view.bearing(lambda each: each.matches(WEB))]
+    return (
+        view.used.tolist(),
+        [(each.rows.tolist(), each.anywhere) for each in found],
+        [view.counts(each, "ns").tolist() for each in queries],
+        {each: counts.tolist() for each, counts in view.terms(lambda _: True, "all")},
+    )
+
+
+def test_removals_and_undo_equal_a_state_built_that_way(seed: int) -> None:
+    """After any series of changes, undos and deletions beneath, every item sees what a fresh state would show."""
+    for number in range(25):
+        rng = Random(f"{seed}/{number}")
+        pods = [candidate(f"p{each}", capacity={"runs": 4, "gpu": 4}) for each in range(3)]
+        there = {f"ns/r{each}": item(f"r{each}", on=f"p{rng.randrange(3)}", **_spec(rng)) for each in range(5)}
+        new = [item(f"n{each}", **_spec(rng)) for each in range(3)]
+        state = state_of(*pods, *there.values())
+        trial, placed, removed, saved = Trial(state), {}, set(), []
+        for _ in range(16):
+            old, one, step = f"ns/r{rng.randrange(5)}", rng.choice(new), rng.randrange(8)
+            saved.append((trial.mark(), dict(placed), set(removed)))
+            if step < 2:
+                trial.remove(old)
+                removed.add(old)
+            elif step == 2:
+                trial.restore(old)
+                removed.discard(old)
+            elif step < 5:
+                placed[one.uid] = (one, f"ns/p{rng.randrange(3)}")
+                trial.place(*placed[one.uid])
+            elif step == 5:
+                trial.unplace(one.uid)
+                placed.pop(one.uid, None)
+            elif step == 6:
+                del saved[rng.randrange(len(saved)) + 1 :]
+                mark, placed, removed = saved.pop()
+                trial.undo(mark)
+            elif there.pop(old, None):
+                state.remove_item(old)
+            twin = state_of(*pods, *(each for uid, each in there.items() if uid not in removed))
+            for each, where in placed.values():
+                twin.put_item(each)
+                twin.hold(each, where)
+            for asker in (item("z"), one, there.get(old, one)):
+                assert _seen(trial.view(asker)) == _seen(twin.view(asker))
