@@ -5,12 +5,11 @@ write that may have been applied, and leaves the meaning of status codes to the 
 """
 
 import asyncio
-import socket
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
-from typing import Any, Final, Self
+from typing import Final, Self
 from urllib.parse import urlencode
 
 import aiohttp
@@ -20,6 +19,7 @@ from berth_server.api.ports import FencedError, RefusedError
 from berth_server.kube.client.credentials import Credentials, CredentialsError, Source
 from berth_server.kube.client.fence import FencedBody, check_fence
 from berth_server.kube.client.outages import outage
+from berth_server.kube.client.sockets import Sockets
 from berth_server.kube.client.tls import TlsError
 
 CONNECTIONS: Final = 256
@@ -32,12 +32,6 @@ WRITE_CONNECT_SECONDS: Final = 2.0
 
 `election.Timing.write` must be at least the sum of this, UNACKNOWLEDGED_SECONDS and the API server's write timeout.
 """
-UNACKNOWLEDGED_SECONDS: Final = 2.0
-"""The kernel drops a connection whose data is unacknowledged for this long.
-
-Without this limit, the kernel would retransmit for 15 minutes, even after the socket is closed. A former leader's write
-could then arrive when a network partition heals.
-"""
 READ_BUFFER_BYTES: Final = 2**21
 """Larger than etcd's limit on an object, so that a watch event fits in the buffer."""
 READ_TIMEOUT_SECONDS: Final = 60.0
@@ -46,8 +40,6 @@ _RENEW_PAUSE_SECONDS: Final = 5.0
 _RENEW_SECONDS: Final = 60.0
 """The timeout of a reload, so that a plugin that waits for input cannot block requests forever."""
 _UNAUTHORIZED: Final = 401
-_USER_TIMEOUT: Final[int | None] = getattr(socket, "TCP_USER_TIMEOUT", None)
-"""The TCP user timeout option (RFC 5482), or None on systems that lack it."""
 JSON_TYPE: Final = "application/json"
 MERGE_PATCH: Final = "application/merge-patch+json"
 STRATEGIC_PATCH: Final = "application/strategic-merge-patch+json"
@@ -87,34 +79,29 @@ class _Session:
     credentials: Credentials
     http: aiohttp.ClientSession
     reserved: aiohttp.ClientSession
+    sockets: Sockets
     running: int = 0
 
     async def close(self) -> None:
         await self.http.close()
         await self.reserved.close()
+        await self.sockets.close()
 
 
 def _session(credentials: Credentials) -> _Session:
     """Create the connection pools for the credentials. Raises TlsError."""
-    tls = credentials.tls.context()
+    tls, sockets = credentials.tls.context(), Sockets()
 
     def pool(limit: int) -> aiohttp.ClientSession:
         # kubernetes-asyncio's session looks up netrc and proxy settings in a thread for every request, which costs more
         # than the request. Credentials in a netrc file would also make every request with a token fail.
         return aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(limit=limit, ssl=tls, socket_factory=_socket),
+            connector=aiohttp.TCPConnector(limit=limit, ssl=tls, socket_factory=sockets.create),
             cookie_jar=aiohttp.DummyCookieJar(),
             read_bufsize=READ_BUFFER_BYTES,
         )
 
-    return _Session(credentials, pool(CONNECTIONS), pool(RESERVED_CONNECTIONS))
-
-
-def _socket(address: tuple[Any, ...]) -> socket.socket:
-    made = socket.socket(*address[:3])
-    if _USER_TIMEOUT is not None:
-        made.setsockopt(socket.IPPROTO_TCP, _USER_TIMEOUT, round(UNACKNOWLEDGED_SECONDS * 1000))
-    return made
+    return _Session(credentials, pool(CONNECTIONS), pool(RESERVED_CONNECTIONS), sockets)
 
 
 def _abort(response: aiohttp.ClientResponse) -> None:

@@ -1,18 +1,22 @@
 """Requests to the API server: headers, socket options, write fencing and connection pools."""
 
 import asyncio
+import base64
 import socket
+import ssl
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 import pytest
+import trustme
 import yaml
 from aiohttp import web
 
 from berth_server.api.ports import FencedError
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import Source
+from berth_server.kube.client.sockets import Sockets
 from berth_server.kube.election.election import LeaseRecord
 from berth_server.kube.election.lease import LeaseClient
 
@@ -20,8 +24,12 @@ TRACEPARENT = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 
 
 @asynccontextmanager
-async def answering(seen: list[Mapping[str, str]], folder: Path, binds_done=None) -> AsyncIterator[Source]:
+async def answering(seen: list[Mapping[str, str]], folder: Path, binds_done=None, ca=None) -> AsyncIterator[Source]:
     """Run a server that records headers in `seen`, and yield its Source. Binds block until `binds_done` is set."""
+    tls = None
+    if ca is not None:
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        ca.issue_cert("127.0.0.1").configure_cert(tls)
 
     async def answer(request: web.BaseRequest) -> web.Response:
         seen.append(request.headers)
@@ -33,19 +41,22 @@ async def answering(seen: list[Mapping[str, str]], folder: Path, binds_done=None
     runner = web.ServerRunner(server)
     await runner.setup()
     try:
-        site = web.TCPSite(runner, "127.0.0.1", 0)
+        site = web.TCPSite(runner, "127.0.0.1", 0, ssl_context=tls)
         await site.start()
-        yield Source(str(_kubeconfig(runner.addresses[0][1], folder)))
+        yield Source(str(_kubeconfig(runner.addresses[0][1], folder, ca)))
     finally:
         await runner.cleanup()
 
 
-def _kubeconfig(port: int, folder: Path) -> Path:
+def _kubeconfig(port: int, folder: Path, ca=None) -> Path:
+    cluster = {"server": f"{'https' if ca else 'http'}://127.0.0.1:{port}"}
+    if ca is not None:
+        cluster["certificate-authority-data"] = base64.b64encode(ca.cert_pem.bytes()).decode()
     content = {
         "apiVersion": "v1",
         "kind": "Config",
         "current-context": "c",
-        "clusters": [{"name": "c", "cluster": {"server": f"http://127.0.0.1:{port}"}}],
+        "clusters": [{"name": "c", "cluster": cluster}],
         "users": [{"name": "c", "user": {"token": "secret"}}],
         "contexts": [{"name": "c", "context": {"cluster": "c", "user": "c"}}],
     }
@@ -160,3 +171,35 @@ async def test_the_lease_does_not_wait_behind_binds(tmp_path, monkeypatch):
         finally:
             binds_done.set()
             await binds
+
+
+async def _blocked_request(connection):
+    await connection.request("POST", "/binding", body=b"{}")
+
+
+async def _blocked_watch(connection):
+    async with connection.stream("/binding", params={}, accept="application/json", silence=60.0):
+        pass
+
+
+@pytest.mark.parametrize("call", [_blocked_request, _blocked_watch], ids=["request", "watch"])
+async def test_closing_leaves_no_socket_open(call, tmp_path, monkeypatch) -> None:
+    """A call may be cancelled at any step: while it connects, during the TLS handshake, or before its response."""
+    opened, seen, done, create = [], [], asyncio.Event(), Sockets.create
+    monkeypatch.setattr(Sockets, "create", lambda *given: opened.append(create(*given)) or opened[-1])
+
+    async with answering(seen, tmp_path, done, trustme.CA()) as source:
+        steps, left_open = 0, []
+        while len(seen) < 2:
+            steps += 1
+            async with Connection(source, "berth-tests") as connection:
+                task = asyncio.create_task(call(connection))
+                for _ in range(steps):
+                    await asyncio.sleep(0)
+                task.cancel()
+                await asyncio.gather(task, return_exceptions=True)
+            if any(each.fileno() >= 0 for each in opened):
+                left_open.append(steps)
+        done.set()
+    assert opened
+    assert left_open == []
