@@ -128,7 +128,7 @@ class ToyKind:
     def assignment(self, candidate: Candidate) -> StatusPatch:
         return StatusPatch({"worker": candidate.name, "workerUID": candidate.uid})
 
-    def waiting(self, message: str) -> StatusPatch:
+    def waiting(self, message: str, reason: str = "", nominated: str | None = None) -> StatusPatch:
         return StatusPatch({"why": message})
 
     def end(self, reason: str, message: str) -> StatusPatch:

@@ -135,3 +135,26 @@ async def test_keeps_room_that_another_scheduler_made(shared_cluster: Cluster) -
             await api.clear(namespace)
             await api.delete(ObjectRef("Node", "", "kept-1"))
         assert bound["spec"]["nodeName"] == "kept-1"
+
+
+async def test_clears_a_nomination_that_cannot_come_true(shared_cluster: Cluster) -> None:
+    """The same write sets observedGeneration. A Pod with the label `runtime` gets a condition too."""
+    async with admin(shared_cluster) as api:
+        namespace = await api.new_namespace()
+        await create_node(api, "stale-1", "2")
+        try:
+            for name, cpu in (("big", "3"), ("small", "1"), ("node", "1")):
+                await create_pod(api, namespace, name, cpu)
+            await api.patch("Pod", namespace, "big", {"status": {"nominatedNodeName": "stale-1"}})
+            await api.patch("Pod", namespace, "node", {"metadata": {"labels": {"runtime": "nodejs"}}}, status=False)
+            async with serving(shared_cluster.kubeconfig(), config=SCHEDULING):
+                await _until_condition(api, namespace, "small", "True")
+                waiting = [await _until_condition(api, namespace, name, "False") for name in ("big", "node")]
+        finally:
+            await api.clear(namespace)
+            await api.delete(ObjectRef("Node", "", "stale-1"))
+        assert "nominatedNodeName" not in waiting[0]["status"]
+        shown = [
+            (each["reason"], each["observedGeneration"]) for pod in waiting for each in pod["status"]["conditions"]
+        ]
+        assert shown == [("Unschedulable", 1), ("RuntimePod", 1)]

@@ -95,6 +95,10 @@ class KindEligibility(Protocol):
         """Whether this server is the item's scheduler, whether or not the item is assigned."""
         return True
 
+    def declined(self, item: Item) -> tuple[str, str] | None:
+        """Return a reason and a message if the pending item names this scheduler, which will not schedule it."""
+        return None
+
     def is_gated(self, item: Item) -> bool:
         """Whether the item has scheduling gates."""
         return False
@@ -150,9 +154,19 @@ class KindWrites(Protocol):
         """Return the write that assigns an item."""
         ...
 
-    def waiting(self, message: str) -> StatusPatch:
-        """Return the write that records why an item is waiting."""
+    def waiting(self, message: str, reason: str = "", nominated: str | None = None) -> StatusPatch:
+        """Return the write that records why an item is waiting.
+
+        Args:
+            message: The explanation.
+            reason: A word for the cause. It is empty if the filters rejected the item, so that capacity may help.
+            nominated: The name of a candidate to nominate the item to, "" to clear its nomination, or None to keep it.
+        """
         ...
+
+    def shows_reason(self, item: Item, reason: str) -> bool:
+        """Whether the item's status has this `reason` of `waiting`, for the current generation of its spec."""
+        return True
 
     def end(self, reason: str, message: str) -> StatusPatch:
         """Return the write that ends an item which will never be placed."""

@@ -1,8 +1,9 @@
 """Writes Kubernetes Events (`events.k8s.io/v1`), at a lower priority than all other writes.
 
-Occurrences with the same object and reason form a series: one Event with a count, updated at most once a minute. Events
-wait while many binds are in flight, and are sent at a limited rate. If the queue is full they are dropped and counted,
-so recording never blocks. If an Event could not be created, the recorder tries again at its next occurrence.
+Occurrences with the same object, reason and note (apart from its numbers) form a series: one Event with a count,
+updated at most once a minute. Events wait while many binds are in flight, and are sent at a limited rate. If the queue
+is full they are dropped and counted, so recording never blocks. If an Event could not be created, the recorder tries
+again at its next occurrence.
 """
 
 import asyncio
@@ -18,6 +19,7 @@ import msgspec
 from berth_server.api.ports import KubeError, ObjectRef
 from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH, Connection
 from berth_server.kube.scheme import EVENTS, Scheme
+from berth_server.objects.conditions import without_counts
 from berth_server.objects.timestamps import format_time
 from berth_server.observability.metrics import Metrics
 
@@ -85,14 +87,14 @@ class EventRecorder:
         self._now = now
         self._monotonic = monotonic
         self._busy = busy
-        self._series: OrderedDict[tuple[str, str], _Series] = OrderedDict()
+        self._series: OrderedDict[tuple[str, str, str], _Series] = OrderedDict()
         self._queue: asyncio.Queue[_Pending] = asyncio.Queue(MAX_QUEUED)
 
     def record(
         self, regarding: ObjectRef, reason: str, note: str, *, related: ObjectRef | None = None, decision_id: str = ""
     ) -> None:
         """See Recorder. A series keeps the note and the decision ID of its first occurrence."""
-        now, key = self._monotonic(), (regarding.uid, reason)
+        now, key = self._monotonic(), (regarding.uid, reason, without_counts(note))
         known = self._series.get(key)
         if known is None or now - known.last > SERIES_SECONDS:
             if self._queue.full():

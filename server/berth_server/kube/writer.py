@@ -134,7 +134,7 @@ class StatusWriter:
         changed = {key: format_time(now) if value is NOW else value for key, value in what.status.items()}
         if what.conditions:
             newest = slot.conditions if slot.version > item.version else item.conditions
-            changed["conditions"] = with_own(newest, what.conditions, now)
+            changed["conditions"] = with_own(newest, what.conditions, now, item.generation)
         return changed
 
     def _written(self, slot: _Slot, written: Resource) -> int:

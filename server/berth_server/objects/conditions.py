@@ -4,6 +4,7 @@ A JSON merge patch replaces a whole list. A patch with only Berth's condition wo
 from a partial struct would drop the keys that this version does not know.
 """
 
+import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime
@@ -15,13 +16,17 @@ from berth_server.objects.timestamps import format_time, micros
 
 TRUE: Final = "True"
 FALSE: Final = "False"
+SCHEDULER_ERROR: Final = "SchedulerError"
+"""The reason of a condition after an attempt that failed with an error."""
+_COUNTS: Final = re.compile(r"[0-9]+")
 
 
 @dataclass(frozen=True, slots=True)
 class OwnCondition:
     """A condition that Berth sets. `status` is True, False or Unknown, as Kubernetes spells them.
 
-    A `final` condition is never changed again once it is True.
+    A `final` condition is never changed again once it is True. A condition that `observes` gets the object's
+    generation as its `observedGeneration`.
     """
 
     type: str
@@ -29,6 +34,7 @@ class OwnCondition:
     reason: str
     message: str = ""
     final: bool = False
+    observes: bool = False
 
 
 class _Object(msgspec.Struct):
@@ -76,7 +82,9 @@ def transition_time(raw: bytes, of: str, status: str) -> int | None:
     return None
 
 
-def with_own(raw: bytes, own: Iterable[OwnCondition], now: datetime) -> list[dict[str, Any]]:
+def with_own(
+    raw: bytes, own: Iterable[OwnCondition], now: datetime, generation: int | None = None
+) -> list[dict[str, Any]]:
     """Return all conditions of `raw` (a JSON list, null or empty) with `own` set; order is kept, new ones come last.
 
     `lastTransitionTime` moves only when a status changes (Kubernetes API conventions).
@@ -87,18 +95,25 @@ def with_own(raw: bytes, own: Iterable[OwnCondition], now: datetime) -> list[dic
         if condition.final and before is not None and before.get("status") == TRUE:
             continue
         moved = before is None or before.get("status") != condition.status
-        values = {
+        values: dict[str, Any] = {
             "type": condition.type,
             "status": condition.status,
             "reason": condition.reason,
             "message": condition.message,
             "lastTransitionTime": format_time(now) if moved or before is None else before.get("lastTransitionTime"),
         }
+        if condition.observes and generation is not None:
+            values["observedGeneration"] = generation
         if before is None:
             conditions.append(values)
         else:
             before.update(values)
     return conditions
+
+
+def without_counts(message: str) -> str:
+    """Return a message with its numbers masked, so that messages with the same reasons compare equal."""
+    return _COUNTS.sub("#", message)
 
 
 def _decoded(raw: bytes) -> list[dict[str, Any]]:

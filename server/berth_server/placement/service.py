@@ -252,7 +252,7 @@ class PlacementService:
         try:
             if item is None:
                 return self.work.groups.signature(uid)
-            if item.group is not None or self.kinds.of(item).settled(item) is not None:
+            if item.group is not None or item.nominated or self.kinds.of(item).settled(item) is not None:
                 return None
             return self.reader.signature(item)
         except PluginError:

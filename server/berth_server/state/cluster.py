@@ -267,7 +267,10 @@ class ClusterState:
     def _tell_of_room(self, name: Named | None) -> None:
         uid = None if name is None else self.candidate_uids.get(name)
         if uid is not None:
-            self._events.append(StateEvent(ChangeKind.CAPACITY_RELEASED, self.candidates[uid].pool, uid))
+            pool = self.candidates[uid].pool
+            self._events.append(StateEvent(ChangeKind.CAPACITY_RELEASED, pool, uid))
+            # A nomination also holds host ports, and counts in anti-affinity and topology spread.
+            self._events.append(StateEvent.of_namespace(ChangeKind.TARGET_REMOVED, pool, uid))
 
     def _reserved_on(self, item_uid: str) -> str | None:
         name = self._hold_names.get(item_uid)

@@ -3,23 +3,25 @@
 An item is a Pod or a Run, and a candidate is a Node or a Runtime Pod.
 
 As in kube-scheduler (RunFilterPluginsWithNominatedPods), the held capacity counts as used for items of equal or lower
-priority, and as free for the nominated item and for higher priorities. Nominations are keyed by candidate name, so the
-candidate need not be known. Only `ClusterState` changes them.
+priority, and as free for the nominated item and for higher priorities. The same holds for its host ports, labels and
+affinity terms, in the filters of its own candidate only. Nominations are keyed by candidate name, so the candidate need
+not be known. Only `ClusterState` changes them.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from collections.abc import Set as AbstractSet
 from operator import attrgetter
 from typing import Final
 
 import numpy as np
 
-from berth_server.objects.candidate import PoolKey
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.state.occupancy import Named
 from berth_server.state.pool import Columns, Int64s
 
+Nominee = tuple[int, Item]
+"""A nominated item, with the row of its candidate."""
 _MOST: Final = MAX_UNITS - 1
 """Caps nominated amounts, so that free capacity minus this still fits an int64."""
 
@@ -44,16 +46,7 @@ class Nominations:
         name = (item.kind, item.pool.namespace, item.nominated)
         self._by_name.setdefault(name, {})[item.uid] = item
         self._known[item.uid] = name
-        is_as_it_was = (
-            before is not None
-            and where == name
-            and (before.priority, before.requests)
-            == (
-                item.priority,
-                item.requests,
-            )
-        )
-        return None if is_as_it_was else where
+        return None if before is not None and where == name and _held(before) == _held(item) else where
 
     def forget(self, uid: str) -> Named | None:
         """Remove an item's nomination. Return the candidate that it was nominated to, or None."""
@@ -64,29 +57,20 @@ class Nominations:
                 del self._by_name[name]
         return name
 
-    def room(self, pool: PoolKey, columns: Columns, item: Item, besides: AbstractSet[str]) -> Int64s | None:
-        """Return the capacity held for other nominated items that `item` may not use, or None if there is none.
+    def against(self, columns: Columns, item: Item, besides: AbstractSet[str]) -> list[Nominee]:
+        """Return the other nominated items that `item` must leave capacity for, on the rows of `columns`.
 
-        The array is int64[resources, candidates]. `besides` has the UIDs of items that a what-if `Trial` has already
-        placed. Their nominations are ignored.
+        `besides` has the UIDs of items that a what-if `Trial` has placed or removed. Their nominations are ignored.
         """
-        found: Int64s | None = None
-        priority = self._priority(item)
+        priority, found = self._priority(item), list[Nominee]()
         for (kind, namespace, name), items in self._by_name.items():
-            row = columns.row_of_name.get(name) if (kind, namespace) == pool[:2] else None
-            if row is None:
-                continue
-            for uid, nominated in items.items():
-                if uid == item.uid or uid in besides or self._priority(nominated) < priority:
-                    continue
-                if found is None:
-                    found = np.zeros(columns.used.shape, np.int64)
-                for resource, amount in nominated.requests:
-                    index = columns.resources.get(resource)
-                    if index is not None:
-                        found[index, row] = min(int(found[index, row]) + amount, _MOST)
-        if found is not None:
-            found.flags.writeable = False
+            row = columns.row_of_name.get(name) if (kind, namespace) == columns.key[:2] else None
+            if row is not None:
+                found += [
+                    (row, other)
+                    for uid, other in items.items()
+                    if uid != item.uid and uid not in besides and self._priority(other) >= priority
+                ]
         return found
 
     def where(self, uids: AbstractSet[str]) -> list[Named]:
@@ -99,6 +83,23 @@ class Nominations:
 
     def __len__(self) -> int:
         return len(self._known)
+
+
+def held_capacity(columns: Columns, nominees: Iterable[Nominee]) -> Int64s:
+    """Return the sum of the nominees' requests, as int64[resources, candidates]."""
+    found = np.zeros(columns.used.shape, np.int64)
+    for row, item in nominees:
+        for resource, amount in item.requests:
+            index = columns.resources.get(resource)
+            if index is not None:
+                found[index, row] = min(int(found[index, row]) + amount, _MOST)
+    found.flags.writeable = False
+    return found
+
+
+def _held(item: Item) -> object:
+    """Return the fields through which a nominated item affects other items."""
+    return item.priority, item.requests, item.labels, item.terms
 
 
 def _waits_for_room(item: Item) -> bool:

@@ -24,7 +24,7 @@ from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.related import FORBIDDEN, Related, RelatedKey
 from berth_server.objects.selectors import Selector
 from berth_server.state.domains import Domains, domains_by, domains_of, topology_value
-from berth_server.state.nominations import Nominations
+from berth_server.state.nominations import Nominations, Nominee, held_capacity
 from berth_server.state.occupancy import Named, Occupancy, Place
 from berth_server.state.pool import Columns, Int64s, Pool
 from berth_server.state.row_counts import Having, Query, Selected, row_counts
@@ -81,7 +81,8 @@ class View:
     """One pool, as seen by one item. Arrays are int64[R, N], for R resources and N rows, as in `Columns`.
 
     `used` is the resource usage, without the item's own.
-    `nominated` is the capacity held for other, nominated items, or None if there is none. Scores ignore it.
+    `nominees` are the other, nominated items that the filters must count, each with its row. Scores ignore them.
+    `nominated` is the capacity held for them, or None if there is none.
     """
 
     __slots__ = (
@@ -93,6 +94,7 @@ class View:
         "columns",
         "generation",
         "nominated",
+        "nominees",
         "pool",
         "used",
     )
@@ -117,7 +119,8 @@ class View:
             if rows := [uid for uid in presences if uid in columns.row_of_uid]:
                 self.used = _without(occupancy, columns, item.uid, rows)
         kept = around.nominations
-        self.nominated: Int64s | None = kept.room(pool.key, columns, item, besides) if kept else None
+        self.nominees: Sequence[Nominee] = kept.against(columns, item, besides) if kept else ()
+        self.nominated: Int64s | None = held_capacity(columns, self.nominees) if self.nominees else None
 
     @property
     def shared(self) -> bool:

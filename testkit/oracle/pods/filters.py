@@ -1,7 +1,7 @@
 """A slow reference implementation of kube-scheduler's default filters. It checks one Node at a time, from manifests."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from testkit.oracle.pods.requests import allocatable, asked
 from testkit.oracle.pods.terms import matches, terms, together
@@ -40,8 +40,11 @@ class Rejection:
 
 
 def first_rejection(world: World, pod: Json, node: Json) -> Rejection | None:
-    """Return the rejection that kube-scheduler reports."""
-    return next(rejections(world, pod, node), None)
+    """Return the rejection that kube-scheduler reports. It filters with the Node's nominated Pods, then without."""
+    here = {"nodeName": node["metadata"]["name"]}
+    coming = [{**other, "spec": other["spec"] | here} for other in world.coming_to(node, pod)]
+    passes = [replace(world, pods=[*world.pods, *coming]), world] if coming else [world]
+    return next((found for each in passes for found in rejections(each, pod, node)), None)
 
 
 def rejections(world: World, pod: Json, node: Json) -> Iterator[Rejection]:
@@ -92,7 +95,7 @@ def ports_taken(world: World, pod: Json, node: Json) -> bool:
 
 def lacks(world: World, pod: Json, node: Json) -> list[str]:
     """Return the insufficient resources, in the order in which they are checked."""
-    there = world.on(node) + world.coming_to(node, pod)
+    there = world.on(node)
     short = ["pods"] if len(there) + 1 > allocatable(node, "pods") else []
     for key in ("cpu", "memory", "ephemeral-storage", "example.com/gpu"):
         wanted = asked(pod, key)

@@ -30,19 +30,10 @@ def world(rng: Random) -> World:
 def nominate(rng: Random, there: World) -> None:
     """Add unbound Pods of another scheduler, each nominated to a Node that may no longer exist."""
     for number in range(rng.randint(1, 3)):
-        metadata = {"name": f"coming-{number}", "namespace": "a", "uid": f"uid-coming-{number}"}
-        requests = {"cpu": rng.choice(("500m", "1", "2")), "memory": rng.choice(("256Mi", "1Gi"))}
-        containers = [{"name": "main", "image": "app", "resources": {"requests": requests}}]
+        coming = pod(rng, f"coming-{number}")
+        coming["spec"] |= {"priority": rng.choice((0, 5, 10)), "schedulerName": "theirs"}
         where = rng.choice([node["metadata"]["name"] for node in there.nodes] + ["gone"])
-        there.pods.append(
-            {
-                "apiVersion": "v1",
-                "kind": "Pod",
-                "metadata": metadata,
-                "spec": {"containers": containers, "priority": rng.choice((0, 5, 10)), "schedulerName": "theirs"},
-                "status": {"phase": "Pending", "nominatedNodeName": where},
-            }
-        )
+        there.pods.append(coming | {"status": {"phase": "Pending", "nominatedNodeName": where}})
 
 
 def _node(rng: Random, number: int, *, is_roomy: bool) -> Json:

@@ -155,13 +155,21 @@ async def test_a_failure_is_not_tried_again(bench: Bench, code: int) -> None:
 async def test_one_that_was_not_created_is_tried_again_with_the_next(bench: Bench, code: int, want: list[str]) -> None:
     """The retry uses the same name, so it cannot create a duplicate. Later repeats join the series as usual."""
     bench.connection.codes = [code]
-    for seconds, note in ((0, "first"), (1, "second"), (1, "third")):
+    for seconds, note in ((0, "try 1"), (1, "try 2"), (1, "try 3")):
         bench.now += seconds
         bench.waits(note=note)
         await bench.send()
     assert [each[0] for each in bench.connection.sent] == want
     assert len({each[2]["metadata"]["name"] for each in bench.connection.sent}) == 1
-    assert bench.connection.sent[-1][2]["note"] == ("first", "second")[len(want) - 1]
+    assert bench.connection.sent[-1][2]["note"] == f"try {len(want)}"
+
+
+async def test_a_changed_reason_makes_a_new_event_and_a_changed_count_does_not(bench: Bench) -> None:
+    notes = ["0/1 nodes: 1 Insufficient cpu", "0/20 nodes: 20 Insufficient cpu", "0/20 nodes: 20 Too many pods"]
+    for note in notes:
+        bench.waits(note=note)
+    await bench.send()
+    assert [each[2]["note"] for each in bench.connection.sent] == [notes[0], notes[2]]
 
 
 async def test_too_many_are_dropped(bench: Bench) -> None:
@@ -186,7 +194,7 @@ async def test_a_series_that_is_over_is_forgotten(bench: Bench) -> None:
     for name in "abc":
         bench.now += 0.6 * SERIES_SECONDS
         bench.waits(name)
-    assert [uid for uid, _ in bench.recorder._series] == ["ns/b", "ns/c"]
+    assert [uid for uid, *_ in bench.recorder._series] == ["ns/b", "ns/c"]
 
 
 async def test_a_long_note_is_cut(bench: Bench) -> None:

@@ -170,6 +170,7 @@ class Outgoing:
     ref: ObjectRef
     version: int
     conditions: bytes
+    generation: int | None = None
 
 
 class Writer(Protocol):

@@ -11,9 +11,9 @@ from typing import Final
 
 from berth_server.groups.model.outcome import NOBODY, Outcome, Verdict
 from berth_server.groups.model.tree import Composite, Tree
+from berth_server.objects.conditions import SCHEDULER_ERROR
 
 UNSCHEDULABLE: Final = "Unschedulable"
-SCHEDULER_ERROR: Final = "SchedulerError"
 _MAX_MESSAGE: Final = 1024
 """Messages are truncated to this length, because a plugin's error can be arbitrarily long."""
 

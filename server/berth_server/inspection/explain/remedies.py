@@ -25,6 +25,20 @@ def remedies(state: ClusterState, kind: Kind, cycle: Cycle) -> list[str]:
     """Return up to `MOST` distinct remedies for an item that fits nowhere, for the most frequent reason first."""
     if not len(cycle.view.columns):
         return [kind.describe_member(cycle.item.pool)]
+    return [*_for_nominations(state, kind, cycle), *_for_rejections(state, kind, cycle)][:MOST]
+
+
+def _for_nominations(state: ClusterState, kind: Kind, cycle: Cycle) -> Iterator[str]:
+    """Yield a remedy if only a nomination keeps the item from a candidate."""
+    if not cycle.view.nominees:
+        return
+    view = state.view(cycle.item, {other.uid for _, other in cycle.view.nominees})
+    rows = np.flatnonzero(Cycle(cycle.profile, cycle.item, view).filter() == 0)
+    if len(rows):
+        yield f"the capacity on {view.columns.names[rows[0]]} that is held for nominated {kind.MESSAGES.items}"
+
+
+def _for_rejections(state: ClusterState, kind: Kind, cycle: Cycle) -> list[str]:
     verdicts = cycle.verdicts()
     against = np.count_nonzero(verdicts, axis=0)
     if against.min() > 1:
@@ -39,7 +53,7 @@ def remedies(state: ClusterState, kind: Kind, cycle: Cycle) -> list[str]:
     counts = np.bincount(codes)
     order = sorted(np.flatnonzero(counts).tolist(), key=lambda code: (-counts[code], code))
     every = (each for code in order for each in _for_reason(state, kind, cycle, alone[codes == code], code))
-    return list(dict.fromkeys(every))[:MOST]
+    return list(dict.fromkeys(every))
 
 
 def _for_reason(state: ClusterState, kind: Kind, cycle: Cycle, rows: Rows, code: int) -> Iterator[str]:

@@ -4,6 +4,7 @@ The checks run in this order: permanent conditions, the Pod's scheduler, tempora
 """
 
 from dataclasses import dataclass
+from typing import Final
 
 from berth_server.framework.eligibility import (
     AlreadyAssigned,
@@ -20,6 +21,11 @@ from berth_server.kinds.pod.spec import needs_of
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.faults import InvalidSpec, UnsupportedField, shown
 from berth_server.objects.item import Item, Stage
+
+_RUNTIME_POD: Final = (
+    "Berth does not schedule Pods with the label runtime, which marks the Runtime Pods of kruntimes: "
+    "remove the label, or set kinds.pod.runtimePods to true in Berth's configuration"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +81,15 @@ def is_queued(item: Item, claims: Ownership) -> bool:
 def is_ours(item: Item, claims: Ownership) -> bool:
     """See Kind."""
     return _not_ours(item, claims) is None
+
+
+def declined(item: Item, claims: Ownership) -> tuple[str, str] | None:
+    """See Kind. No other scheduler takes a Pod that names this one, so its status must explain the wait."""
+    routing = routing_of(item)
+    if not routing.is_runtime or claims.runtime_pods or routing.scheduler not in claims.schedulers:
+        return None
+    waits = item.stage is Stage.PENDING and not item.terminating and not routing.gates
+    return ("RuntimePod", _RUNTIME_POD) if waits else None
 
 
 def _not_ours(item: Item, claims: Ownership) -> Ineligible | None:

@@ -65,13 +65,17 @@ class PodKind(Kind):
         """See Kind."""
         return eligibility.is_ours(item, self._claims)
 
+    def declined(self, item: Item) -> tuple[str, str] | None:
+        """See Kind."""
+        return eligibility.declined(item, self._claims)
+
     def is_gated(self, item: Item) -> bool:
         """See Kind."""
         return item.stage is Stage.PENDING and bool(routing_of(item).gates)
 
     def concerns(self, item: Item) -> object:
         """See Kind."""
-        return item.labels, item.group, item.status
+        return item.labels, item.group, item.status, item.nominated, item.generation
 
     def fault(self, item: Item) -> tuple[str, str] | None:
         """See Kind."""
@@ -113,9 +117,13 @@ class PodKind(Kind):
         """See Kind."""
         return writes.assignment(candidate)
 
-    def waiting(self, message: str) -> StatusPatch:
+    def waiting(self, message: str, reason: str = "", nominated: str | None = None) -> StatusPatch:
         """See Kind."""
-        return writes.waiting(message)
+        return writes.waiting(message, reason, nominated)
+
+    def shows_reason(self, item: Item, reason: str) -> bool:
+        """See Kind."""
+        return writes.shows_reason(item, reason)
 
     def end(self, reason: str, message: str) -> StatusPatch:
         """See Kind."""

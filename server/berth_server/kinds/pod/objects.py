@@ -85,6 +85,7 @@ class PodCondition(resources.Condition, frozen=True, rename="camel"):
     """One entry of `status.conditions` of a Pod."""
 
     message: str | None = None
+    observed_generation: int | None = None
 
 
 class PodStatus(resources.PodStatus, frozen=True, rename="camel"):

@@ -108,8 +108,8 @@ class RunKind(Kind):
         """See Kind."""
         return writes.assignment(candidate)
 
-    def waiting(self, message: str) -> StatusPatch:
-        """See Kind."""
+    def waiting(self, message: str, reason: str = "", nominated: str | None = None) -> StatusPatch:  # noqa: ARG002 -- see Kind
+        """See Kind. A Run has one reason for waiting, and no nomination."""
         return writes.waiting(message)
 
     def end(self, reason: str, message: str) -> StatusPatch:

@@ -26,4 +26,5 @@ class ApiClient:
 
 def outgoing(item: Item) -> Outgoing:
     """Return the item's reference, version and conditions as last observed."""
-    return Outgoing(ObjectRef(item.kind, item.namespace, item.name, item.uid), item.version, item.conditions)
+    ref = ObjectRef(item.kind, item.namespace, item.name, item.uid)
+    return Outgoing(ref, item.version, item.conditions, item.generation)

@@ -156,7 +156,9 @@ class Reader:
 
     def signature(self, item: Item) -> tuple[Hashable, ...]:
         """Return the values of the item that the default profile's filters read. Raises PluginError."""
-        return self.engine("", item.kind).signature(item, self.state.view(item))
+        view = self.state.view(item)
+        # Which nominations apply depends on the item's priority and UID, which no plugin reads.
+        return *self.engine("", item.kind).signature(item, view), frozenset(other.uid for _, other in view.nominees)
 
     def new_cycle(self, item: Item, profile: str = "", trial: Trial | None = None) -> Cycle:
         """Start a cycle for `item`. The cycle is valid until the next await, and runs PreFilter on first use.

@@ -23,7 +23,7 @@ def with_nearest_miss(kind: Kind, cycle: Cycle, rows: Rows, code: int, now: int 
     found = cycle.nearest(rows, code)
     if found is None:
         return ReasonCount(plugin, reason, len(rows))
-    text = found.note or "; ".join(_needs(kind, lack) for lack in found.lacks)
+    text = found.note or "; ".join(_needs(kind, lack) + _held(kind, view, found.row, lack) for lack in found.lacks)
     if now is not None and found.lacks and (ties := _ties(cycle, rows, found.lacks)) > 1:
         text += f" on {ties} {kind.MESSAGES.candidates}"
     nearest = CandidateRef(view.columns.names[found.row], view.columns.uids[found.row]) if found.row >= 0 else None
@@ -46,6 +46,13 @@ def group_miss_text(
 def _needs(kind: Kind, lack: Lack) -> str:
     needs, free = (kind.format_quantity(lack.resource, units) for units in (lack.needs, lack.free))
     return f"{lack.resource}: needs {needs}, free {free}"
+
+
+def _held(kind: Kind, view: View, row: int, lack: Lack) -> str:
+    index = view.columns.resources.get(lack.resource)
+    if view.nominated is None or index is None or not (units := view.nominated.item(index, row)):
+        return ""
+    return f" ({kind.format_quantity(lack.resource, units)} held for nominated {kind.MESSAGES.items})"
 
 
 def _free(kind: Kind, total: Lack, request: int) -> str:

@@ -103,6 +103,7 @@ class EventHandlers:
     def _item_changed(self, before: Item | None, after: Item) -> None:
         if not self._is_ours(after):
             self._forget(after.uid)
+            self._reporter.not_queued(after)
             return
         if self._stale.caught_up(after):
             self._wake(after)

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from berth_server.api.ports import KubeError
+from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.item import Stage
 from berth_server.placement.context.api_client import ApiClient
 from berth_server.placement.context.attempts import Attempt
@@ -189,7 +190,9 @@ class Requeuer:
             isinstance(requeue, Error) and not requeue.refused
         ):
             return
+        is_rejected = result.status is CycleStatus.UNSCHEDULABLE
+        reason = SCHEDULER_ERROR if isinstance(requeue, Error) else "" if is_rejected else result.reasons[0]
         if item is not None:
-            self._reporter.waits(item, requeue.message, result.message, decision_id=result.decision_id)
-        elif attempt.is_group and (isinstance(requeue, Error) or result.status is CycleStatus.UNSCHEDULABLE):
-            self._reporter.group_waits(attempt.uid, requeue.message, result.decision_id)
+            self._reporter.waits(item, requeue.message, result.message, reason=reason, decision_id=result.decision_id)
+        elif attempt.is_group and (isinstance(requeue, Error) or is_rejected):
+            self._reporter.group_waits(attempt.uid, requeue.message, result.decision_id, reason)

@@ -14,8 +14,7 @@ from typing import Final
 
 from berth_server.api.ports import KubeError, NotFoundError, ObjectRef, Outgoing
 from berth_server.groups.status.conditions import EVENTS, INVALID
-from berth_server.groups.status.failures import SCHEDULER_ERROR
-from berth_server.objects.conditions import TRUE, OwnCondition, read_conditions
+from berth_server.objects.conditions import SCHEDULER_ERROR, TRUE, OwnCondition, read_conditions
 from berth_server.objects.group import Group
 from berth_server.objects.writes import StatusPatch
 from berth_server.placement.context.api_client import ApiClient

@@ -5,24 +5,30 @@ item, and only if its reasons or their order have changed. A change of its count
 is retried a minute later on the item's newest version, unless the message was replaced or the item is no longer
 pending.
 
+Other components act on the condition's reason and generation, and on the nomination, so a change of those waits only
+for a second. The same write clears a nomination that cannot come true.
+
 Items with equal scheduling inputs share one message, which the queue stores. The reporter fetches that message for one
 item at a time, as the write budget (a rate limit) allows, so the cost does not grow with the number of pending items.
 """
 
 import asyncio
-import re
 from collections import OrderedDict
 from contextvars import Context
+from dataclasses import dataclass
 from math import inf
 from typing import TYPE_CHECKING, Final
 
-from berth_server.api.ports import KubeError, NotFoundError
+from berth_server.api.ports import ConflictError, KubeError, NotFoundError
 from berth_server.objects.clock import ScheduleWakeup
+from berth_server.objects.conditions import without_counts
 from berth_server.objects.heap import LazyHeap
 from berth_server.objects.item import Item, Stage
+from berth_server.objects.writes import StatusPatch
 from berth_server.placement.context.api_client import ApiClient, outgoing
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
+from berth_server.placement.status.nominations import awaits_termination, fits_after_termination
 from berth_server.queue.pending import PendingQueue
 from berth_server.state.reservations import Reservations
 
@@ -33,7 +39,18 @@ NOTE_PAUSE_SECONDS: Final = 60.0
 LOOKS: Final = 500
 """The maximum number of items to fetch messages for in one step, which takes a few milliseconds."""
 _LOOK_PAUSE: Final = 0.05
-_COUNTS: Final = re.compile(r"[0-9]+")
+_URGENT_PAUSE_SECONDS: Final = 1.0
+
+
+@dataclass(frozen=True, slots=True)
+class _Waiting:
+    """Why an item waits. `reason` is as in `Kind.waiting`."""
+
+    message: str
+    reason: str = ""
+    decision_id: str = ""
+    drains: bool = False
+    """For a group member: whether capacity is being freed for its tree."""
 
 
 class Reporter:
@@ -54,7 +71,7 @@ class Reporter:
         self._api = api
         self._telemetry = telemetry
         self._schedule_wakeup = schedule_wakeup
-        self._wanted: dict[str, str] = {}
+        self._wanted: dict[str, _Waiting] = {}
         self._noted_at: dict[str, float] = {}
         self._due: LazyHeap[str, float] = LazyHeap()
         """The earliest time at which each message in `_wanted` may be written."""
@@ -63,34 +80,62 @@ class Reporter:
         self._tasks: set[asyncio.Task[None]] = set()
         self.members: Callable[[str], Iterable[Item]] = lambda _: ()
         """Returns the pending members of a group tree, given the UID of its root."""
-        self._unreported: OrderedDict[str, tuple[str, str]] = OrderedDict()
-        """Group messages that have yet to be reported, with their decision ids, by member UID."""
+        self.is_preempting: Callable[[Item], bool] = lambda _: False
+        """Whether evictions for an item are under way that the state does not show yet. It keeps its nomination."""
+        self._unreported: OrderedDict[str, _Waiting] = OrderedDict()
+        """The messages of group members and declined items that have yet to be reported, by UID."""
 
     @property
     def _has_unreported(self) -> bool:
-        return bool(self._unreported) or self._queue.has_unreported
+        # A standby replica collects declined items, and reports them when it becomes the leader.
+        return (bool(self._unreported) and self._reader.replica.leader) or self._queue.has_unreported
 
-    def group_waits(self, uid: str, message: str, decision_id: str = "") -> None:
+    def group_waits(self, uid: str, message: str, decision_id: str = "", reason: str = "") -> None:
         """Queue a message for the pending members of a tree. There may be thousands, so they are handled in batches."""
-        self._unreported.update((item.uid, (message, decision_id)) for item in self.members(uid))
+        members = list(self.members(uid))
+        waiting = _Waiting(message, reason, decision_id, awaits_termination(self._reader.state, members))
+        self._unreported.update((item.uid, waiting) for item in members)
+
+    def not_queued(self, item: Item) -> None:
+        """Queue a message for an item that names this scheduler but is declined, unless the item already shows it."""
+        found = self._reader.kind(item).declined(item)
+        if found is not None and self._is_news(item, waiting := _Waiting(found[1], found[0])):
+            self._unreported[item.uid] = waiting
+            self.schedule_messages()
 
     def schedule_messages(self) -> None:
         """Schedule a wake-up if any item has yet to receive its shared message."""
         if self._has_unreported:
             self._schedule_wakeup(self.next_due())
 
-    def waits(self, item: Item, message: str, note: str = "", *, decision_id: str = "") -> None:
-        """Report why an item is pending, in an Event and in its status. `note` overrides the Event's text."""
+    def waits(self, item: Item, message: str, note: str = "", *, reason: str = "", decision_id: str = "") -> None:
+        """Report why an item is pending, in an Event and in its status.
+
+        `note` overrides the Event's text. See `Kind.waiting` for `reason`.
+        """
+        self._report(item, _Waiting(message, reason, decision_id), note)
+
+    def _report(self, item: Item, waiting: _Waiting, note: str = "") -> None:
         self._telemetry.recorder.record(
-            outgoing(item).ref, "FailedScheduling", note or message, decision_id=decision_id
+            outgoing(item).ref, "FailedScheduling", note or waiting.message, decision_id=waiting.decision_id
         )
-        if same_reasons(item.message, message) or item.stage is not Stage.PENDING:
+        if item.stage is Stage.PENDING and self._is_news(item, waiting):
+            self._schedule_write(item, waiting, urgent=self._is_urgent(item, waiting))
+        else:
             self._drop(item.uid)
-            return
-        known = item.uid in self._wanted
-        self._wanted[item.uid] = message
-        if not known:
-            self._schedule_write(item.uid)
+
+    def _is_news(self, item: Item, waiting: _Waiting) -> bool:
+        return not same_reasons(item.message, waiting.message) or self._is_urgent(item, waiting)
+
+    def _is_urgent(self, item: Item, waiting: _Waiting) -> bool:
+        return not self._reader.kind(item).shows_reason(item, waiting.reason) or self._ends_nomination(item, waiting)
+
+    def _ends_nomination(self, item: Item, waiting: _Waiting) -> bool:
+        if not item.nominated or self.is_preempting(item):
+            return False
+        if waiting.reason:
+            return True
+        return not (waiting.drains if item.group else fits_after_termination(self._reader, item))
 
     def forget(self, uid: str) -> None:
         """Forget an item that is no longer pending."""
@@ -122,10 +167,10 @@ class Reporter:
 
     def _report_next_shared(self) -> None:
         state = self._reader.state
-        if self._unreported:
-            uid, (message, decision_id) = self._unreported.popitem(last=False)
+        if self._unreported and self._reader.replica.leader:
+            uid, waiting = self._unreported.popitem(last=False)
             if uid in state.items and uid not in state.holds:
-                self.waits(state.items[uid], message, decision_id=decision_id)
+                self._report(state.items[uid], waiting)
         elif (found := self._queue.take_unreported()) is not None:
             if found[0] in state.items:
                 self.waits(state.items[found[0]], found[1])
@@ -134,13 +179,15 @@ class Reporter:
 
     def _write(self, uid: str, now: float) -> None:
         self._due.discard(uid)
-        message, item = self._wanted.pop(uid), self._reader.state.items.get(uid)
-        if item is None or not self._needs_write(item, message):
+        waiting, item = self._wanted.pop(uid), self._reader.state.items.get(uid)
+        if item is None or not self._needs_write(item, waiting):
             return
         self._noted_at[uid] = now
         self._api.budget.record_message(now)
+        nominated = "" if self._ends_nomination(item, waiting) else None
+        patch = self._reader.kind(item).waiting(waiting.message, waiting.reason, nominated)
         # Use an empty context, so that the write does not join the trace of the call that ran the timers.
-        task = asyncio.create_task(self._note(item, message), name=f"note {uid}", context=Context())
+        task = asyncio.create_task(self._note(item, waiting, patch), name=f"note {uid}", context=Context())
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
@@ -149,34 +196,33 @@ class Reporter:
         while self._tasks:
             await asyncio.wait(list(self._tasks))
 
-    def _needs_write(self, item: Item, message: str) -> bool:
+    def _needs_write(self, item: Item, waiting: _Waiting) -> bool:
         # Skip a reserved item, which may be bound at any moment. If the bind fails, the next attempt reports again.
         reserved = self._reservations.of_item(item.uid) is not None
-        return item.stage is Stage.PENDING and not reserved and not same_reasons(item.message, message)
+        return item.stage is Stage.PENDING and not reserved and self._is_news(item, waiting)
 
-    async def _note(self, item: Item, message: str) -> None:
+    async def _note(self, item: Item, waiting: _Waiting, patch: StatusPatch) -> None:
         try:
-            await self._api.writer.note(outgoing(item), self._reader.kind(item).waiting(message))
+            await self._api.writer.note(outgoing(item), patch)
         except NotFoundError:
             return
         except KubeError as error:
             self._telemetry.log.warning(
                 "failed to write a status message; retrying", run_uid=item.uid, reason=str(error)
             )
-            self._retry_later(item.uid, message)
+            # Retry later, unless the message was replaced or the item is no longer pending.
+            if item.uid not in self._wanted and item.uid in self._noted_at:
+                self._schedule_write(item, waiting, urgent=isinstance(error, ConflictError) and bool(item.nominated))
 
-    def _retry_later(self, uid: str, message: str) -> None:
-        """Retry a failed write later, unless the message was replaced or the item is no longer pending."""
-        if uid in self._wanted or uid not in self._noted_at:
+    def _schedule_write(self, item: Item, waiting: _Waiting, *, urgent: bool) -> None:
+        now, uid = self._reader.clock.monotonic(), item.uid
+        is_scheduled, self._wanted[uid] = uid in self._wanted, waiting
+        if is_scheduled and not urgent:
             return
-        self._wanted[uid] = message
-        self._schedule_write(uid)
-
-    def _schedule_write(self, uid: str) -> None:
-        now = self._reader.clock.monotonic()
-        at = max(now, self._noted_at.get(uid, now - NOTE_PAUSE_SECONDS) + NOTE_PAUSE_SECONDS)
-        self._due.push(uid, at)
-        self._schedule_wakeup(at)
+        at = self._noted_at.get(uid, -inf) + (_URGENT_PAUSE_SECONDS if urgent else NOTE_PAUSE_SECONDS)
+        # A nomination blocks other items, so its end goes ahead of the messages that wait for the budget.
+        self._due.push(uid, max(at, 0.0) if item.nominated else max(at, now))
+        self._schedule_wakeup(max(at, now))
 
     def _drop(self, uid: str) -> None:
         self._wanted.pop(uid, None)
@@ -185,4 +231,4 @@ class Reporter:
 
 def same_reasons(written: str, message: str) -> bool:
     """Whether two messages are equal apart from their numbers."""
-    return _COUNTS.sub("#", written) == _COUNTS.sub("#", message)
+    return without_counts(written) == without_counts(message)

@@ -66,7 +66,7 @@ async def test_an_invalid_pod_says_so_in_its_condition() -> None:
     await harness.advance(1)
     await harness.rest()
     condition = condition_of(harness, "bad")
-    assert (condition["status"], condition["reason"]) == ("False", "Unschedulable")
+    assert (condition["status"], condition["reason"]) == ("False", "InvalidResources")
     assert "cpu" in condition["message"]
 
 

@@ -77,7 +77,7 @@ async def test_refuses_what_is_not_judged() -> None:
     await harness.rest()
     assert node_of(harness, "a") == ""
     want = "not evaluated: VolumeBinding (1 unbound claim)"
-    assert (condition_of(harness, "a")["reason"], condition_of(harness, "a")["message"]) == ("Unschedulable", want)
+    assert (condition_of(harness, "a")["reason"], condition_of(harness, "a")["message"]) == ("NotJudged", want)
     harness.put(
         {
             "apiVersion": "v1",

@@ -5,6 +5,7 @@ The rules are those of kube-scheduler's InterPodAffinity:
 - An existing Pod counts toward the new Pod's required affinity only if it matches all the required terms.
 - If no existing Pod matches those terms but the new Pod does, the new Pod may go to any Node with the topology keys.
 - The required anti-affinity of existing Pods is enforced like the new Pod's own.
+- A nominated Pod counts in anti-affinity on its own Node only, not in the rest of the topology domain.
 """
 
 from collections.abc import Hashable, Iterable, Mapping
@@ -60,16 +61,22 @@ class InterPodAffinity(Flat):
         """Find the Pods that match this Pod's terms, and the terms of existing Pods that match this Pod."""
         own = needs_of(item).affinities
         bearing = _bearing(item, view) if view.bears_anywhere else []
-        if own == _NONE and not bearing:
+        repelling = _repelling_nominees(item, view)
+        if own == _NONE and not bearing and not repelling:
             return None
         codes = np.zeros(len(view.columns), np.uint8)
+        codes[repelling] = _EXISTING
         for bears, counts in bearing:
             if bears.role is TermRole.REPELS:
                 codes[_in_domains(bears.term.topology_key, counts, view)] = _EXISTING
         for term in own.repelled:
             codes[_in_domains(term.topology_key, _count((term,), view), view)] = _ANTI_AFFINITY
+            codes[_nominated((term,), view)] = _ANTI_AFFINITY
         if own.required:
-            codes[~_near(own.required, item, view)] = _AFFINITY
+            far = ~_near(own.required, item, view)
+            # A nominated Pod cannot satisfy the terms, but kube-scheduler then reports a conflict on its Node first.
+            far[[row for row in _nominated(own.required, view) if codes[row]]] = False
+            codes[far] = _AFFINITY
         return _Prepared(codes, _sums(own, bearing, view))
 
     def class_key(self, item: Item) -> Hashable:
@@ -79,7 +86,7 @@ class InterPodAffinity(Flat):
     def signature(self, item: Item, view: View) -> Hashable:
         """Return the class key, or None if the Pod has no terms and no other Pod's term selects it."""
         moot = needs_of(item).affinities == _NONE and not (view.bears_anywhere and _bearing(item, view))
-        return None if moot else self.class_key(item)
+        return None if moot and not _repelling_nominees(item, view) else self.class_key(item)
 
     def filter(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Codes:
         """See Filter."""
@@ -116,6 +123,29 @@ def _bearing(item: Item, view: View) -> list[tuple[PlacedTerm, Int64s]]:
         return isinstance(term, PlacedTerm) and term.term.matches(namespace, around, labels)
 
     return view.terms(bears, (namespace, frozenset(labels.items()), frozenset(around.items())))
+
+
+def _repelling_nominees(item: Item, view: View) -> list[int]:
+    """Return the rows with a nominated Pod whose required anti-affinity matches this Pod."""
+    return [
+        row
+        for row, other in view.nominees
+        for term in needs_of(other).affinities.repelled
+        if _selects(term, item, view) and view.domains(term.topology_key).present[row]
+    ]
+
+
+def _nominated(terms: tuple[Term, ...], view: View) -> list[int]:
+    """Return the rows that have the topology keys, and a nominated Pod that matches all of the terms."""
+    return [
+        row
+        for row, other in view.nominees
+        if all(_selects(term, other, view) and view.domains(term.topology_key).present[row] for term in terms)
+    ]
+
+
+def _selects(term: Term, item: Item, view: View) -> bool:
+    return term.matches(item.namespace, namespace_labels(view, item.namespace), item.labels)
 
 
 def _sums(own: Affinities, bearing: Iterable[tuple[PlacedTerm, Int64s]], view: View) -> Int64s:

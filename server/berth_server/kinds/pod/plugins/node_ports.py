@@ -29,11 +29,15 @@ class NodePorts(Flat):
         wanted = needs_of(item).host_ports
         if not wanted:
             return None
+
+        def conflicts(term: Hashable) -> bool:
+            return isinstance(term, HostPort) and any(term.conflicts(port) for port in wanted)
+
         taken = np.zeros(len(view.columns), np.bool_)
-        for _, counts in view.terms(
-            lambda term: isinstance(term, HostPort) and any(term.conflicts(port) for port in wanted), wanted
-        ):
+        for _, counts in view.terms(conflicts, wanted):
             taken |= counts > 0
+        for row, other in view.nominees:
+            taken[row] |= any(map(conflicts, other.terms))
         return taken
 
     def class_key(self, item: Item) -> Hashable:

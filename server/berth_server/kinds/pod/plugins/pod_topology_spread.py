@@ -5,6 +5,7 @@ score weight that grows with the number of domains of a topology key.
 """
 
 import math
+from collections import Counter
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass
 from typing import ClassVar
@@ -119,9 +120,24 @@ def _filter_codes(needs: PodNeeds, item: Item, view: View) -> Codes:
         there[domains.codes[included & domains.present]] = True
         least = int(sums[there].min()) if there.sum() >= spread.min_domains else 0
         skew = domains.spread(np.where(there, sums, 0)) + spread.selector.matches(item.labels) - least
+        for row, count in _nominated(spread, item, view).items():
+            if included[row]:
+                # Nominated Pods count only while their own Node is filtered. They can also raise the minimum.
+                raised = sums.copy()
+                raised[domains.codes[row]] += count
+                skew[row] += count - (int(raised[there].min()) - least if there.sum() >= spread.min_domains else 0)
         codes[skew > spread.max_skew] = _SKEWED
         codes[~domains.present] = _MISSING_LABEL
     return codes
+
+
+def _nominated(spread: Spread, item: Item, view: View) -> Counter[int]:
+    """Count the matching nominated Pods by row."""
+    return Counter(
+        row
+        for row, other in view.nominees
+        if other.namespace == item.namespace and spread.selector.matches(other.labels)
+    )
 
 
 def _count(spread: Spread, item: Item, view: View) -> Int64s:

@@ -1,0 +1,40 @@
+"""Decides whether the nomination of an item that could not be placed can still come true.
+
+A nomination holds capacity against other items, so the reporter clears one that cannot.
+"""
+
+from collections.abc import Iterable
+
+from berth_server.framework.contracts import PluginError
+from berth_server.objects.item import Item
+from berth_server.placement.context.reader import Reader
+from berth_server.state.cluster import ClusterState
+from berth_server.state.trial import Trial
+
+
+def fits_after_termination(reader: Reader, item: Item) -> bool:
+    """Whether the item will fit on its nominated candidate once the terminating items there are gone."""
+    leaving = _terminating(reader.state, item)
+    if not leaving:
+        return False
+    trial = Trial(reader.state)
+    for uid in leaving:
+        trial.remove(uid)
+    cycle = reader.new_cycle(item, "", trial)
+    try:
+        return not cycle.filter_one(cycle.view.columns.row_of_name[item.nominated])
+    except PluginError:
+        return False
+
+
+def awaits_termination(state: ClusterState, members: Iterable[Item]) -> bool:
+    """Whether an item is terminating on a candidate that one of the members is nominated to."""
+    return any(_terminating(state, item) for item in {each.nominated: each for each in members}.values())
+
+
+def _terminating(state: ClusterState, item: Item) -> list[str]:
+    candidate = state.candidate_named(item.pool, item.nominated)
+    if candidate is None or candidate.pool != item.pool:
+        return []
+    there = (state.items.get(uid) for uid in state.occupancy.ledger.items_on(candidate.uid))
+    return [each.uid for each in there if each is not None and each.terminating]
