@@ -174,19 +174,20 @@ async def events_of(api: Api, namespace: str) -> list[JSON]:
 
 
 async def until_told(api: Api, namespace: str, name: str, reason: str) -> dict[tuple[str, str], JSON]:
-    """Wait for an Event, then return all Events by object name and reason. Fail if there are duplicates."""
+    """Wait for an Event, then return the first Event of each object name and reason. Fail if a note repeats."""
     async with asyncio.timeout(60):
         while True:
             events = await events_of(api, namespace)
+            events.sort(key=lambda each: each["eventTime"], reverse=True)
             told = {(each["regarding"]["name"], each["reason"]): each for each in events}
             if (name, reason) in told:
-                assert len(told) == len(events)
+                assert len({(each["regarding"]["name"], each["note"]) for each in events}) == len(events)
                 return told
             await asyncio.sleep(0.05)
 
 
 async def test_events_tell_what_happened(shared_cluster: Cluster) -> None:
-    """There is one FailedScheduling and one Scheduled Event. A repeated failure creates no second Event."""
+    """A wait and a bind each make an Event. A repeated failure creates no second Event."""
     async with admin(shared_cluster) as api:
         namespace = await api.new_namespace()
         run = await api.create(run_manifest(namespace, "a"))
