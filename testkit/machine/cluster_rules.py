@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from typing import Final, TypeVar
 
 from hypothesis.stateful import precondition, rule
-from hypothesis.strategies import integers, sampled_from
+from hypothesis.strategies import booleans, integers, sampled_from
 
 from berth_server.kube.memory.mergepatch import merge_patch
 from testkit.builders import Json
@@ -156,6 +156,33 @@ class ClusterRules:
         """A controller creates members of a group, which need not exist."""
         for _ in range(count):
             self.world.cluster.put(self.world.kind.member(self.new_name(), group))
+
+    def placed_members(self) -> list[Json]:
+        """Return the group members that use capacity."""
+        kind = self.world.kind
+        return [
+            each for each in self.world.cluster.now(kind.items).values() if kind.group(each) and seat_of(kind, each)
+        ]
+
+    @precondition(has_groups)
+    @rule(pick=PICK, phase=sampled_from(("Succeeded", "Succeeded", "Failed")), collected=booleans())
+    def replace_ended_member(self, pick: int, phase: str, *, collected: bool) -> None:
+        """A member ends and may be garbage collected at once. Its controller creates the next one."""
+        for member in picked(self.placed_members(), pick):
+            self.world.cluster.edit(member, {"status": {"phase": phase}})
+            self.create_members(self.world.kind.group(member), 1)
+            if collected and key_of(member) in self.world.cluster.now(self.world.kind.items):
+                self.world.cluster.remove(member)
+
+    @precondition(has_groups)
+    @rule(count=integers(1, 2))
+    def restart_gangs(self, count: int) -> None:
+        """All placed members begin to terminate, and the first replacements arrive for each of their groups."""
+        members = self.placed_members()
+        for member in members:
+            self.world.cluster.edit(member, self.world.kind.cancel)
+        for group in sorted({self.world.kind.group(each) for each in members}):
+            self.create_members(group, count)
 
     @precondition(has_groups)
     @rule(pauses=integers(0, 6), change=sampled_from(("drain", "drain", "move", "candidate", "item")), pick=PICK)

@@ -1,7 +1,7 @@
-"""GANG and WAKE checks for group trees, based on the JSON in a replica's view. Must not use `berth_server.groups`."""
+"""GANG, PART and WAKE checks for group trees, on the JSON in a replica's view. Must not use `berth_server.groups`."""
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from berth_server.state.reservations import Reservation
 from testkit.builders import Json
@@ -12,16 +12,21 @@ from testkit.oracle import groups as oracle
 
 
 def check_gang(replica: Replica, held: Sequence[Reservation]) -> None:
-    """GANG: each placed group and its ancestors reach their minimum, within one domain if they have a topology key."""
+    """Check a decision for a tree.
+
+    GANG: each placed group and its ancestors reach their minimum, within one domain if they have a topology key.
+    PART: they reach it without the members that are leaving. So no decision leaves a gang with a part of its minimum,
+    and two gangs cannot each hold a part of what the other needs.
+    """
     assert held, "GANG: a decision that places nobody"
     items, places = replica.view(replica.kind.items), _places(replica)
     placed = {replica.kind.group(items[each.item.namespace, each.item.name]) for each in held}
-    concerned = [
-        group for root in _trees(replica) for group in _walk(root) if placed & {each.name for each in _walk(group)}
-    ]
+    concerned = _above(_trees(replica), placed)
     assert placed <= {group.name for group in concerned}, f"GANG: one of {sorted(placed)} is in no tree"
-    for group in concerned:
+    for group in _above(_trees(replica, with_leaving=True), placed):
         assert _has_minimum(group), f"GANG: {group.name} got room for less than its minimum of {group.minimum}"
+    for group in concerned:
+        assert _has_minimum(group), f"PART: {group.name} holds only a part once its leaving members are gone"
         if group.key:
             domains = {
                 places[seat].labels.get(group.key, "") if seat in places else "" for seat in oracle._running(group)
@@ -32,11 +37,7 @@ def check_gang(replica: Replica, held: Sequence[Reservation]) -> None:
 
 def placeable_trees(replica: Replica) -> list[str]:
     """Return the names of the roots for which the oracle would place a member now."""
-    trees = [root for root in _trees(replica) if oracle._members(root) and _is_monotone(root)]
-    # A running member that is being cancelled does not complete its group. The oracle does not model that.
-    kind, items = replica.kind, replica.view(replica.kind.items).values()
-    leaving = {kind.group(each) for each in items if seat_of(kind, each) and each["spec"].get("cancelRequested")}
-    trees = [root for root in trees if leaving.isdisjoint(each.name for each in _walk(root))]
+    trees = [root for root in _trees(replica, whole_waves=True) if oracle._members(root) and _is_monotone(root)]
     places = _places(replica) if trees else {}
     return [root.name for root in trees if oracle.decide(places, root)]
 
@@ -57,11 +58,21 @@ def _walk(group: oracle.Group) -> list[oracle.Group]:
     return [group] if isinstance(group, oracle.PodGroup) else [group, *group.children]
 
 
-def _trees(replica: Replica) -> Iterator[oracle.Group]:
+def _above(trees: Iterable[oracle.Group], names: set[str]) -> list[oracle.Group]:
+    """Return the named groups and their ancestors."""
+    return [group for root in trees for group in _walk(root) if names & {each.name for each in _walk(group)}]
+
+
+def _trees(replica: Replica, *, with_leaving: bool = False, whole_waves: bool = False) -> Iterator[oracle.Group]:
+    """Yield the trees, with each PodGroup's minimum reduced by its succeeded members.
+
+    With `whole_waves`, these only make up for members that do not exist.
+    """
     leaves = sorted(replica.view("PodGroup").values(), key=key_of)
 
     def children(parent: str | None) -> list[oracle.PodGroup]:
-        return [_leaf(replica, each) for each in leaves if each["spec"].get("parentCompositePodGroupName") == parent]
+        below = (each for each in leaves if each["spec"].get("parentCompositePodGroupName") == parent)
+        return [_leaf(replica, each, with_leaving=with_leaving, whole_waves=whole_waves) for each in below]
 
     yield from children(None)
     for (_, name), root in replica.view("CompositePodGroup").items():
@@ -69,19 +80,32 @@ def _trees(replica: Replica) -> Iterator[oracle.Group]:
         yield oracle.CompositePodGroup(name, minimum, children(name), _key(root))
 
 
-def _leaf(replica: Replica, group: Json) -> oracle.PodGroup:
+def _leaf(replica: Replica, group: Json, *, with_leaving: bool, whole_waves: bool) -> oracle.PodGroup:
     kind, name = replica.kind, key_of(group)[1]
     reserved = {uid_of(item): seat for item, seat in replica.reserved()}
-    waiting, seats = [], []
-    for item in replica.view(kind.items).values():
-        if kind.group(item) != name or item["status"]["phase"] in ENDED:
-            continue
-        if seat := kind.assigned(item) or reserved.get(uid_of(item)):
+    waiting, seats, succeeded = [], [], _recorded(group)
+    for item in (each for each in replica.view(kind.items).values() if kind.group(each) == name):
+        seat, is_deleted = kind.assigned(item) or reserved.get(uid_of(item)), "deletionTimestamp" in item["metadata"]
+        if item["status"]["phase"] in ENDED:
+            succeeded |= {key_of(item)[1]} if item["status"]["phase"] == "Succeeded" and not is_deleted else set()
+        elif is_deleted or item["spec"].get("cancelRequested") or (seat and seat not in replica.candidates()):
+            seats += [seat] if seat and with_leaving else []
+        elif seat:
             seats.append(seat)
+            succeeded.discard(key_of(item)[1])
         elif is_waiting(kind, item):
             waiting.append(oracle.Member(uid_of(item), kind.requests(item)))
+            succeeded.discard(key_of(item)[1])
     minimum = group["spec"]["schedulingPolicy"].get("gang", {}).get("minCount", 1)
+    minimum = max(minimum - len(succeeded), min(minimum, len(waiting) + len(seats)) if whole_waves else 0)
     return oracle.PodGroup(name, minimum, waiting, seats, _key(group))
+
+
+def _recorded(group: Json) -> set[str]:
+    """Return the names of the succeeded members that a PodGroup's status lists."""
+    conditions = group.get("status", {}).get("conditions", ())
+    messages = [each["message"] for each in conditions if each["type"] == "berth.dev/MembersSucceeded"]
+    return {name for message in messages for name in message.partition(": ")[2].split(",")}
 
 
 def _key(group: Json) -> str:

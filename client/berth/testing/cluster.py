@@ -22,8 +22,8 @@ class Cluster:
     Runtime Pod heartbeats never expire, and nothing executes the Runs and Pods.
 
     A method that changes an object returns once the server has seen the change and, with `driver`, has finished
-    scheduling. Tests therefore need no polling. These methods raise ValueError if the object is malformed, is missing,
-    or already exists.
+    scheduling. Items in backoff are retried at once, so tests need no polling and never sleep. These methods raise
+    ValueError if the object is malformed, is missing, or already exists.
     """
 
     target: str

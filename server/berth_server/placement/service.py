@@ -109,7 +109,8 @@ class PlacementService:
 
         self.reporter = reporter = Reporter(reader, held, queue, api, telemetry, wakeup)
         keys = GroupKeys(reader, queue, wakeup, notifier)
-        reporter.members = keys.waiting
+        reporter.members, keys.report = keys.waiting, reporter.group_waits
+        ingest.subscribe(keys.cluster_changed)
         requeuer = Requeuer(reader, held, queue, api, breaker, telemetry, reporter, stale, keys)
         self.work = WorkQueue(reader, held, attempts, queue, breaker, reporter, requeuer, keys, notifier)
         self.handlers = EventHandlers(
@@ -132,7 +133,7 @@ class PlacementService:
         self._group_holds = holds = GroupHolds(reader, held, telemetry, trees)
         committer, decided = GroupCommitter(reader, held, attempts, decisions, trees), self.group_reporter.decided
         self._group_placer = GroupPlacer(
-            reader, held, attempts, given.tracer, trees, planner, committer, holds, decided
+            reader, held, attempts, given.tracer, trees, planner, committer, holds, decided, keys.report_later
         )
         self._group_binder = GroupBinder(reader, held, attempts, trees, holds, self._binder)
 

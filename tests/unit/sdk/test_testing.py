@@ -13,6 +13,7 @@ import berth
 from berth.channel import DEFAULT_TARGET, SERVICE_CONFIG
 from berth.embedded import EmbeddedError
 from berth.testing import Cluster
+from testkit.group_objects import RACK, member_pod, pod_group
 from testkit.markdown import ROOT, blocks
 from tests.unit.cli.asking import QUICKSTART
 
@@ -95,3 +96,17 @@ def test_no_thread_is_left() -> None:
     with pytest.raises(EmbeddedError, match="No such file"), Cluster("none.yaml"):
         pass
     assert not {"berth server", "berth client"} & {each.name for each in threading.enumerate()}
+
+
+def test_no_call_waits_for_a_backoff() -> None:
+    """A group in error is always in backoff. Each new member of a waiting gang doubles its backoff."""
+    with Cluster(driver=True) as cluster:
+        for name in ("n1", "n2"):
+            cluster.add_node(name, labels={RACK: name})
+        cluster.create(pod_group("split", key=RACK))
+        for name, node in (("a", "n1"), ("b", "n2"), ("c", "")):
+            cluster.create(member_pod(name, "split", on=node))
+        cluster.create(pod_group("large", 12))
+        members = [cluster.create(member_pod(f"m{number}", "large", cpu="8")) for number in range(24)]
+        cluster.add_node("n3", capacity={"cpu": 96})
+        assert cluster.get(members[0])["spec"]["nodeName"] == "n3"

@@ -12,6 +12,7 @@ from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.decode import DecodeError
 from berth_server.placement.service import PlacementService
+from berth_server.queue.key import PendingState
 
 Manifest = Mapping[str, Any]
 _POLL_SECONDS: Final = 0.01
@@ -59,19 +60,30 @@ class EmbeddedCluster:
             await self._store.delete(ref)
         await self._reacted(ref.kind, version)
 
-    async def until_idle(self, *states: str) -> None:
-        """Wait until no entry of the scheduling queue is active, in flight, or in one of `states`."""
+    async def until_idle(self) -> None:
+        """Wait until no entry of the scheduling queue is active or in flight."""
         while True:
             await asyncio.sleep(_POLL_SECONDS)
             counts = self._service.work.counts()
-            if not any(counts[state] for state in ("active", "in_flight", *states)):
+            if not any(counts[state] for state in ("active", "in_flight")):
                 return
 
     async def _reacted(self, kind: str, version: int) -> None:
         await self._service.ingest.catch_up(kind, version, patience=1.0)
         if self._driver:
-            await self.until_idle("backoff")
-            await self._service.drain()
+            await self._settle()
+
+    async def _settle(self) -> None:
+        """Retry the entries that are in backoff without waiting, until a round of retries changes nothing."""
+        service, generation = self._service, -1
+        while generation != service.state.generation:
+            generation = service.state.generation
+            service.run_due_timers()
+            for row in [row for row in service.queue.rows() if row.state is PendingState.BACKOFF]:
+                service.queue.activate(row.key.uid, service.clock.monotonic(), reset=True)
+            service.work.notifier.notify()
+            await service.drain()
+            await self.until_idle()
 
     def _ref(self, manifest: Manifest) -> ObjectRef:
         metadata = manifest.get("metadata")

@@ -59,7 +59,7 @@ class Subject:
 
         One more failure ends the evaluation of that place.
         """
-        return len(self.leaf.seats) + len(self.leaf.pending) - self.leaf.minimum
+        return len(self.leaf.pending) - self.leaf.needed
 
     async def with_members(self, outcome: Outcome, rows: Sequence[int], whys: dict[int, Any]) -> Outcome:
         """Fill in an outcome's placements and refusals.

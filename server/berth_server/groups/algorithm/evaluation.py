@@ -22,7 +22,7 @@ from berth_server.groups.algorithm.scores import Load, best_of, load_of, scores
 from berth_server.groups.algorithm.shapes import IncomparableError, shapes_of
 from berth_server.groups.algorithm.shortfall import failed, leaf_outcome, short
 from berth_server.groups.model.outcome import NOBODY, Outcome, Placed, Region, Tried, Verdict
-from berth_server.groups.model.tree import Composite, Leaf, Tree, seats
+from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves, seats
 
 NOWHERE: Final = "no feasible placements found"
 
@@ -70,6 +70,8 @@ class _Evaluation:
         """Evaluate one group within a region. With `keep`, its placements stay in the trial."""
         await self._context.pause()
         places = self._context.placements(group, region)
+        if not places and _is_finished(group):
+            return await self._within(group, region)
         if not places:
             return failed(group, NOWHERE)
         taken = await self._in_all_places(group, places) if isinstance(group, Leaf) else None
@@ -168,6 +170,12 @@ class _Evaluation:
             return _short_of_groups(group, region, children, left)
         placed: tuple[Placed, ...] = tuple(each for child in children for each in child.placed)
         return Outcome(group, Verdict.FITS, region, found=len(placed), placed=placed, children=tuple(children))
+
+
+def _is_finished(group: Tree) -> bool:
+    """Whether a group has only succeeded members, and so needs no domain."""
+    below = list(leaves(group))
+    return any(leaf.succeeded for leaf in below) and not any(leaf.pending or leaf.seats for leaf in below)
 
 
 def _tried(outcomes: list[Outcome], points: Mapping[int, int]) -> tuple[Tried, ...]:

@@ -28,5 +28,5 @@ def prospect(minimum: int, scheduled: int, remaining: int) -> Prospect:
 def is_unresolvable(tree: Tree) -> bool:
     """Whether a group has too few members or children to reach its minimum, regardless of capacity."""
     if isinstance(tree, Leaf):
-        return len(tree.seats) + len(tree.pending) < tree.minimum
+        return len(tree.pending) < tree.needed
     return sum(not is_unresolvable(child) for child in tree.children) < tree.minimum

@@ -44,7 +44,7 @@ class Filled:
 
 async def fill(context: PlacementContext, leaf: Leaf, region: Region, explain: Explain = unexplained) -> Filled:
     """Place the pending members in order, pausing between them. After a PluginError, some may remain in the trial."""
-    scheduled, remaining = len(leaf.seats), len(leaf.pending)
+    scheduled, remaining = leaf.minimum - leaf.needed, len(leaf.pending)
     filled = Filled(prospect(leaf.minimum, scheduled, remaining), left=remaining)
     for item in leaf.pending:
         if filled.prospect is Prospect.HOPELESS:

@@ -14,7 +14,8 @@ import numpy as np
 from berth_server.groups.algorithm.context import PlacementContext, chunks
 from berth_server.groups.algorithm.counting import filter_after
 from berth_server.groups.algorithm.shapes import Shapes
-from berth_server.groups.model.assembly import seat_of
+from berth_server.groups.model.assembly import counted_seat
+from berth_server.groups.model.headcount import headcount
 from berth_server.groups.model.outcome import Outcome, Placed, Region
 from berth_server.groups.model.tree import Leaf, leaves
 from berth_server.objects.group import Group
@@ -53,9 +54,10 @@ def tree_holds(state: ClusterState, objects: Mapping[str, Group], outcome: Outco
     needed = {leaf.group.uid: leaf.group.minimum - len(leaf.placed) for leaf in placed_leaves(outcome)}
     regions = {leaf.group.uid: leaf.region for leaf in placed_leaves(outcome)}
     for leaf in leaves(outcome.group):
-        seats = Counter(seat_of(state, state.items[uid]) for uid in state.groups.linked(objects[leaf.uid]) - ours)
+        seats = Counter(counted_seat(state, state.items[uid]) for uid in state.groups.linked(objects[leaf.uid]) - ours)
         del seats[None]
-        if seats.total() < needed.get(leaf.uid, 0) or seats.keys() - set(leaf.seats):
+        succeeded = headcount(state, objects[leaf.uid]).succeeded if leaf.succeeded else 0
+        if seats.total() + succeeded < needed.get(leaf.uid, 0) or seats.keys() - set(leaf.seats):
             return False
         if not all(_is_within(state, seat or "", regions.get(leaf.uid, ())) for seat in seats):
             return False

@@ -34,7 +34,7 @@ def leaf_outcome(
 
     The outcome does not list the placements.
     """
-    scheduled = len(leaf.seats) + found
+    scheduled = leaf.minimum - leaf.needed + found
     if scheduled >= leaf.minimum:
         return Outcome(leaf, Verdict.FITS, region, found=found, refused=refused)
     message = short(leaf.minimum, scheduled, unschedulable, len(leaf.pending) - found - unschedulable)

@@ -12,6 +12,7 @@ from enum import Enum
 from operator import attrgetter
 from typing import Final
 
+from berth_server.groups.model.succeeded import count_succeeded, has_succeeded
 from berth_server.groups.model.tree import Composite, Leaf, Tree
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item, Stage
@@ -52,7 +53,7 @@ class ReadyTree:
     objects: Mapping[str, Group]
     """The tree's groups, by UID."""
     aside: tuple[Item, ...]
-    """The members that count toward readiness but cannot be placed now."""
+    """The unfinished members that can neither be placed now nor count as scheduled."""
 
 
 Predicate = Callable[[Item], bool]
@@ -65,15 +66,16 @@ class _Members:
 
     pending: list[Item] = field(default_factory=list)
     seats: list[str] = field(default_factory=list)
-    count: int = 0
-    """The number of members that are neither finished nor cancelled."""
+    unfinished: set[str] = field(default_factory=set)
+    """The names of the members that count as scheduled or may be placed, now or after a delay."""
+    succeeded: set[str] = field(default_factory=set)
 
 
 class Roster:
     """Collects the members of a tree incrementally.
 
-    `groups` holds the members by PodGroup name. `aside` lists those that count toward readiness but cannot be placed
-    now.
+    `groups` holds the members by PodGroup name. `aside` is as in ReadyTree, and `gated` is the part of it that has
+    scheduling gates.
     """
 
     def __init__(self, state: ClusterState, *, takes_part: Predicate, is_gated: Predicate) -> None:
@@ -89,14 +91,29 @@ class Roster:
         """Add the current versions of these members. Deleted members are skipped."""
         for item in filter(None, map(self._state.items.get, uids)):
             members, seat = self.groups[item.group], seat_of(self._state, item)
-            counts = item.stage is not Stage.TERMINAL and not item.cancelled
-            members.count += counts
-            if seat is not None:
+            if item.stage is Stage.TERMINAL:
+                if has_succeeded(item):
+                    members.succeeded.add(item.name)
+            elif is_leaving(self._state, item):
+                self.aside.append(item)
+            elif seat is not None:
+                members.unfinished.add(item.name)
                 members.seats.append(seat)
             elif self._is_gated(item):
+                self.aside.append(item)
                 self.gated.append(item)
-            elif counts:
+            else:
+                members.unfinished.add(item.name)
                 (members.pending if self._takes_part(item) else self.aside).append(item)
+
+    def succeeded(self, leaf: Group) -> int:
+        """Count the members of a PodGroup that have succeeded."""
+        members = self.groups[leaf.name]
+        return count_succeeded(leaf, members.succeeded, members.unfinished)
+
+    def size(self, leaf: Group) -> int:
+        """Count the members of a PodGroup that can contribute to its minimum."""
+        return len(self.groups[leaf.name].unfinished) + self.succeeded(leaf)
 
 
 def root_of(state: ClusterState, group: Group) -> Group | IncompleteTree | InvalidTree:
@@ -127,10 +144,10 @@ def assemble_from(state: ClusterState, root: Group, roster: Roster) -> ReadyTree
     fault = fault_of(state, root)
     if fault:
         return InvalidTree(fault)
-    if roster.gated:
+    lacking = missing(state, root, roster.size)
+    if lacking and roster.gated:
         first = min(roster.gated, key=attrgetter("name"))
         return IncompleteTree(IncompleteReason.GATED, f"{first.title} has scheduling gates, so its whole group waits")
-    lacking = missing(state, root, lambda leaf: roster.groups[leaf.name].count)
     if lacking:
         return IncompleteTree(IncompleteReason.WAITING_FOR_MEMBERS, lacking)
     objects = {group.uid: group for group in below(state, root)}
@@ -146,7 +163,10 @@ def _tree(state: ClusterState, group: Group, roster: Roster) -> Tree:
     # faster than one sort by tuples.
     for key in ("kind", "name", "arrival"):
         members.pending.sort(key=attrgetter(key))
-    return Leaf(group.name, group.minimum, tuple(members.pending), tuple(sorted(members.seats)), group.key, group.uid)
+    # Succeeded members only make up for missing ones. A later wave that is complete is still placed all or nothing.
+    succeeded = min(roster.succeeded(group), max(group.minimum - len(members.seats) - len(members.pending), 0))
+    seats = tuple(sorted(members.seats))
+    return Leaf(group.name, group.minimum, tuple(members.pending), seats, group.key, group.uid, succeeded)
 
 
 def seat_of(state: ClusterState, item: Item) -> str | None:
@@ -159,6 +179,22 @@ def seat_of(state: ClusterState, item: Item) -> str | None:
     if item.holds_capacity:
         return state.occupancy.assigned_to(item) or ""
     return state.holds.get(item.uid)
+
+
+def is_leaving(state: ClusterState, item: Item) -> bool:
+    """Whether a member is terminating or cancelled, or its candidate is gone.
+
+    Such a member keeps its capacity, but neither counts toward the minimum nor ties its group to a topology domain.
+    """
+    if item.terminating or item.cancelled:
+        return True
+    seat = seat_of(state, item)
+    return seat is not None and seat not in state.candidates
+
+
+def counted_seat(state: ClusterState, item: Item) -> str | None:
+    """Like `seat_of`, but return None for a member that is leaving."""
+    return None if is_leaving(state, item) else seat_of(state, item)
 
 
 def below(state: ClusterState, group: Group, depth: int = MAX_DEPTH) -> Iterator[Group]:

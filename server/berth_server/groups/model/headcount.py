@@ -1,10 +1,12 @@
 """Counts how much of a group is currently scheduled.
 
-A member that has succeeded still counts as scheduled. A failed or deleted member does not.
+A member that has succeeded still counts as scheduled. A member that has failed or is leaving does not.
 """
 
 from dataclasses import dataclass
 
+from berth_server.groups.model.assembly import is_leaving
+from berth_server.groups.model.succeeded import count_succeeded, has_succeeded
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Stage
 from berth_server.state.cluster import ClusterState
@@ -23,9 +25,19 @@ class Headcount:
     coming: int
     """The amount by which `there` will grow once all reservations are bound."""
     active: int
-    """The members of the whole subtree that are assigned and not finished."""
+    """The members of the whole subtree that are assigned, and neither finished nor leaving."""
     waiting: int
-    """The members of the whole subtree that are neither assigned, reserved nor finished."""
+    """The members of the whole subtree that are not assigned, reserved, finished or leaving."""
+
+    @property
+    def succeeded(self) -> int:
+        """For a PodGroup, the number of members that have succeeded."""
+        return self.there - self.active
+
+    @property
+    def size(self) -> int:
+        """For a PodGroup, the number of members that count toward its minimum or may do so later."""
+        return self.there + self.coming + self.waiting
 
     @property
     def enough(self) -> bool:
@@ -38,27 +50,28 @@ class Headcount:
         return self.there + self.coming >= self.minimum
 
 
-def headcount(state: ClusterState, group: Group, *, with_succeeded: bool = True) -> Headcount:
-    """Return the Headcount of a group in a valid tree.
-
-    Placement decisions pass `with_succeeded=False`, so that succeeded members do not count as scheduled.
-    """
+def headcount(state: ClusterState, group: Group) -> Headcount:
+    """Return the Headcount of a group in a valid tree."""
     if group.kind != POD_GROUP:
         children = state.groups.children(group)
-        return _of_children(group, [headcount(state, each, with_succeeded=with_succeeded) for each in children])
-    there = coming = active = waiting = 0
+        return _of_children(group, [headcount(state, each) for each in children])
+    coming = active = waiting = 0
+    succeeded: set[str] = set()
+    unfinished: set[str] = set()
     for uid in state.groups.linked(group):
         item = state.items[uid]
-        if item.stage is Stage.TERMINAL:
-            there += with_succeeded and item.succeeded
-        elif item.holds_capacity:
-            there += 1
+        if has_succeeded(item):
+            succeeded.add(item.name)
+        if item.stage is Stage.TERMINAL or is_leaving(state, item):
+            continue
+        unfinished.add(item.name)
+        if item.holds_capacity:
             active += 1
         elif uid in state.holds:
             coming += 1
         else:
             waiting += 1
-    return Headcount(group.minimum, there, coming, active, waiting)
+    return Headcount(group.minimum, active + count_succeeded(group, succeeded, unfinished), coming, active, waiting)
 
 
 def _of_children(group: Group, children: list[Headcount]) -> Headcount:

@@ -1,7 +1,7 @@
 """Computes the rank of a tree of groups. The queue orders its entries by rank as well as priority. Runs no plugins."""
 
 from berth_server.framework.kinds import Kinds
-from berth_server.groups.model.assembly import fault_of, members_below
+from berth_server.groups.model.assembly import counted_seat, fault_of, members_below
 from berth_server.groups.model.headcount import headcount
 from berth_server.objects.group import Group
 from berth_server.queue.key import Rank
@@ -13,7 +13,7 @@ def rank_of(state: ClusterState, kinds: Kinds, root: Group) -> Rank:
     if root.parent or fault_of(state, root):
         return Rank.FRESH
     members = map(state.items.__getitem__, members_below(state, root))
-    seated = [item for item in members if item.holds_capacity or item.uid in state.holds]
+    seated = [item for item in members if counted_seat(state, item) is not None]
     if not seated or headcount(state, root).enough_soon:
         return Rank.FRESH
     unclaimed = any(item.uid in state.holds or kinds.of(item).is_unclaimed(item) for item in seated)

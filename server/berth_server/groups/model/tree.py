@@ -19,10 +19,17 @@ class Leaf:
     pending: tuple[Item, ...] = ()
     """The members to place, in the order in which they are tried."""
     seats: tuple[str, ...] = ()
-    """For each assigned or reserved member, the UID of its Node or Runtime Pod. "" stands for an unknown one."""
+    """For each assigned or reserved member that is not leaving, the UID of its Node or Runtime Pod."""
     key: str = ""
     """The topology key, or "" if the group has no topology constraint."""
     uid: str = ""
+    succeeded: int = 0
+    """The number of succeeded members that count toward the minimum."""
+
+    @property
+    def needed(self) -> int:
+        """The number of pending members that must be placed. It is negative if the group exceeds its minimum."""
+        return self.minimum - len(self.seats) - self.succeeded
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,8 +6,10 @@ from berth_server.api import results
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligibility, Ineligible, Invalid, Member
 from berth_server.objects.clock import SECOND, Clock
+from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.objects.timestamps import instant
+from berth_server.placement.context.reader import Reader
 from berth_server.state.reservations import Reservation, State
 
 _STATES: Final = {state: results.ReservationState(state.value) for state in State}
@@ -52,6 +54,13 @@ def check_single(reservation: Reservation) -> None:
     """Raise PlacementError MEMBER_OF_GROUP if the reservation is a part of a group's hold."""
     if reservation.group:
         raise not_eligible(reservation.item, Member(reservation.item.group or ""))
+
+
+def group_not_found(reader: Reader, item: Item) -> str:
+    """Return the status message of a member whose PodGroup is unknown."""
+    watched = POD_GROUP in reader.kinds.followed
+    cause = "does not exist" if watched else "this server does not watch: see `groups` in its configuration"
+    return f"{item.title} names PodGroup {item.namespace}/{item.group}, which {cause}"
 
 
 def not_eligible(item: Item, why: Ineligibility) -> PlacementError:

@@ -27,7 +27,7 @@ from berth_server.placement.context.decision_ring import DecisionRing
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.context.telemetry import Telemetry
-from berth_server.placement.cycle.descriptions import check_owner, not_eligible, reservation_info
+from berth_server.placement.cycle.descriptions import check_owner, group_not_found, not_eligible, reservation_info
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS, summarize
 from berth_server.placement.cycle.dry_run import answered, dry_run
 from berth_server.placement.cycle.reserve import Reserver, blocked
@@ -119,7 +119,8 @@ class Planner:
     def _ineligible(self, cycle: Cycle, why: Ineligibility) -> _Result:
         if isinstance(why, Member):
             error = not_eligible(cycle.item, why)
-            return CycleResult(CycleStatus.HELD, error, ("MemberOfGroup",), error.message)
+            # The driver plans a member alone only while its PodGroup does not exist.
+            return CycleResult(CycleStatus.HELD, error, ("MemberOfGroup",), group_not_found(self._reader, cycle.item))
         answer = answered(self._reader, cycle, EMPTY_DIAGNOSIS, why)
         if isinstance(why, Ineligible):
             return CycleResult(_OF_INELIGIBLE[why.why], answer, (why.why.value,), why.detail, why.retry_at)

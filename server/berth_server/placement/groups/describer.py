@@ -15,7 +15,7 @@ from berth_server.api.group_results import (
     NearestMiss,
 )
 from berth_server.api.results import Diagnosis
-from berth_server.groups.model.assembly import ReadyTree, seat_of
+from berth_server.groups.model.assembly import ReadyTree, counted_seat, is_leaving
 from berth_server.groups.model.outcome import NOBODY, Outcome, Tried, Verdict
 from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves
 from berth_server.objects.candidate import CandidateRef, PoolKey
@@ -135,12 +135,19 @@ class GroupDescriber:
                 yield _member(item, message=_WOULD_FIT if number < tried else _NOT_TRIED)
 
     def _why_aside(self, item: Item) -> str:
+        if item.holds_capacity and is_leaving(self._state, item):
+            why_not = (
+                "is terminating"
+                if item.terminating or item.cancelled
+                else f"was on {item.assigned_name}, which is gone"
+            )
+            return f"{item.title} {why_not}, so it does not count toward the minimum."
         why = self._reader.member_ineligibility(item)
         return "its retry delay has just ended" if why is None else not_eligible(item, why).message
 
     def _scheduled(self, uid: str) -> MemberResult | None:
         item = self._reader.state.items.get(uid)
-        seat = None if item is None else seat_of(self._reader.state, item)
+        seat = None if item is None else counted_seat(self._reader.state, item)
         return None if item is None or seat is None else _member(item, candidate=self._candidate(seat), scheduled=True)
 
     def _candidate(self, uid: str) -> CandidateRef:

@@ -122,7 +122,7 @@ class GroupHolds:
         if not found:
             return 0
         group = ready.objects[tree.uid]
-        if not headcount(self._reader.state, group, with_succeeded=False).enough_soon:
+        if not headcount(self._reader.state, group).enough_soon:
             raise _OutdatedError(f"{group.title} would stay below its minimum of {group.minimum}")
         try:
             context.placements(tree, ())

@@ -92,7 +92,7 @@ class NearestMisses:
         return _nearest([miss and replace(miss, domain="", message=f"{name}: {miss.message}") for name, miss in misses])
 
     def _of_leaf(self, leaf: Leaf, found: int, first: Refused | None) -> NearestMiss | None:
-        needed = leaf.minimum - len(leaf.seats)
+        needed = leaf.needed
         if first is None or found >= needed:
             return None
         refusal: Refusal = first.why

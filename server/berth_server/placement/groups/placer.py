@@ -43,6 +43,7 @@ if TYPE_CHECKING:
 _Result = CycleResult[ReserveGroupResult]
 TRIES: Final = 4
 """How many times a tree is evaluated before the call fails with RESERVATION_CONFLICT."""
+_NOT_EVALUATED: Final = frozenset({CycleStatus.HELD, CycleStatus.SELECTION_ERROR, CycleStatus.NOT_JUDGED})
 
 
 @dataclass(eq=False)
@@ -59,6 +60,8 @@ class GroupPlacer:
     _holds: GroupHolds
     _decided: Callable[[ReadyTree, Outcome], None]
     """Called with the outcome of each tree, to update its conditions."""
+    _report: Callable[[str, str], None]
+    """Called with a tree's UID and the reason why it could not be evaluated, or "" if it could."""
     _locks: WeakValueDictionary[str, asyncio.Lock] = field(default_factory=WeakValueDictionary)
     """One lock per root UID, so that a second call on a tree sees either the first call's whole hold or none."""
 
@@ -76,6 +79,8 @@ class GroupPlacer:
                         break
                 else:
                     result = _kept_changing(found, result.size)
+                if request.attempt_id and isinstance(found, Group):
+                    self._report(found.uid, result.message if result.status in _NOT_EVALUATED else "")
                 return self._attempts.record(request.attempt_id, result).unwrap()
 
     async def would_fit(self, root: Group) -> bool:

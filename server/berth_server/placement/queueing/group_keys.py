@@ -5,9 +5,10 @@ the root. A change of any member or group activates the key. Changes are batched
 thousand members that arrive together cause one update.
 """
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from dataclasses import replace
 from math import inf
+from typing import Final
 
 from berth_server.framework.eligibility import Ineligible
 from berth_server.groups.model.assembly import (
@@ -16,16 +17,21 @@ from berth_server.groups.model.assembly import (
     InvalidTree,
     below,
     fault_of,
+    is_leaving,
+    members_below,
     missing,
     root_of,
     seat_of,
 )
 from berth_server.groups.model.rank import rank_of
+from berth_server.groups.model.succeeded import has_succeeded, record_of
 from berth_server.objects.candidate import PoolKey
+from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import ScheduleWakeup
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.heap import LazyHeap
 from berth_server.objects.item import Item, Stage
+from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.notifier import Notifier
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.queueing.signature import signature
@@ -33,6 +39,11 @@ from berth_server.queue.key import PendingState, QueueKey
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.unschedulable import Signature
 
+RELEASE_SECONDS: Final = 2.0
+"""After a member's scheduling gates are removed, its tree waits this long for the other gated members to follow."""
+REPORT_SECONDS: Final = 3.0
+"""Members learn that their tree is incomplete once it has not changed for this long. Most trees are complete sooner."""
+_CANDIDATES: Final = frozenset({ChangeKind.CANDIDATE_ADDED, ChangeKind.CANDIDATE_REMOVED})
 _Named = tuple[str, str]
 """(namespace, name) of a PodGroup."""
 
@@ -64,6 +75,16 @@ class GroupKeys:
         """
         self._incomplete: dict[str, QueueKey] = {}
         """The keys of trees that lack members. They are cached to avoid recomputing them for each new member."""
+        self._releasing: LazyHeap[str, float] = LazyHeap()
+        """For each tree whose gates are being removed, when it stops waiting for the rest."""
+        self._reports: LazyHeap[str, float] = LazyHeap()
+        """For each tree that cannot be evaluated, when its members get the message in `_messages`."""
+        self._messages: dict[str, str] = {}
+        self.report: Callable[[str, str], None] = lambda _uid, _message: None
+        """Writes a message to the pending members of a tree, given the UID of its key."""
+        self._leaving: dict[str, frozenset[str]] = {}
+        """For each tree, the UIDs of the members that were leaving when its key was last updated."""
+        self._candidates_changed = False
         self.news: set[str] = set()
         """The UIDs of trees that have changed. `PartialGroups` reads and clears this periodically."""
 
@@ -89,11 +110,19 @@ class GroupKeys:
                 waits = item is after and kind.is_queued(item) and kind.settled(item) is None
                 self._note(item, waits=waits)
                 self._time_delay(item, waits=waits)
+        if before is not None and after is not None and after.group:
+            self._note_release(before, after)
         was, now = self._relevant_fields(before, held), self._relevant_fields(after, None)
         if was != now or was_delayed:
             for item in (before, after):
                 if item is not None and item.group:
                     self._touch(self._reader.state.groups.named(POD_GROUP, item.namespace, item.group))
+
+    def cluster_changed(self, change: Update) -> None:
+        """Note that candidates were added or removed, because a member counts only while its candidate exists."""
+        if self._waiting and any(event.change in _CANDIDATES for event in change.events):
+            self._candidates_changed = True
+            self._schedule_wakeup(self._reader.clock.monotonic())
 
     def freed(self, item: Item) -> None:
         """Update the key of a member whose retry delay ended, or whose reservation ended without an assignment."""
@@ -108,7 +137,7 @@ class GroupKeys:
         else:
             # The group may still have a key, if an attempt was in flight when its PodGroups were deleted.
             self._update_key(uid, self._reader.clock.monotonic())
-        if before is not None and after is not None and _without_version(before) == _without_version(after):
+        if before is not None and after is not None and _relevant(before) == _relevant(after):
             return []
         moved: list[Item] = []
         for group in filter(None, (before, after)):
@@ -130,15 +159,22 @@ class GroupKeys:
             if not self._waiting[name]:
                 del self._waiting[name]
 
+    def _note_release(self, before: Item, after: Item) -> None:
+        """Gates are removed from one Pod at a time, so wait for the others and decide them together."""
+        kind = self._reader.kind(after)
+        if kind.is_gated(before) and not kind.is_gated(after) and self.has(after):
+            self._releasing.push(self.key_of(after), self._reader.clock.monotonic() + RELEASE_SECONDS)
+            self._schedule_wakeup(self._reader.clock.monotonic() + RELEASE_SECONDS)
+
     def _relevant_fields(self, item: Item | None, held: str | None) -> object:
-        """Return the properties of a member that affect its group. For a placed member, that is only its candidate."""
+        """Return the properties of a member that affect its group. For a placed one, that is mainly its candidate."""
         if item is None or not item.group:
             return None
         seat = held or seat_of(self._reader.state, item)
         if seat is not None:
-            return item.group, seat
+            return item.group, seat, item.terminating or item.cancelled
         if item.stage is Stage.TERMINAL:
-            return item.group, None
+            return item.group, None, has_succeeded(item)
         kind = self._reader.kind(item)
         return item.group, kind.concerns(item), item.spec, item.stage, item.terminating, item.cancelled
 
@@ -151,8 +187,10 @@ class GroupKeys:
 
     def next_due(self) -> float:
         """See Timed."""
-        heads = filter(None, (self._delays.head(), self._latest_ends.head()))
-        return -inf if self._changed else min(heads, default=(inf, ""))[0]
+        heads = filter(
+            None, (each.head() for each in (self._delays, self._latest_ends, self._releasing, self._reports))
+        )
+        return -inf if self._changed or self._candidates_changed else min(heads, default=(inf, ""))[0]
 
     def pass_time(self, now: float) -> None:
         """See Timed. Ends retry delays, and updates the keys of all trees that have changed."""
@@ -161,8 +199,51 @@ class GroupKeys:
                 item = self._reader.state.items[head[1]]
                 self._time_delay(item, waits=True)  # a jump of the wall clock may have extended the delay
                 self.freed(item)
-        if not self._changed:
+        while (head := self._releasing.head()) is not None and head[0] <= now:
+            self._releasing.discard(head[1])
+            top = self._reader.state.groups.get(head[1])
+            for leaf in () if top is None else self._leaves(top):
+                self._touch(leaf)
+        if self._candidates_changed:
+            self._check_leaving()
+        if self._changed:
+            self._update_keys(now)
+        while (head := self._reports.head()) is not None and head[0] <= now:
+            self._reports.discard(head[1])
+            self.report(head[1], self._messages.pop(head[1]))
+
+    def report_later(self, uid: str, message: str) -> None:
+        """Tell the pending members of a tree why it cannot be evaluated, unless the tree changes soon.
+
+        An empty message cancels the report.
+        """
+        if not message:
+            self._reports.discard(uid)
+            self._messages.pop(uid, None)
             return
+        self._messages[uid] = message
+        if uid not in self._reports:
+            self._reports.push(uid, self._reader.clock.monotonic() + REPORT_SECONDS)
+            self._schedule_wakeup(self._reports[uid])
+
+    def _check_leaving(self) -> None:
+        """Update the keys of the trees in which a member has lost or regained its candidate."""
+        self._candidates_changed = False
+        leaves = filter(None, (self._reader.state.groups.named(POD_GROUP, *name) for name in self._waiting))
+        for uid, leaf in {self._top_of(leaf).uid: leaf for leaf in leaves}.items():
+            if self._leaving_now(uid) != self._leaving.get(uid, frozenset()):
+                self._touch(leaf)
+
+    def _leaving_now(self, uid: str) -> frozenset[str]:
+        state, top = self._reader.state, self._reader.state.groups.get(uid)
+        found: list[str] = []
+        for leaf in () if top is None else self._leaves(top):
+            waiting = self._waiting.get((leaf.namespace, leaf.name), ())
+            if state.groups.size(leaf) > len(waiting):
+                found += [each for each in state.groups.linked(leaf) if is_leaving(state, state.items[each])]
+        return frozenset(found)
+
+    def _update_keys(self, now: float) -> None:
         changed, self._changed = self._changed, {}
         tops: dict[str, None] = {}
         for uid in changed:
@@ -232,6 +313,12 @@ class GroupKeys:
     def _update_key(self, uid: str, now: float) -> None:
         queue, top = self._queue, self._reader.state.groups.get(uid)
         why, key = None if top is None else self._held(top), self._incomplete.pop(uid, None)
+        self.report_later(uid, "")
+        self._leaving.pop(uid, None)
+        if top is None:
+            self._releasing.discard(uid)
+        elif any(self._waiting_by_leaf(uid)) and (leaving := self._leaving_now(uid)):
+            self._leaving[uid] = leaving
         if why is None or key is None or not any(self._waiting_by_leaf(uid)):
             key = self.key(uid)
         if key is None:
@@ -246,6 +333,7 @@ class GroupKeys:
         else:
             self._incomplete[uid] = key
             queue.hold(key, *why, now)
+            self.report_later(uid, why[1])
 
     def _held(self, top: Group) -> tuple[str, str] | None:
         """Return a reason and message if a cheap check shows that the tree is incomplete, otherwise None."""
@@ -253,7 +341,13 @@ class GroupKeys:
         root = root_of(state, top)
         if not isinstance(root, (Group, InvalidTree)):
             return root.why.value, root.message
-        message = missing(state, top, state.groups.size) if root is top and not fault_of(state, top) else ""
+        if top.uid in self._releasing:
+            members = map(state.items.__getitem__, members_below(state, top))
+            if gated := next((item for item in members if self._reader.kind(item).is_gated(item)), None):
+                return IncompleteReason.GATED.value, f"{gated.title} has scheduling gates, which may be removed next"
+            self._releasing.discard(top.uid)
+        valid = root is top and not fault_of(state, top)
+        message = missing(state, top, lambda leaf: state.groups.size(leaf) + record_of(leaf).count) if valid else ""
         return (IncompleteReason.WAITING_FOR_MEMBERS.value, message) if message else None
 
     # --- trees ----------------------------------------------------------------------------------------------------
@@ -272,6 +366,6 @@ class GroupKeys:
         return [each for each in below(self._reader.state, group) if each.kind == POD_GROUP]
 
 
-def _without_version(group: Group) -> object:
-    """Return the group without its version, so that a comparison ignores it."""
-    return replace(group, version=0)
+def _relevant(group: Group) -> object:
+    """Return the properties of a group that affect its placement."""
+    return replace(group, version=0), record_of(group)

@@ -6,6 +6,7 @@ Trees with equal signatures get the same verdict, so the queue tries one of them
 from collections.abc import Hashable, Sequence
 from typing import Final
 
+from berth_server.groups.model.succeeded import record_of
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
@@ -52,5 +53,5 @@ def _of(reader: Reader, group: Group, *, labelled: bool) -> tuple[Hashable, ...]
 
 def _size(reader: Reader, group: Group) -> int:
     if group.kind == POD_GROUP:
-        return reader.state.groups.size(group)
+        return reader.state.groups.size(group) + record_of(group).count
     return sum(_size(reader, child) for child in reader.state.groups.children(group))

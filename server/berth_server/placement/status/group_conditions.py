@@ -13,6 +13,7 @@ from math import inf
 from typing import Final
 
 from berth_server.api.ports import KubeError, NotFoundError, ObjectRef, Outgoing
+from berth_server.groups.model.succeeded import MEMBERS_SUCCEEDED
 from berth_server.groups.status.conditions import EVENTS, INVALID
 from berth_server.objects.conditions import SCHEDULER_ERROR, TRUE, OwnCondition, read_conditions
 from berth_server.objects.group import Group
@@ -134,7 +135,8 @@ def ref_of(group: Group) -> ObjectRef:
 def _changes(group: Group, conditions: Sequence[OwnCondition]) -> tuple[list[OwnCondition], list[OwnCondition]]:
     """Return the conditions whose status or reason changes, and those where only the message changes."""
     stored = read_conditions(group.conditions)
-    news, texts = [], []
+    news: list[OwnCondition] = []
+    texts: list[OwnCondition] = []
     for each in conditions:
         before = stored.get(each.type)
         if before is not None and each.final and before.status == TRUE:
@@ -142,7 +144,8 @@ def _changes(group: Group, conditions: Sequence[OwnCondition]) -> tuple[list[Own
         if before is None or before.status != each.status or not _same_reason(before.reason, each.reason):
             news.append(each)
         elif not _same_text(before, each):
-            texts.append(each)
+            # The record of succeeded members affects decisions, so it must not wait.
+            (news if each.type == MEMBERS_SUCCEEDED else texts).append(each)
     return news, texts
 
 

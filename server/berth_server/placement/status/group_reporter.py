@@ -19,6 +19,7 @@ from berth_server.groups.model.assembly import (
     root_of,
 )
 from berth_server.groups.model.outcome import Outcome
+from berth_server.groups.model.succeeded import condition_for, has_succeeded
 from berth_server.groups.status.conditions import INITIALLY_SCHEDULED, SCHEDULED_IN_V1ALPHA2, invalid, wanted
 from berth_server.groups.status.failures import GroupFailure, failures
 from berth_server.objects.clock import ScheduleWakeup
@@ -58,6 +59,8 @@ class GroupReporter:
         self._conditions = GroupConditions(reader, api, telemetry, self._look)
         self._failures: dict[str, GroupFailure] = {}
         """The failure of each group's last attempt, by UID."""
+        self._succeeded: dict[str, set[str]] = {}
+        """By PodGroup UID, the names of succeeded members that were deleted before they were recorded."""
         self._looks: LazyHeap[str, float] = LazyHeap()
         self._not_before = -inf
         followed = self._reader.kinds.followed.get(POD_GROUP)
@@ -93,11 +96,22 @@ class GroupReporter:
         for item in (change.before, change.after):
             if item is not None and item.group:
                 self._look_above(groups.named(POD_GROUP, item.namespace, item.group))
+        before, after = change.before, change.after
+        if before is not None and before.group and has_succeeded(before) and (after is None or after.terminating):
+            self._remember(before)
+
+    def _remember(self, item: Item) -> None:
+        """Keep the name of a succeeded member that is being deleted, and record it at once."""
+        leaf = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
+        if leaf is not None and self._reader.kind(item).is_ours(item) and condition_for(leaf, {item.name}):
+            self._succeeded.setdefault(leaf.uid, set()).add(item.name)
+            self._look(leaf.uid, 0.0)
 
     def _forget(self, uid: str) -> None:
         self._api.writer.seen(uid, 2**63)
         self._conditions.forget(uid)
         self._failures.pop(uid, None)
+        self._succeeded.pop(uid, None)
         self._looks.discard(uid)
 
     def _look_above(self, group: Group | None) -> None:
@@ -140,7 +154,7 @@ class GroupReporter:
                 group = None if uid is None else self._reader.state.groups.get(uid)
                 if group is not None and self._is_ours(group):
                     for each, conditions in self._wanted(group):
-                        self._conditions.offer(each, conditions, now)
+                        self._conditions.offer(each, [*conditions, *self._record(each)], now)
 
     async def drain(self) -> None:
         """Wait until no status write is in flight."""
@@ -163,7 +177,18 @@ class GroupReporter:
             return invalid(below(state, root), fault, self._words)
         return wanted(state, root, self._failures, self._words)
 
+    def _record(self, group: Group) -> list[OwnCondition]:
+        """Return the condition that records a PodGroup's succeeded members, if it needs an update."""
+        members = self._members(group) if group.kind == POD_GROUP else ()
+        names = {item.name for item in members if has_succeeded(item)} | self._succeeded.get(group.uid, set())
+        condition = condition_for(group, names) if names else None
+        if condition is None:
+            self._succeeded.pop(group.uid, None)
+        return [] if condition is None else [condition]
+
     def _is_ours(self, group: Group) -> bool:
+        if any(each.uid in self._succeeded for each in below(self._reader.state, group)):
+            return True
         return any(self._reader.kind(item).is_ours(item) for item in self._members(group))
 
     def _mixed_schedulers(self, root: Group) -> str:

@@ -86,7 +86,7 @@ def test_members_that_are_out() -> None:
     found = assembled(world(pod_group("g", 2), ended, cancelled, member("a"), member("delayed")), out="delayed")
     assert [each.name for each in leaf_of(found).pending] == ["a"]
     assert isinstance(found, ReadyTree)
-    assert [each.name for each in found.aside] == ["delayed"]
+    assert [each.name for each in found.aside] == ["cancelled", "delayed"]
 
 
 def test_a_tree() -> None:
@@ -148,7 +148,7 @@ def test_a_leaf_and_a_composite_of_one_name() -> None:
         ),
         pytest.param(
             [
-                composite("c", 1),
+                composite("c", 2),
                 pod_group("g", 1, parent="c"),
                 pod_group("h", 1, parent="c"),
                 member("a"),

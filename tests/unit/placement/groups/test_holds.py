@@ -119,7 +119,6 @@ async def test_what_ends_one_reservation_ends_all(event: Step) -> None:
         pytest.param(lambda h: h.label("Node", "n3", "", **{RACK: "other"}), id="another rack"),
         pytest.param(lambda h: h.label("Node", "n3", "", **{RACK: ""}), id="no rack"),
         pytest.param(lambda h: h.set_status("Pod", "runs", phase="Failed"), id="a running member fails"),
-        pytest.param(lambda h: h.set_status("Pod", "runs", phase="Succeeded"), id="a running member succeeds"),
         pytest.param(lambda h: h.delete("Pod", "runs"), id="a running member is deleted"),
         pytest.param(lambda h: h.change("PodGroup", "g", {"spec": pod_group("g", 3)["spec"]}), id="minCount rises"),
         pytest.param(lambda h: h.delete("PodGroup", "h"), id="a child is deleted"),
@@ -254,8 +253,8 @@ async def test_a_group_of_another_scheduler_is_planned_and_never_placed(first: s
     assert await refusal(reserve(harness)) is Reason.NOT_ELIGIBLE
     await harness.drive()
     await harness.advance(60)
-    # The one write is the condition of a group with members of two schedulers.
-    assert (harness.reservations, harness.store.written) == ([], int(first == "berth"))
+    # With members of two schedulers, Berth writes the conditions of the group and of its own member.
+    assert (harness.reservations, harness.store.written) == ([], 2 * (first == "berth"))
 
 
 @pytest.mark.parametrize("call", [reserve, bind, release])

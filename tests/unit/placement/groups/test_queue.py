@@ -92,10 +92,10 @@ async def test_a_lower_minimum_wakes(objects: list[Json], lowered: Json) -> None
     assert len(harness.placements()) == 2
 
 
-async def test_a_gated_member_holds_all() -> None:
+async def test_a_required_gated_member_holds_all() -> None:
     """Vector 24: the group is placed once the scheduling gate is removed."""
     gated = member_pod("x", gates=["wait"])
-    harness = await stage(pod_group(minimum=2), member_pod("a"), member_pod("b"), gated, node_json(cpu="9"))
+    harness = await stage(pod_group(minimum=3), member_pod("a"), member_pod("b"), gated, node_json(cpu="9"))
     await harness.drive()
     assert await reasons(harness) == ["Gated"]
     await harness.change("Pod", "x", {"spec": {"schedulingGates": None}})
