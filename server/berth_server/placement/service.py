@@ -109,7 +109,8 @@ class PlacementService:
 
         self.reporter = reporter = Reporter(reader, held, queue, api, telemetry, wakeup)
         keys = GroupKeys(reader, queue, wakeup, notifier)
-        reporter.members, keys.report = keys.waiting, reporter.group_waits
+        reporter.members = keys.waiting
+        keys.report = lambda uid, reason, message: reporter.group_waits(uid, message, reason=reason)
         ingest.subscribe(keys.cluster_changed)
         requeuer = Requeuer(reader, held, queue, api, breaker, telemetry, reporter, stale, keys)
         self.work = WorkQueue(reader, held, attempts, queue, breaker, reporter, requeuer, keys, notifier)

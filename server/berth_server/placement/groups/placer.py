@@ -43,7 +43,6 @@ if TYPE_CHECKING:
 _Result = CycleResult[ReserveGroupResult]
 TRIES: Final = 4
 """How many times a tree is evaluated before the call fails with RESERVATION_CONFLICT."""
-_NOT_EVALUATED: Final = frozenset({CycleStatus.HELD, CycleStatus.SELECTION_ERROR, CycleStatus.NOT_JUDGED})
 
 
 @dataclass(eq=False)
@@ -60,8 +59,8 @@ class GroupPlacer:
     _holds: GroupHolds
     _decided: Callable[[ReadyTree, Outcome], None]
     """Called with the outcome of each tree, to update its conditions."""
-    _report: Callable[[str, str], None]
-    """Called with a tree's UID and the reason why it could not be evaluated, or "" if it could."""
+    _report: Callable[[str, str, str], None]
+    """Called with a tree's UID and a reason and message if it could not be evaluated, else empty strings."""
     _locks: WeakValueDictionary[str, asyncio.Lock] = field(default_factory=WeakValueDictionary)
     """One lock per root UID, so that a second call on a tree sees either the first call's whole hold or none."""
 
@@ -80,7 +79,7 @@ class GroupPlacer:
                 else:
                     result = _kept_changing(found, result.size)
                 if request.attempt_id and isinstance(found, Group):
-                    self._report(found.uid, result.message if result.status in _NOT_EVALUATED else "")
+                    self._report(found.uid, *_why_not_evaluated(result))
                 return self._attempts.record(request.attempt_id, result).unwrap()
 
     async def would_fit(self, root: Group) -> bool:
@@ -226,6 +225,13 @@ class GroupPlacer:
     ) -> ReserveGroupResult:
         listed = held if request.explained else ()
         return ReserveGroupResult(plan, len(held), [reservation_info(self._reader.clock, each) for each in listed])
+
+
+def _why_not_evaluated(result: _Result) -> tuple[str, str]:
+    if result.status is CycleStatus.SELECTION_ERROR:
+        return GroupOutcome.SCHEDULER_ERROR.value, result.message
+    is_held = result.status in {CycleStatus.HELD, CycleStatus.NOT_JUDGED}
+    return (result.reasons[0], result.message) if is_held else ("", "")
 
 
 def _size(ready: ReadyTree) -> int:

@@ -78,10 +78,10 @@ class GroupKeys:
         self._releasing: LazyHeap[str, float] = LazyHeap()
         """For each tree whose gates are being removed, when it stops waiting for the rest."""
         self._reports: LazyHeap[str, float] = LazyHeap()
-        """For each tree that cannot be evaluated, when its members get the message in `_messages`."""
-        self._messages: dict[str, str] = {}
-        self.report: Callable[[str, str], None] = lambda _uid, _message: None
-        """Writes a message to the pending members of a tree, given the UID of its key."""
+        """For each tree that cannot be evaluated, when its members get the reason and message in `_messages`."""
+        self._messages: dict[str, tuple[str, str]] = {}
+        self.report: Callable[[str, str, str], None] = lambda _uid, _reason, _message: None
+        """Writes a reason and message to the pending members of a tree, given the UID of its key."""
         self._leaving: dict[str, frozenset[str]] = {}
         """For each tree, the UIDs of the members that were leaving when its key was last updated."""
         self._candidates_changed = False
@@ -210,18 +210,18 @@ class GroupKeys:
             self._update_keys(now)
         while (head := self._reports.head()) is not None and head[0] <= now:
             self._reports.discard(head[1])
-            self.report(head[1], self._messages.pop(head[1]))
+            self.report(head[1], *self._messages.pop(head[1]))
 
-    def report_later(self, uid: str, message: str) -> None:
+    def report_later(self, uid: str, reason: str = "", message: str = "") -> None:
         """Tell the pending members of a tree why it cannot be evaluated, unless the tree changes soon.
 
-        An empty message cancels the report.
+        Without a message, cancel the report.
         """
         if not message:
             self._reports.discard(uid)
             self._messages.pop(uid, None)
             return
-        self._messages[uid] = message
+        self._messages[uid] = reason, message
         if uid not in self._reports:
             self._reports.push(uid, self._reader.clock.monotonic() + REPORT_SECONDS)
             self._schedule_wakeup(self._reports[uid])
@@ -313,7 +313,7 @@ class GroupKeys:
     def _update_key(self, uid: str, now: float) -> None:
         queue, top = self._queue, self._reader.state.groups.get(uid)
         why, key = None if top is None else self._held(top), self._incomplete.pop(uid, None)
-        self.report_later(uid, "")
+        self.report_later(uid)
         self._leaving.pop(uid, None)
         if top is None:
             self._releasing.discard(uid)
@@ -333,7 +333,7 @@ class GroupKeys:
         else:
             self._incomplete[uid] = key
             queue.hold(key, *why, now)
-            self.report_later(uid, why[1])
+            self.report_later(uid, *why)
 
     def _held(self, top: Group) -> tuple[str, str] | None:
         """Return a reason and message if a cheap check shows that the tree is incomplete, otherwise None."""

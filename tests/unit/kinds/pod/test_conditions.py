@@ -24,7 +24,9 @@ async def condition(harness: Harness) -> Json:
         pytest.param({"cpu": "3"}, "Unschedulable", "Insufficient cpu", id="too large"),
         pytest.param({"labels": RUNTIME}, "RuntimePod", "kinds.pod.runtimePods", id="label runtime"),
         pytest.param({"cpu": "much"}, "InvalidResources", "cpu", id="invalid"),
-        pytest.param({"schedulingGroup": {"podGroupName": "g"}}, "MemberOfGroup", "PodGroup ns/g", id="its group is missing"),
+        pytest.param(
+            {"schedulingGroup": {"podGroupName": "g"}}, "MemberOfGroup", "PodGroup ns/g", id="its group is missing"
+        ),
     ],
 )
 async def test_only_a_rejection_by_the_filters_is_unschedulable(pod: Json, reason: str, words: str) -> None:

@@ -213,6 +213,7 @@ async def test_every_waiting_member_is_told_the_cause(kind, groups, seats, want)
     harness = await stage(*groups, kind.member("a"), *(kind.member(f"on-{on}", on=on) for on in seats), *places)
     await settle(harness, REPORT_SECONDS)
     assert want in message(harness, kind, "a")
+    assert kind.kind == "Run" or condition_of(harness, "a")["reason"] != "Unschedulable"  # no Node would help
 
 
 async def test_members_that_arrive_one_by_one_get_no_message():
