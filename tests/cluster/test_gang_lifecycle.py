@@ -35,7 +35,7 @@ async def create_node(api, cpu):
 async def eventually(api, path, holds):
     """Return the object at `path` once it satisfies `holds`."""
     async with asyncio.timeout(120):
-        while not holds(found := await api.send("GET", path)):  # noqa: ASYNC110 - it polls another process
+        while not holds(found := await api.send("GET", path)):
             await asyncio.sleep(0.05)
     return found
 
