@@ -31,6 +31,12 @@ rules:
   - apiGroups: [storage.k8s.io]
     resources: [csinodes]
     verbs: [list, watch]
+  - apiGroups: [""]
+    resources: [services, replicationcontrollers]
+    verbs: [list, watch]
+  - apiGroups: [apps]
+    resources: [replicasets, statefulsets]
+    verbs: [list, watch]
   {{- end }}
   {{- if ne .Values.groups.podGroup "off" }}
   - apiGroups: [scheduling.k8s.io]

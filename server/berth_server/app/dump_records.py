@@ -23,6 +23,7 @@ from berth_server.kinds.pod.selection import NodeOperator, NodeRequirement, Node
 from berth_server.kinds.pod.spec import ClaimUse, HostPort, PodNeeds
 from berth_server.kinds.pod.taints import Taint, Toleration
 from berth_server.kinds.pod.terms import Affinities, PlacedTerm, Spread, Term, TermRole
+from berth_server.kinds.pod.workloads import Controller
 from berth_server.kinds.run.item import Retry
 from berth_server.kinds.run.messages import Availability
 from berth_server.kinds.run.spec import ParsedSpec
@@ -73,6 +74,7 @@ RECORDS: Final = Registry(
     Record("ExistingPodTerm", PlacedTerm),
     Record("ExistingPodTermRole", TermRole),
     Record("TopologySpreadConstraint", Spread),
+    Record("PodController", Controller),
     Record("HostPort", HostPort),
     Record("VolumeClaimRef", ClaimUse),
     Record("PersistentVolume", VolumeFacts),

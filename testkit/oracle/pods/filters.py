@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from testkit.oracle.pods.requests import allocatable, asked
 from testkit.oracle.pods.terms import matches, terms, together
 from testkit.oracle.pods.volumes import volume_problem
-from testkit.oracle.pods.world import Json, World, labels, selected, selects, tolerates, untolerated
+from testkit.oracle.pods.world import RESTART_ALL, Json, World, labels, selected, selects, tolerates, untolerated
 
 LACKS = {
     "pods": "TooManyPods",
@@ -69,6 +69,15 @@ def rejections(world: World, pod: Json, node: Json) -> Iterator[Rejection]:
         reason = problem(world, pod, node)
         if reason:
             yield Rejection(plugin, reason, (known[reason],))
+    if restarts_all(pod) and RESTART_ALL not in node["status"].get("declaredFeatures", []):
+        yield Rejection("NodeDeclaredFeatures", "MissingFeature", ("node(s) didn't match Pod's required features",))
+
+
+def restarts_all(pod: Json) -> bool:
+    """Whether the Pod needs RESTART_ALL, the one declared feature that a default API server lets a Pod use."""
+    containers = [*pod["spec"]["containers"], *pod["spec"].get("initContainers", [])]
+    rules = [rule for container in containers for rule in container.get("restartPolicyRules", [])]
+    return any(rule["action"] == "RestartAllContainers" for rule in rules)
 
 
 def host_ports(pod: Json) -> list[tuple[str, str, int]]:

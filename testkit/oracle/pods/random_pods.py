@@ -48,6 +48,12 @@ def pod(rng: Random, name: str, claims: Sequence[Json] = (), *, on: str = "") ->
     choose_nodes(rng, spec)
     if rng.random() < 0.6:
         spec["topologySpreadConstraints"] = constraints(rng)
+    if rng.random() < 0.1:
+        rule = {
+            "action": rng.choice(("Restart", "RestartAllContainers")),
+            "exitCodes": {"operator": "In", "values": [1]},
+        }
+        spec["containers"][-1] |= {"restartPolicy": "Never", "restartPolicyRules": [rule]}
     return found
 
 

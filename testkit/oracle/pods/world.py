@@ -6,6 +6,7 @@ from typing import Any
 Json = dict[str, Any]
 EFFECTS = ("NoSchedule", "NoExecute")
 HOST = "kubernetes.io/hostname"
+RESTART_ALL = "RestartAllContainersOnContainerExits"
 
 
 @dataclass

@@ -7,7 +7,7 @@ from random import Random
 
 from testkit.oracle.pods.random_pods import MIB, pod, tagged
 from testkit.oracle.pods.random_terms import DISK, ZONE
-from testkit.oracle.pods.world import HOST, Json, World
+from testkit.oracle.pods.world import HOST, RESTART_ALL, Json, World
 
 NAMESPACES = {"a": {"team": "x"}, "b": {"team": "y"}, "c": {}}
 IMAGES = dict(zip(("app", "db:1", "registry.example:5000/web"), (50, 350, 650), strict=True))
@@ -64,7 +64,12 @@ def _node(rng: Random, number: int, *, is_roomy: bool) -> Json:
         "kind": "Node",
         "metadata": {"name": f"n{number}", "uid": f"node-{number}", "labels": labels},
         "spec": {"taints": taints} | ({"unschedulable": True} if rng.random() < 0.1 else {}),
-        "status": {"allocatable": room, "capacity": room, "images": images},
+        "status": {
+            "allocatable": room,
+            "capacity": room,
+            "images": images,
+            "declaredFeatures": [RESTART_ALL][: number % 3],
+        },
     }
 
 

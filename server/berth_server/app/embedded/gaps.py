@@ -29,6 +29,9 @@ _EFFECTS: Final = {
     "CSINode": "the volumes of Pods are not evaluated",
     "PersistentVolume": "the volumes of Pods are not evaluated",
     "PersistentVolumeClaim": "the volumes of Pods are not evaluated",
+    **dict.fromkeys(
+        ("Service", "ReplicationController", "ReplicaSet", "StatefulSet"), "default topology spreading is incomplete"
+    ),
     "PersistentWorkspace": "Runs that use a workspace appear not to fit",
     "Pod": "the members of groups are not counted",
     "Run": "the members of groups are not counted",

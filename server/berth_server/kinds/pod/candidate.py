@@ -38,6 +38,8 @@ class NodeFacts:
     images: Mapping[str, int] | None = field(default=None, metadata=PSEUDONYM)
     """The size in bytes of each image, by name. Read-only."""
     fault: Fault | None = None
+    features: frozenset[str] = frozenset()
+    """`status.declaredFeatures`."""
 
 
 def facts_of(candidate: Candidate) -> NodeFacts:
@@ -70,5 +72,11 @@ def candidate_of(node: Node) -> Candidate:
         node=metadata.name,
         tallied=TALLIED,
         by_name=True,
-        status=NodeFacts(taints, bool(spec.unschedulable), images or None, fault),
+        status=NodeFacts(
+            taints,
+            bool(spec.unschedulable),
+            images or None,
+            fault,
+            frozenset(map(intern, status.declared_features or ())),
+        ),
     )

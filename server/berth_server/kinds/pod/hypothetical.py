@@ -21,9 +21,10 @@ _CORDON: Final = Taint(f"{_CONDITION}unschedulable", "", NO_SCHEDULE)
 
 
 def replica(node: Candidate, name: str, related: Mapping[RelatedKey, Related]) -> tuple[Candidate, list[Related]]:
-    """See Kind. The replica has the original's labels, volume limits and non-condition taints, and no images."""
+    """See Kind. The replica has the original's labels, features, volume limits and non-condition taints; no images."""
     taints = tuple(each for each in facts_of(node).taints if not each.key.startswith(_CONDITION))
-    new = replace(node, name=name, node=name, labels={**(node.labels or {}), HOSTNAME: name}, status=NodeFacts(taints))
+    facts = NodeFacts(taints, features=facts_of(node).features)
+    new = replace(node, name=name, node=name, labels={**(node.labels or {}), HOSTNAME: name}, status=facts)
     limits = related.get((POD, CSI_NODE, "", node.name))
     return new, [] if limits is None else [replace(limits, name=name)]
 

@@ -40,6 +40,7 @@ REMEDIES: Final = {
     "PodAffinity": "a Pod that matches its affinity, on a Node where it fits",
     "PodAntiAffinity": "a Node away from the Pods that match its anti-affinity",
     "ExistingPodAntiAffinity": "a Node away from the Pods whose anti-affinity excludes it",
+    "MissingFeature": "a Node whose kubelet declares the features that it needs",
 }
 """The remedy for each reason, worded to follow "It would fit with"."""
 

@@ -9,6 +9,7 @@ from typing import Any, ClassVar, Final
 
 import msgspec
 
+from berth_server.kinds.pod.workloads import WORKLOADS, PodMeta
 from berth_server.objects import resources
 from berth_server.objects.followed import Api, Followed, Role
 from berth_server.objects.resources import Resource
@@ -19,7 +20,32 @@ NODE: Final = "Node"
 """The kind of the candidates."""
 
 
-class Container(msgspec.Struct, frozen=True, rename="camel"):
+class SecurityContext(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
+    """The fields of a Pod's or container's security context that need a feature of the Node."""
+
+    seccomp_profile: Any = None
+    cgroup_options: Any = None
+
+
+class VolumeMount(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
+    """The field of a volume mount that needs a feature of the Node. The name differs from Pod to Pod, so is skipped."""
+
+    bind_mount_options: Any = None
+
+
+class ProjectionSource(msgspec.Struct, frozen=True, rename="camel"):
+    """One source of a projected volume."""
+
+    pod_certificate: Any = None
+
+
+class Projection(msgspec.Struct, frozen=True):
+    """A projected volume."""
+
+    sources: list[ProjectionSource] | None = None
+
+
+class Container(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
     """A container or init container. An init container whose restart policy is Always is a sidecar."""
 
     name: Any = None
@@ -27,6 +53,10 @@ class Container(msgspec.Struct, frozen=True, rename="camel"):
     resources: Any = None
     ports: Any = None
     restart_policy: Any = None
+    restart_policy_rules: Any = None
+    host_cgroup_namespace: Any = None
+    security_context: SecurityContext | None = None
+    volume_mounts: list[VolumeMount] | None = None
 
 
 class Volume(msgspec.Struct, frozen=True, rename="camel"):
@@ -41,11 +71,18 @@ class Volume(msgspec.Struct, frozen=True, rename="camel"):
     azure_disk: Any = None
     iscsi: Any = None
     rbd: Any = None
+    projected: Projection | None = None
+
+    @property
+    def certificates(self) -> list[Any]:
+        """The podCertificate sources of a projected volume."""
+        sources = self.projected.sources if self.projected is not None else None
+        return [each.pod_certificate for each in sources or () if each.pod_certificate is not None]
 
     @property
     def bears(self) -> bool:
         """Whether the volume affects filtering or the ImageLocality score."""
-        sources = (self.persistent_volume_claim, self.ephemeral, self.image)
+        sources = (self.persistent_volume_claim, self.ephemeral, self.image, *self.certificates)
         return any(each is not None for each in (*sources, *(getattr(self, disk) for disk in INLINE_DISKS)))
 
 
@@ -68,6 +105,10 @@ class PodSpec(resources.PodSpec, frozen=True, rename="camel"):
     overhead: Any = None
     resources: Any = None
     resource_claims: Any = None
+    host_network: Any = None
+    host_users: Any = None
+    pod_network: Any = None
+    security_context: SecurityContext | None = None
     containers: list[Container] | None = None
     init_containers: list[Container] | None = None
     volumes: list[Volume] | None = None
@@ -124,6 +165,7 @@ _NO_RESOURCES: Final = PodStatus()
 class Pod(resources.Pod, frozen=True, rename="camel"):
     """A Pod, with all fields that affect placement."""
 
+    metadata: PodMeta
     spec: PodSpec | None = None
     status: PodStatus | None = None
 
@@ -157,6 +199,7 @@ class NodeStatus(msgspec.Struct, frozen=True, rename="camel"):
 
     allocatable: Any = None
     images: list[ContainerImage] | None = None
+    declared_features: list[str] | None = None
 
 
 class Node(resources.Node, frozen=True, rename="camel"):
@@ -256,5 +299,6 @@ FOLLOWS: Final = (
         Role.RELATED,
         limitation=_NO_VOLUMES,
     ),
+    *WORKLOADS,
     Followed(Api("Pod", plural="pods", merges_conditions=True), Pod, Role.ITEM),
 )

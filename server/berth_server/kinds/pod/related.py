@@ -11,6 +11,7 @@ from berth_server.kinds.pod.candidate import NODES
 from berth_server.kinds.pod.objects import CSINode, Namespace, PersistentVolume, PersistentVolumeClaim
 from berth_server.kinds.pod.selection import NodeTerm, compile_node_selector
 from berth_server.kinds.pod.spec import ClaimUse
+from berth_server.kinds.pod.workloads import Selecting
 from berth_server.objects.faults import Faults
 from berth_server.objects.related import Related
 from berth_server.objects.resources import Resource
@@ -50,6 +51,7 @@ def related_of(resource: Resource) -> Related | None:
     - Namespace: its labels.
     - PersistentVolumeClaim: the name of its volume, or "" if it is unbound.
     - PersistentVolume: a VolumeFacts.
+    - Service or controller: its Selector. One without a selector is ignored.
     - CSINode: the attach limit of each driver.
     """
     metadata = resource.metadata
@@ -63,6 +65,8 @@ def related_of(resource: Resource) -> Related | None:
             value = _volume(resource)
         case CSINode():
             value = _limits(resource)
+        case Selecting() if (selector := resource.selector()) is not None:
+            value = selector
         case _:
             return None
     return Related(NODES, resource.kind, metadata.namespace, metadata.name, metadata.uid, metadata.version, value)

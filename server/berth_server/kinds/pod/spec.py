@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import msgspec
 
+from berth_server.kinds.pod.features import required_features
 from berth_server.kinds.pod.objects import INLINE_DISKS, Container, PodSpec, PodStatus
 from berth_server.kinds.pod.requests import Asked, asked_by
 from berth_server.kinds.pod.selection import NodeTerm, compile_node_selector, compile_term
@@ -24,9 +25,9 @@ from berth_server.kinds.pod.terms import (
     parse_spreads,
     parse_weight,
 )
+from berth_server.kinds.pod.workloads import Controller, OwnerReference, PodMeta, controller_of
 from berth_server.objects.faults import Fault, Faults
 from berth_server.objects.item import Item, Requests
-from berth_server.objects.resources import ObjectMeta
 from berth_server.objects.sensitive import PSEUDONYM
 
 INVALID_PORTS: Final = "InvalidPorts"
@@ -92,6 +93,10 @@ class PodNeeds:
     """The error that prevents the Pod from being placed, if any."""
     caveats: tuple[str, ...]
     """The constraints that Berth cannot evaluate, as phrases from a fixed list."""
+    controller: Controller | None = None
+    """The controller whose Pods default topology spreading counts."""
+    features: frozenset[str] = frozenset()
+    """The features that a Node must declare."""
 
     @property
     def requests(self) -> Requests:
@@ -123,12 +128,13 @@ class _Manifest(msgspec.Struct, frozen=True):
     namespace: str
     name: str
     labels: dict[str, str]
+    controller: OwnerReference | None
 
 
 _manifests: Final = msgspec.json.Decoder(_Manifest)
 
 
-def parse_pod(spec: PodSpec, metadata: ObjectMeta, status: PodStatus | None = None) -> PodNeeds:
+def parse_pod(spec: PodSpec, metadata: PodMeta, status: PodStatus | None = None) -> PodNeeds:
     """Parse a Pod. `status` provides the resources that the kubelet has allocated. Never raises, for any JSON."""
     volumes = [volume for volume in spec.volumes or () if volume.bears]
     names_claims = any(volume.ephemeral is not None for volume in volumes)
@@ -139,6 +145,7 @@ def parse_pod(spec: PodSpec, metadata: ObjectMeta, status: PodStatus | None = No
         metadata.namespace,
         metadata.name if names_claims else "",
         (metadata.labels or {}) if looks_at_labels else {},
+        metadata.controller(),
     )
     data = msgspec.json.encode(manifest)
     return _shared(_parse(manifest)) if len(data) > _MAX_KEPT else _parse_template(data)
@@ -189,6 +196,8 @@ def _parse(manifest: _Manifest) -> PodNeeds:
         priority=spec.priority or 0,
         fault=faults.first(),
         caveats=_caveats(spec),
+        controller=controller_of(manifest.controller),
+        features=required_features(spec),
     )
 
 

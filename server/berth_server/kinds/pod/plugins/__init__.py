@@ -7,6 +7,7 @@ from berth_server.framework.profile import Factory
 from berth_server.kinds.pod.plugins.image_locality import ImageLocality
 from berth_server.kinds.pod.plugins.inter_pod_affinity import InterPodAffinity
 from berth_server.kinds.pod.plugins.node_affinity import NodeAffinity
+from berth_server.kinds.pod.plugins.node_declared_features import NodeDeclaredFeatures
 from berth_server.kinds.pod.plugins.node_name import NodeName
 from berth_server.kinds.pod.plugins.node_ports import NodePorts
 from berth_server.kinds.pod.plugins.node_resources_balanced import NodeResourcesBalancedAllocation
@@ -28,4 +29,5 @@ PLUGINS: tuple[Factory, ...] = (
     InterPodAffinity,
     NodeResourcesBalancedAllocation,
     ImageLocality,
+    NodeDeclaredFeatures,
 )

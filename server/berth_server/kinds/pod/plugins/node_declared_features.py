@@ -1,0 +1,58 @@
+"""Rejects Nodes whose kubelet does not declare a feature that the Pod needs."""
+
+from collections.abc import Hashable
+from dataclasses import dataclass
+from typing import ClassVar
+
+import numpy as np
+
+from berth_server.framework.contracts import Codes
+from berth_server.kinds.pod.candidate import facts_of
+from berth_server.kinds.pod.plugins.flat import Flat
+from berth_server.kinds.pod.plugins.hints import CHANGED
+from berth_server.kinds.pod.spec import needs_of
+from berth_server.objects.item import Item
+from berth_server.queue.events import QueueingHints
+from berth_server.state.view import Rows, View
+
+
+@dataclass(frozen=True, slots=True)
+class _Prepared:
+    features: frozenset[str]
+    codes: Codes
+
+
+class NodeDeclaredFeatures(Flat):
+    """Filter: `status.declaredFeatures` of the Node must list every feature that the Pod needs."""
+
+    NAME: ClassVar[str] = "NodeDeclaredFeatures"
+    ROW_LOCAL: ClassVar[bool] = True
+    FIXED: ClassVar[bool] = True
+    REASONS: ClassVar[tuple[str, ...]] = ("MissingFeature",)
+    MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) didn't match Pod's required features",)
+    HINTS: ClassVar[QueueingHints] = {"MissingFeature": CHANGED}
+
+    def prepare(self, item: Item, view: View) -> _Prepared | None:
+        """Compare the Pod's features with those of every Node."""
+        features = needs_of(item).features
+        if not features:
+            return None
+        codes = view.facet(
+            ("features", features),
+            lambda nodes: np.array([not features <= facts_of(node).features for node in nodes], np.uint8),
+        )
+        return _Prepared(features, codes)
+
+    def class_key(self, item: Item) -> Hashable:
+        """Return the features that the Pod needs."""
+        return needs_of(item).features
+
+    def filter(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Codes:
+        """See Filter."""
+        del view
+        return prepared.codes[rows].copy()
+
+    def detail(self, prepared: _Prepared, view: View, row: int, code: int) -> str:
+        """Name the missing features."""
+        missing = prepared.features - facts_of(view.pool.candidates()[row]).features
+        return f"{self.MESSAGES[code - 1]} {{{', '.join(sorted(missing))}}}"
