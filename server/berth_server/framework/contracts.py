@@ -55,7 +55,10 @@ class Plugin(Protocol):
 
     NAME: ClassVar[str]
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]]
-    """The arguments that a profile may set, each with its accepted values. The first value is the default."""
+    """The arguments that a profile may set, each with its accepted values. The first value is the default.
+
+    An argument without listed values is optional, and the plugin validates it and raises ArgumentError.
+    """
 
     def prepare(self, item: Item, view: View) -> Prepared | None:
         """Precompute what the plugin needs for this item and view (PreFilter). Return None to skip the plugin."""
@@ -113,6 +116,10 @@ class Score(Plugin, Protocol):
     def raw(self, prepared: Prepared, view: View, row: int) -> int:
         """Return one row's score in the plugin's own unit, for display."""
         ...
+
+
+class ArgumentError(ValueError):
+    """A plugin rejects an argument. The message starts with the argument's name."""
 
 
 class PluginError(Exception):

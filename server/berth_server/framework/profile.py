@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from berth_server.config.file import PluginConfig
-from berth_server.framework.contracts import Filter, Plugin, Score
+from berth_server.framework.contracts import ArgumentError, Filter, Plugin, Score
 from berth_server.framework.fast_paths import ArgmaxScore, Fixed, IncrementalScore, RowArgmaxScore, RowFilter, RowScore
 from berth_server.queue.events import QueueingHints
 
@@ -74,7 +74,10 @@ def build(name: str, choices: Iterable[PluginConfig], registry: Sequence[Factory
         given = _arguments(factory, choice)
         if not choice.enabled:
             continue
-        plugin = factory(**given)
+        try:
+            plugin = factory(**given)
+        except ArgumentError as error:
+            raise ProfileError(f"{choice.path}.arguments.{error}") from None
         arguments[plugin_name] = given
         if isinstance(plugin, Filter):
             filters.append(plugin)
@@ -125,13 +128,13 @@ def _name_of(factory: Factory) -> str:
 
 def _arguments(factory: Factory, choice: PluginConfig) -> dict[str, object]:
     accepted: Mapping[str, Sequence[object]] = factory.ARGUMENTS  # type: ignore[attr-defined]  # see _name_of
-    given = {argument: values[0] for argument, values in accepted.items()}
+    given = {argument: values[0] for argument, values in accepted.items() if values}
     for argument, value in choice.arguments.items():
         path = f"{choice.path}.arguments.{argument}"
         if argument not in accepted:
             known = ", ".join(accepted) or "none"
             raise ProfileError(f"{path}: unknown argument of {choice.name}; known arguments: {known}")
-        if value not in accepted[argument]:
+        if accepted[argument] and value not in accepted[argument]:
             raise ProfileError(f"{path}: must be one of {', '.join(map(str, accepted[argument]))}, not {value!r}")
         given[argument] = value
     return given

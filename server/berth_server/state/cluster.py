@@ -15,6 +15,7 @@ from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.resources import Node
+from berth_server.objects.selectors import Selector
 from berth_server.state.events import StateEvent
 from berth_server.state.freshness import Pulse
 from berth_server.state.groups import Groups
@@ -24,6 +25,7 @@ from berth_server.state.nominations import Nominations
 from berth_server.state.occupancy import Named, Occupancy, Presence
 from berth_server.state.overcommits import Overcommits
 from berth_server.state.pool import Pool
+from berth_server.state.selecting import SelectorIndex
 from berth_server.state.view import SharedState, View
 
 
@@ -44,6 +46,7 @@ class ClusterState:
         self.candidates: dict[str, Candidate] = {}
         self.candidate_uids: dict[Named, str] = {}
         self.related: dict[RelatedKey, Related] = {}
+        self.selectors = SelectorIndex()
         self.groups = Groups()
         self.pools: dict[PoolKey, Pool] = {}
         self.heartbeats = Heartbeats(standing_at, schedule_wakeup)
@@ -54,7 +57,9 @@ class ClusterState:
         self.nominations = Nominations(self.groups.priority_of)
         self.occupancy = Occupancy(self.candidate_uids.get, self._occupied)
         self.overcommits = Overcommits()
-        self._around = SharedState(self.occupancy, self.candidates, self.candidate_uids, self.related, self.nominations)
+        self._around = SharedState(
+            self.occupancy, self.candidates, self.candidate_uids, self.related, self.nominations, self.selectors
+        )
         self._events: list[StateEvent] = []
 
     # --- observations ---------------------------------------------------------------------------------------------
@@ -128,6 +133,9 @@ class ClusterState:
         before = self.related.get(related.key)
         self._changing(Table.RELATED, related.key, before)
         self.related[related.key] = related
+        self.selectors.put(related)
+        if before is not None and isinstance(related.value, Selector) and before.value == related.value:
+            return  # only the status of a controller changed, which must not wake any item
         if related.kind == Node.kind and (before is None or before.value != related.value):
             self._relabelled(related.near.kind)
         self._events.append(StateEvent(ChangeKind.RELATED_CHANGED, related.near, related.uid))
@@ -137,6 +145,7 @@ class ClusterState:
         related = self.related.pop(key, None)
         if related is not None:
             self._changing(Table.RELATED, key, related)
+            self.selectors.remove(key)
             if related.kind == Node.kind:
                 self._relabelled(related.near.kind)
             self._events.append(StateEvent(ChangeKind.RELATED_CHANGED, related.near, related.uid))

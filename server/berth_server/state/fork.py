@@ -39,6 +39,7 @@ class Fork(ClusterState):
         ]
         items, where, groups = list(state.items.values()), state.occupancy.snapshot(), list(state.groups)
         self.related.update(state.related)
+        related = list(state.related.values())
         self.holds.update(state.holds)
 
         def index() -> Iterator[None]:
@@ -54,6 +55,9 @@ class Fork(ClusterState):
                 yield
             for candidate, availability in candidates:
                 self.set_candidate(replace(candidate, unavailable=availability, silent=None))
+                yield
+            for each in related:
+                self.selectors.put(each)
                 yield
             for group in groups:
                 self.groups.put(group)

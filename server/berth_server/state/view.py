@@ -28,6 +28,7 @@ from berth_server.state.nominations import Nominations, Nominee, held_capacity
 from berth_server.state.occupancy import Named, Occupancy, Place
 from berth_server.state.pool import Columns, Int64s, Pool
 from berth_server.state.row_counts import Having, Query, Selected, row_counts
+from berth_server.state.selecting import SelectorIndex
 from berth_server.state.targets import Target, Targets
 
 Rows = NDArray[np.intp]
@@ -47,6 +48,7 @@ class SharedState:
     candidate_uids: Mapping[Named, str]
     related: Mapping[RelatedKey, Related]
     nominations: Nominations
+    selectors: SelectorIndex
 
 
 @dataclass(frozen=True, slots=True)
@@ -243,6 +245,10 @@ class View:
         """Return the translated value of a related object, or None if there is no such object."""
         found = self._around.related.get((self.pool.key.kind, kind, namespace, name))
         return None if found is None else found.value
+
+    def selecting(self, kind: str, namespace: str, labels: Mapping[str, str]) -> list[Selector]:
+        """Return the selectors of the related objects of this kind that select `labels`. See SelectorIndex."""
+        return list(self._around.selectors.matching((self.pool.key.kind, kind, namespace), labels))
 
     def is_forbidden(self, kind: str) -> bool:
         """Whether Berth may not list this kind of object, so that `related` finds none even if some exist."""

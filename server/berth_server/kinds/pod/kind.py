@@ -9,6 +9,7 @@ from berth_server.framework.profile import Factory
 from berth_server.kinds.pod import eligibility, hypothetical, writes
 from berth_server.kinds.pod.candidate import candidate_of
 from berth_server.kinds.pod.caveats import blockers, caveats
+from berth_server.kinds.pod.default_spread import spread_caveats
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.item import item_of, routing_of
 from berth_server.kinds.pod.messages import MESSAGES
@@ -102,7 +103,7 @@ class PodKind(Kind):
 
     def caveats(self, item: Item, view: View) -> Sequence[str]:
         """See Kind."""
-        found, scheduler = caveats(item, view), needs_of(item).scheduler_name
+        found, scheduler = (*caveats(item, view), *spread_caveats(item, view)), needs_of(item).scheduler_name
         return (*found, f"Extenders (of {scheduler})") if scheduler in self._claims.extended else found
 
     def blockers(self, item: Item, view: View) -> Sequence[str]:

@@ -130,7 +130,8 @@ def _requirement(raw: Any, path: str, faults: Faults) -> NodeRequirement | None:
 
 def _problem(operator: NodeOperator, values: tuple[str, ...]) -> str:
     if operator in (NodeOperator.GT, NodeOperator.LT):
-        return "" if len(values) == 1 and integer(values[0]) is not None else f"{operator} needs one whole number"
+        # An API server accepts a value that is not a number. Its term then matches no Node.
+        return "" if len(values) == 1 else f"{operator} needs one whole number"
     if operator in (NodeOperator.IN, NodeOperator.NOT_IN):
         return "" if values else f"{operator} needs values"
     return f"{operator} takes no values" if values else ""

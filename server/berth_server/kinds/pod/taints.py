@@ -1,9 +1,11 @@
 """Parses and matches taints and tolerations, by the rules of `Toleration.ToleratesTaint` in k8s.io/api."""
 
+import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from berth_server.kinds.pod.selection import integer
 from berth_server.objects.faults import Faults
 
 NO_SCHEDULE: Final = "NoSchedule"
@@ -14,6 +16,7 @@ INVALID_TAINT: Final = "InvalidTaint"
 
 _EFFECTS: Final = ("", NO_SCHEDULE, PREFER_NO_SCHEDULE, NO_EXECUTE)
 _OPERATORS: Final = ("", "Equal", "Exists", "Lt", "Gt")
+_DECIMAL: Final = re.compile(r"0|-?[1-9][0-9]*")
 _MAX_TOLERATIONS: Final = 256
 
 
@@ -44,14 +47,19 @@ class Toleration:
     effect: str
 
     def tolerates(self, taint: Taint) -> bool:
-        """Whether the toleration matches the taint. Lt and Gt never match: their Kubernetes feature gate is off."""
+        """Whether the toleration matches the taint. A stored Pod has Lt or Gt only if their feature gate is on."""
         if self.effect and self.effect != taint.effect:
             return False
         if self.key and self.key != taint.key:
             return False
         if self.operator in ("", "Equal"):
             return self.value == taint.value
-        return self.operator == "Exists"
+        if self.operator == "Exists":
+            return True
+        found, bound = (integer(each) if _DECIMAL.fullmatch(each) else None for each in (taint.value, self.value))
+        if found is None or bound is None:
+            return False
+        return found > bound if self.operator == "Gt" else found < bound
 
 
 UNSCHEDULABLE: Final = Taint("node.kubernetes.io/unschedulable", "", NO_SCHEDULE)

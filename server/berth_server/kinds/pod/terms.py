@@ -147,6 +147,11 @@ def _term(raw: Any, path: str, owner: Owner, faults: Faults) -> Term | None:
         return None
     if not names and raw.get("namespaceSelector") is None:
         names = (owner.namespace,)
+    # The API server merges these keys into the selector when it creates the Pod.
+    # Merging them again would be wrong once the Pod's labels have changed.
+    merged = {(each.key, each.operator) for each in selector.requirements or ()}
+    kept = tuple(each for each in kept if (each, Operator.IN) not in merged)
+    left_out = tuple(each for each in left_out if (each, Operator.NOT_IN) not in merged)
     selector = _narrowed(selector, kept, Operator.IN, owner)
     return Term(_narrowed(selector, left_out, Operator.NOT_IN, owner), key, frozenset(names), others)
 
@@ -165,10 +170,11 @@ def _narrowed(selector: Selector, keys: tuple[str, ...], operator: Operator, own
 # --- topology spread -------------------------------------------------------------------------------------------------
 
 
-def parse_spreads(raw: Any, owner: Owner, faults: Faults) -> tuple[tuple[Spread, ...], tuple[Spread, ...]]:
+def parse_spreads(
+    raw: Any, owner: Owner, faults: Faults, path: str = "spec.topologySpreadConstraints"
+) -> tuple[tuple[Spread, ...], tuple[Spread, ...]]:
     """Parse `spec.topologySpreadConstraints` into the DoNotSchedule and the ScheduleAnyway constraints."""
     hard, soft = [], []
-    path = "spec.topologySpreadConstraints"
     for entry, where in _listed(raw, path, faults):
         found = _spread(mapping(entry, where, faults), where, owner, faults)
         if found is None:

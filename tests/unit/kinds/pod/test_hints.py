@@ -99,6 +99,12 @@ CASES: Final = [
     ("UntoleratedTaint", [node_json(taints=TAINTS)], {}, node({"spec": {"taints": None}})),
     ("NodeAffinity", [node_json()], {"nodeSelector": {"disk": "ssd"}}, labels(disk="ssd")),
     ("NodeAffinity", [node_json()], {"nodeSelector": {"disk": "ssd"}}, made(node_json("n2", labels={"disk": "ssd"}))),
+    (
+        "MissingFeature",
+        [node_json()],
+        {"podNetwork": "Isolated"},
+        lambda harness: harness.set_status("Node", "n1", "", declaredFeatures=["NetworkIsolatedPods"]),
+    ),
     ("PortsTaken", [node_json(), pod_json("there", on="n1", containers=PORT)], {"containers": PORT}, gone()),
     ("TooManyPods", [node_json(pods="1"), pod_json("there", on="n1")], {}, gone()),
     ("InsufficientCPU", [node_json(), pod_json("there", on="n1", cpu="2")], {}, gone()),

@@ -7,7 +7,7 @@ import pytest
 
 from berth_server.kinds.pod.objects import Pod, PodSpec, PodStatus
 from berth_server.kinds.pod.spec import PodNeeds, parse_pod
-from berth_server.objects.resources import ObjectMeta
+from berth_server.kinds.pod.workloads import PodMeta
 
 
 def parsed(spec: dict[str, Any], **metadata: Any) -> PodNeeds:
@@ -49,7 +49,7 @@ def test_what_differs_from_pod_to_pod_is_not_parsed() -> None:
                     },
                     PodSpec,
                 ),
-                ObjectMeta(f"web-{number}", "ns", labels={"index": str(number)}),
+                PodMeta(f"web-{number}", "ns", labels={"index": str(number)}),
                 msgspec.convert(
                     {
                         "conditions": [{"type": "Ready", "lastTransitionTime": f"2026-01-01T00:00:0{number}Z"}],
@@ -112,12 +112,12 @@ def test_what_tells_pods_apart_is_kept(spec: dict[str, Any], other: dict[str, An
         pytest.param(
             affinity(
                 "nodeAffinity",
-                {"nodeSelectorTerms": [{"matchExpressions": [{"key": "a", "operator": "Gt", "values": ["x"]}]}]},
+                {"nodeSelectorTerms": [{"matchExpressions": [{"key": "a", "operator": "Gt", "values": []}]}]},
             ),
             "InvalidAffinity",
             "spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms[0]"
             ".matchExpressions[0].values",
-            id="Gt of a text",
+            id="Gt without a value",
         ),
         pytest.param(
             affinity("podAffinity", [{"labelSelector": {}}]),

@@ -96,7 +96,7 @@ async def test_other_pods_are_bound(spec, others, want):
         if followed.optional:
             make_absent(harness, kind)
     answer = await harness.service.plan(PlanRequest(named("a"), "test", dry_run=True))
-    assert tuple(answer.diagnosis.caveats) == want
+    assert tuple(answer.diagnosis.caveats) == (*want, "PodTopologySpread (cannot list services; affects scores only)")
     await harness.drive()
     assert node_of(harness, "a") == "n1"
 

@@ -6,18 +6,20 @@ score weight that grows with the number of domains of a topology key.
 
 import math
 from collections import Counter
-from collections.abc import Hashable, Sequence
-from dataclasses import dataclass
+from collections.abc import Hashable, Mapping, Sequence
+from dataclasses import dataclass, replace
 from typing import ClassVar
 
 import numpy as np
 
-from berth_server.framework.contracts import MAX_NODE_SCORE, Codes
+from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError, Codes
+from berth_server.kinds.pod.default_spread import SYSTEM_DEFAULTS, default_selector
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import CHANGED, TARGETS
 from berth_server.kinds.pod.plugins.nodes import Mask, selected, tolerated
 from berth_server.kinds.pod.spec import PodNeeds, needs_of
-from berth_server.kinds.pod.terms import HOSTNAME, Spread
+from berth_server.kinds.pod.terms import HOSTNAME, Owner, Spread, parse_spreads
+from berth_server.objects.faults import Faults
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
 from berth_server.state.pool import Int64s
@@ -35,6 +37,10 @@ class _Spreading:
     codes: Codes
     """The filter results of the DoNotSchedule constraints."""
     needs: PodNeeds
+    soft: tuple[Spread, ...]
+    """The ScheduleAnyway constraints: the Pod's own, or the defaults."""
+    needs_every_key: bool
+    """Whether a Node that lacks a topology key scores 0. The built-in defaults skip only the missing key."""
     counts: tuple[Int64s, ...]
     """For each ScheduleAnyway constraint, the number of matching Pods on each row."""
 
@@ -49,16 +55,29 @@ class PodTopologySpread(Flat):
     MESSAGES: ClassVar[tuple[str, ...]] = (f"{_WORDS} (missing required label)", _WORDS)
     HINTS: ClassVar[QueueingHints] = {"MissingTopologyLabel": CHANGED, "TopologySpread": TARGETS}
 
+    ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {"defaultConstraints": ()}
+
+    def __init__(self, defaultConstraints: object = None) -> None:  # noqa: N803 -- the name in kube-scheduler's profiles
+        self._defaults = SYSTEM_DEFAULTS if defaultConstraints is None else _configured(defaultConstraints)
+
     def prepare(self, item: Item, view: View) -> _Spreading | None:
         """Count the matching Pods of every constraint."""
         needs = needs_of(item)
-        if not needs.spreads and not needs.preferred_spreads:
+        if needs.spreads or needs.preferred_spreads:
+            counts = tuple(_count(spread, item, view) for spread in needs.preferred_spreads)
+            return _Spreading(_filter_codes(needs, item, view), needs, needs.preferred_spreads, True, counts)
+        selector = default_selector(item, view) if self._defaults else None
+        if selector is None:
             return None
-        counts = tuple(_count(spread, item, view) for spread in needs.preferred_spreads)
-        return _Spreading(_filter_codes(needs, item, view), needs, counts)
+        soft = tuple(replace(each, selector=selector) for each in self._defaults)
+        codes, counts = np.zeros(len(view.columns), np.uint8), (_count(soft[0], item, view),) * len(soft)
+        return _Spreading(codes, needs, soft, self._defaults is not SYSTEM_DEFAULTS, counts)
 
     def class_key(self, item: Item) -> Hashable:
-        """Return the constraints and the Pod fields that affect their counts, or None if there are no constraints."""
+        """Return the constraints and the Pod fields that affect their counts, or None if it has no constraints.
+
+        The key omits the default constraints: they reject no Node, and this plugin's scores are never cached.
+        """
         needs = needs_of(item)
         if not needs.spreads and not needs.preferred_spreads:
             return None
@@ -75,18 +94,21 @@ class PodTopologySpread(Flat):
 
         A Node that lacks one of the topology keys gets -1.
         """
-        spreads = prepared.needs.preferred_spreads
+        spreads = prepared.soft
         if not spreads:
             return np.full(len(rows), _IGNORED, np.int64)
-        whole = _labelled(spreads, view)
+        whole = _labelled(spreads if prepared.needs_every_key else (), view)
         known = whole[rows]
         sums = np.zeros(len(rows), np.float64)
         for spread, counts in zip(spreads, prepared.counts, strict=True):
             if spread.topology_key == HOSTNAME:
                 here, domains = counts[rows], int(known.sum())
             else:
-                here, domains = _of_domains(spread, counts, prepared.needs, view, rows)
-            sums += here * math.log(domains + 2) + (spread.max_skew - 1)
+                here, domains = _of_domains(
+                    spread, counts, whole & _included(spread, prepared.needs, view), view, rows, known
+                )
+            present = view.domains(spread.topology_key).present[rows]
+            sums += (here * math.log(domains + 2) + (spread.max_skew - 1)) * present
         return np.where(known, np.floor(sums + 0.5), _IGNORED).astype(np.int64)
 
     def normalize(self, keys: Int64s) -> Int64s:
@@ -103,7 +125,7 @@ class PodTopologySpread(Flat):
         """Return the matching Pods in the Node's domains, summed over the preferred constraints."""
         return sum(
             int(view.domains(spread.topology_key).sums(counts)[code])
-            for spread, counts in zip(prepared.needs.preferred_spreads, prepared.counts, strict=True)
+            for spread, counts in zip(prepared.soft, prepared.counts, strict=True)
             if (code := int(view.domains(spread.topology_key).codes[row])) >= 0
         )
 
@@ -162,11 +184,29 @@ def _included(spread: Spread, needs: PodNeeds, view: View) -> Mask:
     return mask
 
 
-def _of_domains(spread: Spread, counts: Int64s, needs: PodNeeds, view: View, rows: Rows) -> tuple[Int64s, int]:
-    """Return the number of matching Pods in each row's domain, and the number of domains among `rows`."""
+def _of_domains(
+    spread: Spread, counts: Int64s, counted: Mask, view: View, rows: Rows, known: Mask
+) -> tuple[Int64s, int]:
+    """Return the matching Pods in each row's domain, and the number of domains among the `known` ones of `rows`."""
     domains = view.domains(spread.topology_key)
-    labelled = _labelled(needs.preferred_spreads, view)
-    sums = domains.sums(counts, labelled & _included(spread, needs, view))
-    there = np.zeros(len(domains.values), np.bool_)
-    there[domains.codes[rows[labelled[rows]]]] = True
-    return domains.spread(sums)[rows], int(there.sum())
+    # As in kube-scheduler, the Nodes without the label are in the domain of the empty value.
+    codes = np.where(domains.present, domains.codes, domains.values.get("", len(domains.values))).astype(np.intp)
+    occupied = np.flatnonzero((counts != 0) & counted)
+    sums = np.bincount(codes[occupied], counts[occupied], len(domains.values) + 1).astype(np.int64)
+    here = codes[rows]
+    return sums[here], int(np.count_nonzero(np.bincount(here[known])))
+
+
+def _configured(raw: object) -> tuple[Spread, ...]:
+    """Parse the argument `defaultConstraints`. Raises ArgumentError."""
+    faults = Faults()
+    hard, soft = parse_spreads(raw, Owner("", {}), faults, "defaultConstraints")
+    if fault := faults.first():
+        raise ArgumentError(f"{fault.path}: not a valid topology spread constraint ({fault.message})")
+    if hard:
+        raise ArgumentError(
+            "defaultConstraints: whenUnsatisfiable must be ScheduleAnyway; set DoNotSchedule in the Pods"
+        )
+    if any(each.selector.requirements is not None for each in soft):
+        raise ArgumentError("defaultConstraints: remove labelSelector; each Pod's Services and controller provide it")
+    return soft

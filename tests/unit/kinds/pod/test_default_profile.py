@@ -1,0 +1,160 @@
+"""Default spreading, declared features, and values that only a stored Pod can have."""
+
+from collections import Counter
+from dataclasses import replace
+
+import msgspec
+import pytest
+
+from berth_server.config.file import PluginConfig
+from berth_server.framework.engine import Engine
+from berth_server.framework.profile import ProfileError, build
+from berth_server.kinds.pod.default_spread import spread_caveats
+from berth_server.kinds.pod.features import required_features
+from berth_server.kinds.pod.item import item_of
+from berth_server.kinds.pod.objects import Pod, PodSpec
+from berth_server.kinds.pod.plugins import PLUGINS
+from berth_server.kinds.pod.workloads import ReplicaSet, ReplicationController, Service, StatefulSet
+from berth_server.objects.item import Stage
+from berth_server.objects.related import FORBIDDEN, Related
+from tests.unit.kinds.pod.nodes_builders import node, pod, reasons, state_of
+
+ZONE = "topology.kubernetes.io/zone"
+WEB = {"app": "web"}
+SELECTOR = {"matchLabels": WEB}
+SOFT = {"topologyKey": ZONE, "maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyway"}
+EVEN, PILED = {"a": 2, "b": 2, "c": 2}, {"a": 6}
+
+
+def selecting(struct, selector, namespace="ns"):
+    return msgspec.convert(
+        {"metadata": {"name": "web", "namespace": namespace}, "spec": {"selector": selector}}, struct
+    )
+
+
+def owner(kind, version="apps/v1", **more):
+    return {"apiVersion": version, "kind": kind, "name": "web", "controller": True, **more}
+
+
+def replica(name, reference=None):
+    metadata = {"name": name, "uid": name, "namespace": "ns", "labels": WEB}
+    metadata["ownerReferences"] = [reference] if reference else []
+    spec = {"containers": [{"resources": {"requests": {"cpu": "250m", "memory": "512Mi"}}}]}
+    return item_of(msgspec.convert({"metadata": metadata, "spec": spec}, Pod))
+
+
+def profile(**arguments):
+    return build("default", [PluginConfig("PodTopologySpread", arguments=arguments, path="p")], PLUGINS)
+
+
+def placed(objects, reference=None, **arguments):
+    """Place six replicas on three Nodes, of which a is the emptiest."""
+    room = {"cpu": "16", "memory": "64Gi"}
+    load = [{"resources": {"requests": {"cpu": "4", "memory": "16Gi"}}}]
+    others = [replace(pod(name, on=name, containers=load), labels={}) for name in "bc"]
+    state = state_of(*(node(name, labels={ZONE: name}, room=room) for name in "abc"), *others, *objects)
+    engine, found = Engine(profile(**arguments)), Counter()
+    for number in range(6):
+        item = replica(f"web-{number}", reference)
+        name = "abc"[engine.decide(engine.cycle(item, state.view(item))).row]
+        state.put_item(replace(item, stage=Stage.ACTIVE, assigned_name=name))
+        found[name] += 1
+    return found
+
+
+@pytest.mark.parametrize(
+    ("objects", "reference", "want"),
+    [
+        pytest.param([], None, PILED, id="bare Pods"),
+        pytest.param([selecting(Service, WEB)], None, EVEN, id="Service"),
+        pytest.param([selecting(Service, WEB, "other")], None, PILED, id="Service of another namespace"),
+        pytest.param([selecting(Service, WEB | {"x": "y"})], None, PILED, id="Service of other Pods"),
+        pytest.param([selecting(Service, WEB), selecting(Service, {"x": "y"})], None, PILED, id="Service changed"),
+        pytest.param([selecting(ReplicaSet, SELECTOR)], owner("ReplicaSet"), EVEN, id="ReplicaSet"),
+        pytest.param([selecting(ReplicaSet, SELECTOR)], None, PILED, id="ReplicaSet that is not the owner"),
+        pytest.param([selecting(StatefulSet, SELECTOR)], owner("StatefulSet"), EVEN, id="StatefulSet"),
+        pytest.param([selecting(StatefulSet, SELECTOR)], owner("StatefulSet", "x.io/v1"), PILED, id="another group"),
+        pytest.param([selecting(ReplicationController, WEB)], owner("ReplicationController", "v1"), EVEN, id="RC"),
+        pytest.param([], owner("ReplicaSet"), PILED, id="unknown owner"),
+        pytest.param([], owner("ReplicaSet", selector=SELECTOR), EVEN, id="manifest"),
+    ],
+)
+def test_default_spreading(objects, reference, want):
+    assert placed(objects, reference) == want
+
+
+@pytest.mark.parametrize(
+    ("constraints", "want"), [([], PILED), ([SOFT], EVEN), ([SOFT | {"topologyKey": "rack"}], PILED)]
+)
+def test_a_profile_replaces_the_defaults(constraints, want):
+    assert placed([selecting(Service, WEB)], defaultConstraints=constraints) == want
+
+
+@pytest.mark.parametrize(
+    "bad",
+    ["zone", [SOFT | {"maxSkew": 0}], [SOFT | {"labelSelector": {}}], [SOFT | {"whenUnsatisfiable": "DoNotSchedule"}]],
+)
+def test_bad_default_constraints_are_named(bad):
+    with pytest.raises(ProfileError, match=r"^p\.arguments\.defaultConstraints"):
+        profile(defaultConstraints=bad)
+
+
+@pytest.mark.parametrize("kind", ["Service", "ReplicaSet"])
+def test_a_missing_right_is_a_caveat(kind):
+    state, item = state_of(node("a")), replica("web", owner("ReplicaSet"))
+    state.put_related(Related(item.pool, FORBIDDEN, "", kind, "", 0, None))
+    want = f"PodTopologySpread (cannot list {kind.lower()}s; affects scores only)"
+    assert list(spread_caveats(item, state.view(item))) == [want]
+
+
+@pytest.mark.parametrize(
+    ("spec", "want"),
+    [
+        ({"hostNetwork": True, "containers": [{"volumeMounts": [{"name": "a"}], "securityContext": {}}]}, ""),
+        ({"hostNetwork": True, "hostUsers": False}, "UserNamespacesHostNetworkSupport"),
+        ({"podNetwork": "Isolated"}, "NetworkIsolatedPods"),
+        ({"resources": {"limits": {"pids": "9"}}}, "PerPodPIDLimit"),
+        ({"securityContext": {"seccompProfile": {"type": "OCI"}}}, "SecurityProfileOCI"),
+        ({"initContainers": [{"hostCgroupNamespace": False}]}, "CgroupNamespacesSupport"),
+        ({"containers": [{"securityContext": {"cgroupOptions": {"mountMode": "ReadOnly"}}}]}, "CgroupOptions"),
+        ({"containers": [{"volumeMounts": [{"bindMountOptions": ["noexec"]}]}]}, "VolumeBindMountOptions"),
+        (
+            {"volumes": [{"projected": {"sources": [{"podCertificate": {"keyType": "MLDSA44"}}]}}]},
+            "PodCertificateMLDSA",
+        ),
+    ],
+)
+def test_required_features(spec, want):
+    assert required_features(msgspec.convert(spec, PodSpec)) == set(want.split())
+
+
+@pytest.mark.parametrize(
+    ("operator", "bound", "value", "want"),
+    [
+        ("Gt", "5", "6", ""),
+        ("Gt", "6", "6", "UntoleratedTaint"),
+        ("Lt", "0", "-1", ""),
+        ("Gt", "5", "06", "UntoleratedTaint"),
+    ],
+)
+def test_numeric_tolerations(operator, bound, value, want):
+    state = state_of(node("a", taints=[{"key": "k", "value": value, "effect": "NoSchedule"}]))
+    assert reasons(state, pod(tolerations=[{"key": "k", "operator": operator, "value": bound}])) == {"a": want}
+
+
+def test_an_unusable_term_fails_only_itself():
+    unusable = {"matchExpressions": [{"key": "kernel", "operator": "Gt", "values": ["5.10"]}]}
+    ssd = {"matchExpressions": [{"key": "disk", "operator": "In", "values": ["ssd"]}]}
+    required = {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [unusable, ssd]}}
+    item = pod(affinity={"nodeAffinity": required})
+    state = state_of(node("a", labels={"disk": "ssd"}), node("b", labels={"kernel": "6"}))
+    assert (item.spec.fault, reasons(state, item)) == (None, {"a": "", "b": "NodeAffinity"})
+
+
+@pytest.mark.parametrize(
+    ("stored", "want"), [([], "app=web"), ([{"key": "app", "operator": "In", "values": ["old"]}], "app=old")]
+)
+def test_match_label_keys_are_merged_once(stored, want):
+    term = {"topologyKey": ZONE, "labelSelector": {"matchExpressions": stored}, "matchLabelKeys": ["app"]}
+    item = pod(affinity={"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}})
+    assert str(item.spec.affinities.required[0].selector) == want
