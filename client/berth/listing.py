@@ -117,12 +117,12 @@ def reservations(client: "Client", *, namespace: str = "", label_selector: str =
 
 
 def pending(
-    client: "Client", *, namespace: str = "", label_selector: str = ""
+    client: "Client", *, namespace: str = "", label_selector: str = "", include_unqueued: bool = False
 ) -> "AsyncIterator[inspection_pb.PendingItem]":
-    """Yield the entries of the scheduling queue, next first. An empty `namespace` selects all."""
+    """Yield the entries of the scheduling queue, next first. See `Client.list_pending`."""
     return _rows(
         lambda token: client.list_pending(
-            namespace=namespace, label_selector=label_selector, page_size=PAGE, page_token=token
+            namespace=namespace, label_selector=label_selector, page_size=PAGE, page_token=token, include_unqueued=include_unqueued
         ),
         lambda page: page.items,
     )

@@ -130,6 +130,7 @@ class SyncClient:
     release = _waiting(Client.release)
     bind = _waiting(Client.bind)
     explain = _waiting(Client.explain)
+    explain_pending = _waiting(Client.explain_pending)
     simulate = _waiting(Client.simulate)
     list_runs = _waiting(Client.list_runs)
     list_pods = _waiting(Client.list_pods)

@@ -118,6 +118,10 @@ const (
 	PendingState_PENDING_STATE_IN_FLIGHT PendingState = 4
 	// Waits for its retry delay to end.
 	PendingState_PENDING_STATE_RETRY_DELAY PendingState = 5
+	// Not in the queue, because another scheduler is responsible for it. Listed only with `include_unqueued`.
+	PendingState_PENDING_STATE_OTHER_SCHEDULER PendingState = 6
+	// Not in the queue, for example because of scheduling gates. Listed only with `include_unqueued`.
+	PendingState_PENDING_STATE_NOT_QUEUED PendingState = 7
 )
 
 // Enum value maps for PendingState.
@@ -129,14 +133,18 @@ var (
 		3: "PENDING_STATE_UNSCHEDULABLE",
 		4: "PENDING_STATE_IN_FLIGHT",
 		5: "PENDING_STATE_RETRY_DELAY",
+		6: "PENDING_STATE_OTHER_SCHEDULER",
+		7: "PENDING_STATE_NOT_QUEUED",
 	}
 	PendingState_value = map[string]int32{
-		"PENDING_STATE_UNSPECIFIED":   0,
-		"PENDING_STATE_ACTIVE":        1,
-		"PENDING_STATE_BACKOFF":       2,
-		"PENDING_STATE_UNSCHEDULABLE": 3,
-		"PENDING_STATE_IN_FLIGHT":     4,
-		"PENDING_STATE_RETRY_DELAY":   5,
+		"PENDING_STATE_UNSPECIFIED":     0,
+		"PENDING_STATE_ACTIVE":          1,
+		"PENDING_STATE_BACKOFF":         2,
+		"PENDING_STATE_UNSCHEDULABLE":   3,
+		"PENDING_STATE_IN_FLIGHT":       4,
+		"PENDING_STATE_RETRY_DELAY":     5,
+		"PENDING_STATE_OTHER_SCHEDULER": 6,
+		"PENDING_STATE_NOT_QUEUED":      7,
 	}
 )
 
@@ -1429,8 +1437,11 @@ type ListPendingRequest struct {
 	PageToken string `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// An optional selector for the labels of the item or root group, in the syntax of `kubectl -l`.
 	LabelSelector string `protobuf:"bytes,4,opt,name=label_selector,json=labelSelector,proto3" json:"label_selector,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// After the queue, also list the unassigned Pods and Runs that are not in it, such as those of other schedulers. They
+	// have no position, and their `reasons` and `message` come from an evaluation during this call.
+	IncludeUnqueued bool `protobuf:"varint,5,opt,name=include_unqueued,json=includeUnqueued,proto3" json:"include_unqueued,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ListPendingRequest) Reset() {
@@ -1489,6 +1500,13 @@ func (x *ListPendingRequest) GetLabelSelector() string {
 		return x.LabelSelector
 	}
 	return ""
+}
+
+func (x *ListPendingRequest) GetIncludeUnqueued() bool {
+	if x != nil {
+		return x.IncludeUnqueued
+	}
+	return false
 }
 
 // One entry of the scheduling queue.
@@ -1969,6 +1987,10 @@ type ExplainResponse struct {
 	Matrix *Matrix `protobuf:"bytes,9,opt,name=matrix,proto3" json:"matrix,omitempty"`
 	// Set only if the item waits for capacity and declared maximum run times bound the wait.
 	ExpectedStart *ExpectedStart `protobuf:"bytes,10,opt,name=expected_start,json=expectedStart,proto3" json:"expected_start,omitempty"`
+	// The candidate that comes nearest to fitting when all filters are counted. Set only if nothing fits.
+	Nearest *NearestCandidate `protobuf:"bytes,20,opt,name=nearest,proto3" json:"nearest,omitempty"`
+	// Sentences that qualify the answer, such as the item's scheduling gates or a kind of object that a dump lacks.
+	Notes         []string `protobuf:"bytes,21,rep,name=notes,proto3" json:"notes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2073,6 +2095,400 @@ func (x *ExplainResponse) GetExpectedStart() *ExpectedStart {
 	return nil
 }
 
+func (x *ExplainResponse) GetNearest() *NearestCandidate {
+	if x != nil {
+		return x.Nearest
+	}
+	return nil
+}
+
+func (x *ExplainResponse) GetNotes() []string {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
+}
+
+// The rejected candidate that the fewest filters reject.
+type NearestCandidate struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Candidate *CandidateRef          `protobuf:"bytes,1,opt,name=candidate,proto3" json:"candidate,omitempty"`
+	// One entry for each filter that rejects the candidate. `nearest_miss` names the label, taint or amount at fault.
+	Reasons       []*ReasonCount `protobuf:"bytes,2,rep,name=reasons,proto3" json:"reasons,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NearestCandidate) Reset() {
+	*x = NearestCandidate{}
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NearestCandidate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NearestCandidate) ProtoMessage() {}
+
+func (x *NearestCandidate) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NearestCandidate.ProtoReflect.Descriptor instead.
+func (*NearestCandidate) Descriptor() ([]byte, []int) {
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *NearestCandidate) GetCandidate() *CandidateRef {
+	if x != nil {
+		return x.Candidate
+	}
+	return nil
+}
+
+func (x *NearestCandidate) GetReasons() []*ReasonCount {
+	if x != nil {
+		return x.Reasons
+	}
+	return nil
+}
+
+// Selects the Pending Pods and Runs to explain.
+type ExplainPendingRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The namespace, or empty for all namespaces.
+	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// An optional label selector, in the syntax of `kubectl -l`.
+	LabelSelector string `protobuf:"bytes,2,opt,name=label_selector,json=labelSelector,proto3" json:"label_selector,omitempty"`
+	// If set, only the Pods of this workload, as `Kind/name`: `Deployment/web`. The kind is not case-sensitive.
+	Workload string `protobuf:"bytes,3,opt,name=workload,proto3" json:"workload,omitempty"`
+	// How many items and workloads each cause names. Defaults to 100; at most 1000.
+	MaxNames      int32        `protobuf:"varint,4,opt,name=max_names,json=maxNames,proto3" json:"max_names,omitempty"`
+	Read          *ReadOptions `protobuf:"bytes,5,opt,name=read,proto3" json:"read,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExplainPendingRequest) Reset() {
+	*x = ExplainPendingRequest{}
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExplainPendingRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExplainPendingRequest) ProtoMessage() {}
+
+func (x *ExplainPendingRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExplainPendingRequest.ProtoReflect.Descriptor instead.
+func (*ExplainPendingRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *ExplainPendingRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *ExplainPendingRequest) GetLabelSelector() string {
+	if x != nil {
+		return x.LabelSelector
+	}
+	return ""
+}
+
+func (x *ExplainPendingRequest) GetWorkload() string {
+	if x != nil {
+		return x.Workload
+	}
+	return ""
+}
+
+func (x *ExplainPendingRequest) GetMaxNames() int32 {
+	if x != nil {
+		return x.MaxNames
+	}
+	return 0
+}
+
+func (x *ExplainPendingRequest) GetRead() *ReadOptions {
+	if x != nil {
+		return x.Read
+	}
+	return nil
+}
+
+// The items of one workload that wait for the same cause.
+type PendingWorkload struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// The top-level controller, such as Deployment. An item without a controller is its own workload.
+	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	// The number of its items that wait for this cause.
+	Count         int32 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PendingWorkload) Reset() {
+	*x = PendingWorkload{}
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PendingWorkload) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PendingWorkload) ProtoMessage() {}
+
+func (x *PendingWorkload) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PendingWorkload.ProtoReflect.Descriptor instead.
+func (*PendingWorkload) Descriptor() ([]byte, []int) {
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *PendingWorkload) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *PendingWorkload) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *PendingWorkload) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *PendingWorkload) GetCount() int32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+// The Pods or Runs that wait for the same cause.
+type PendingCause struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The kind of the items: Run or Pod.
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// The cause in words from a fixed list. If nothing fits, there is one for each filter that rejects the nearest
+	// candidate. See docs/api/ExplainPending.md.
+	Reasons []string `protobuf:"bytes,2,rep,name=reasons,proto3" json:"reasons,omitempty"`
+	// The cause as a phrase that names what is at fault, such as `no Node has disktype=ssd`.
+	Summary string `protobuf:"bytes,3,opt,name=summary,proto3" json:"summary,omitempty"`
+	// The number of items.
+	Count int32 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
+	// The oldest items, up to `max_names`.
+	Items []*ObjectKey `protobuf:"bytes,5,rep,name=items,proto3" json:"items,omitempty"`
+	// The workloads with the most items, up to `max_names`.
+	Workloads []*PendingWorkload `protobuf:"bytes,6,rep,name=workloads,proto3" json:"workloads,omitempty"`
+	// The explanation of the first of `items`.
+	Example *ExplainResponse `protobuf:"bytes,7,opt,name=example,proto3" json:"example,omitempty"`
+	// True if the items do not fit, alone or with their group.
+	Unschedulable bool `protobuf:"varint,8,opt,name=unschedulable,proto3" json:"unschedulable,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PendingCause) Reset() {
+	*x = PendingCause{}
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PendingCause) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PendingCause) ProtoMessage() {}
+
+func (x *PendingCause) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PendingCause.ProtoReflect.Descriptor instead.
+func (*PendingCause) Descriptor() ([]byte, []int) {
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *PendingCause) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *PendingCause) GetReasons() []string {
+	if x != nil {
+		return x.Reasons
+	}
+	return nil
+}
+
+func (x *PendingCause) GetSummary() string {
+	if x != nil {
+		return x.Summary
+	}
+	return ""
+}
+
+func (x *PendingCause) GetCount() int32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *PendingCause) GetItems() []*ObjectKey {
+	if x != nil {
+		return x.Items
+	}
+	return nil
+}
+
+func (x *PendingCause) GetWorkloads() []*PendingWorkload {
+	if x != nil {
+		return x.Workloads
+	}
+	return nil
+}
+
+func (x *PendingCause) GetExample() *ExplainResponse {
+	if x != nil {
+		return x.Example
+	}
+	return nil
+}
+
+func (x *PendingCause) GetUnschedulable() bool {
+	if x != nil {
+		return x.Unschedulable
+	}
+	return false
+}
+
+// The causes for which Pods and Runs are Pending.
+type ExplainPendingResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// At most 50 causes: first those whose items do not fit, and among them those with the most items.
+	Causes []*PendingCause `protobuf:"bytes,1,rep,name=causes,proto3" json:"causes,omitempty"`
+	// The number of Pending items, including those of the causes that are left out.
+	Pending int32 `protobuf:"varint,2,opt,name=pending,proto3" json:"pending,omitempty"`
+	// The number of items that the request selects, in any phase.
+	Selected      int32 `protobuf:"varint,3,opt,name=selected,proto3" json:"selected,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExplainPendingResponse) Reset() {
+	*x = ExplainPendingResponse{}
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExplainPendingResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExplainPendingResponse) ProtoMessage() {}
+
+func (x *ExplainPendingResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExplainPendingResponse.ProtoReflect.Descriptor instead.
+func (*ExplainPendingResponse) Descriptor() ([]byte, []int) {
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *ExplainPendingResponse) GetCauses() []*PendingCause {
+	if x != nil {
+		return x.Causes
+	}
+	return nil
+}
+
+func (x *ExplainPendingResponse) GetPending() int32 {
+	if x != nil {
+		return x.Pending
+	}
+	return 0
+}
+
+func (x *ExplainPendingResponse) GetSelected() int32 {
+	if x != nil {
+		return x.Selected
+	}
+	return 0
+}
+
 // When a waiting item is expected to get capacity. It can be sooner if running items end before their time limit.
 type ExpectedStart struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2088,7 +2504,7 @@ type ExpectedStart struct {
 
 func (x *ExpectedStart) Reset() {
 	*x = ExpectedStart{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[23]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2100,7 +2516,7 @@ func (x *ExpectedStart) String() string {
 func (*ExpectedStart) ProtoMessage() {}
 
 func (x *ExpectedStart) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[23]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2113,7 +2529,7 @@ func (x *ExpectedStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpectedStart.ProtoReflect.Descriptor instead.
 func (*ExpectedStart) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{23}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ExpectedStart) GetEarliest() *timestamppb.Timestamp {
@@ -2146,7 +2562,7 @@ type GetServerInfoRequest struct {
 
 func (x *GetServerInfoRequest) Reset() {
 	*x = GetServerInfoRequest{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[24]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2158,7 +2574,7 @@ func (x *GetServerInfoRequest) String() string {
 func (*GetServerInfoRequest) ProtoMessage() {}
 
 func (x *GetServerInfoRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[24]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2171,7 +2587,7 @@ func (x *GetServerInfoRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServerInfoRequest.ProtoReflect.Descriptor instead.
 func (*GetServerInfoRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{24}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{29}
 }
 
 // One plugin of a profile.
@@ -2187,7 +2603,7 @@ type PluginInfo struct {
 
 func (x *PluginInfo) Reset() {
 	*x = PluginInfo{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[25]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2199,7 +2615,7 @@ func (x *PluginInfo) String() string {
 func (*PluginInfo) ProtoMessage() {}
 
 func (x *PluginInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[25]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2212,7 +2628,7 @@ func (x *PluginInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PluginInfo.ProtoReflect.Descriptor instead.
 func (*PluginInfo) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{25}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *PluginInfo) GetName() string {
@@ -2248,7 +2664,7 @@ type ProfileInfo struct {
 
 func (x *ProfileInfo) Reset() {
 	*x = ProfileInfo{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[26]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2260,7 +2676,7 @@ func (x *ProfileInfo) String() string {
 func (*ProfileInfo) ProtoMessage() {}
 
 func (x *ProfileInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[26]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2273,7 +2689,7 @@ func (x *ProfileInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProfileInfo.ProtoReflect.Descriptor instead.
 func (*ProfileInfo) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{26}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ProfileInfo) GetName() string {
@@ -2312,7 +2728,7 @@ type ViewInfo struct {
 
 func (x *ViewInfo) Reset() {
 	*x = ViewInfo{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[27]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2324,7 +2740,7 @@ func (x *ViewInfo) String() string {
 func (*ViewInfo) ProtoMessage() {}
 
 func (x *ViewInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[27]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2337,7 +2753,7 @@ func (x *ViewInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ViewInfo.ProtoReflect.Descriptor instead.
 func (*ViewInfo) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{27}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ViewInfo) GetKind() string {
@@ -2411,7 +2827,7 @@ type GetServerInfoResponse struct {
 
 func (x *GetServerInfoResponse) Reset() {
 	*x = GetServerInfoResponse{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[28]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2423,7 +2839,7 @@ func (x *GetServerInfoResponse) String() string {
 func (*GetServerInfoResponse) ProtoMessage() {}
 
 func (x *GetServerInfoResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[28]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2436,7 +2852,7 @@ func (x *GetServerInfoResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServerInfoResponse.ProtoReflect.Descriptor instead.
 func (*GetServerInfoResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{28}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *GetServerInfoResponse) GetVersion() string {
@@ -2630,13 +3046,14 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x0elabel_selector\x18\x04 \x01(\tR\rlabelSelector\"}\n" +
 	"\x18ListReservationsResponse\x129\n" +
 	"\freservations\x18\x01 \x03(\v2\x15.berth.v1.ReservationR\freservations\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\x95\x01\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xc0\x01\n" +
 	"\x12ListPendingRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x03 \x01(\tR\tpageToken\x12%\n" +
-	"\x0elabel_selector\x18\x04 \x01(\tR\rlabelSelector\"\x9a\x03\n" +
+	"\x0elabel_selector\x18\x04 \x01(\tR\rlabelSelector\x12)\n" +
+	"\x10include_unqueued\x18\x05 \x01(\bR\x0fincludeUnqueued\"\x9a\x03\n" +
 	"\vPendingItem\x12'\n" +
 	"\x04item\x18\x01 \x01(\v2\x13.berth.v1.ObjectKeyR\x04item\x12,\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x16.berth.v1.PendingStateR\x05state\x12\x1a\n" +
@@ -2675,7 +3092,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\afilters\x18\x01 \x03(\tR\afilters\x12\x16\n" +
 	"\x06scores\x18\x02 \x03(\tR\x06scores\x12'\n" +
 	"\x04rows\x18\x03 \x03(\v2\x13.berth.v1.MatrixRowR\x04rows\x12\x19\n" +
-	"\bleft_out\x18\x04 \x01(\x05R\aleftOut\"\xa6\x03\n" +
+	"\bleft_out\x18\x04 \x01(\x05R\aleftOut\"\xf2\x03\n" +
 	"\x0fExplainResponse\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12*\n" +
@@ -2689,7 +3106,36 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"wouldFitIf\x12(\n" +
 	"\x06matrix\x18\t \x01(\v2\x10.berth.v1.MatrixR\x06matrix\x12>\n" +
 	"\x0eexpected_start\x18\n" +
-	" \x01(\v2\x17.berth.v1.ExpectedStartR\rexpectedStart\"\x9b\x01\n" +
+	" \x01(\v2\x17.berth.v1.ExpectedStartR\rexpectedStart\x124\n" +
+	"\anearest\x18\x14 \x01(\v2\x1a.berth.v1.NearestCandidateR\anearest\x12\x14\n" +
+	"\x05notes\x18\x15 \x03(\tR\x05notes\"y\n" +
+	"\x10NearestCandidate\x124\n" +
+	"\tcandidate\x18\x01 \x01(\v2\x16.berth.v1.CandidateRefR\tcandidate\x12/\n" +
+	"\areasons\x18\x02 \x03(\v2\x15.berth.v1.ReasonCountR\areasons\"\xc0\x01\n" +
+	"\x15ExplainPendingRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12%\n" +
+	"\x0elabel_selector\x18\x02 \x01(\tR\rlabelSelector\x12\x1a\n" +
+	"\bworkload\x18\x03 \x01(\tR\bworkload\x12\x1b\n" +
+	"\tmax_names\x18\x04 \x01(\x05R\bmaxNames\x12)\n" +
+	"\x04read\x18\x05 \x01(\v2\x15.berth.v1.ReadOptionsR\x04read\"m\n" +
+	"\x0fPendingWorkload\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12\x14\n" +
+	"\x05count\x18\x04 \x01(\x05R\x05count\"\xab\x02\n" +
+	"\fPendingCause\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x18\n" +
+	"\areasons\x18\x02 \x03(\tR\areasons\x12\x18\n" +
+	"\asummary\x18\x03 \x01(\tR\asummary\x12\x14\n" +
+	"\x05count\x18\x04 \x01(\x05R\x05count\x12)\n" +
+	"\x05items\x18\x05 \x03(\v2\x13.berth.v1.ObjectKeyR\x05items\x127\n" +
+	"\tworkloads\x18\x06 \x03(\v2\x19.berth.v1.PendingWorkloadR\tworkloads\x123\n" +
+	"\aexample\x18\a \x01(\v2\x19.berth.v1.ExplainResponseR\aexample\x12$\n" +
+	"\runschedulable\x18\b \x01(\bR\runschedulable\"~\n" +
+	"\x16ExplainPendingResponse\x12.\n" +
+	"\x06causes\x18\x01 \x03(\v2\x16.berth.v1.PendingCauseR\x06causes\x12\x18\n" +
+	"\apending\x18\x02 \x01(\x05R\apending\x12\x1a\n" +
+	"\bselected\x18\x03 \x01(\x05R\bselected\"\x9b\x01\n" +
 	"\rExpectedStart\x126\n" +
 	"\bearliest\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\bearliest\x122\n" +
 	"\x06latest\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06latest\x12\x1e\n" +
@@ -2746,14 +3192,16 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x15GROUP_STATE_SCHEDULED\x10\x06\x12\x18\n" +
 	"\x14GROUP_STATE_DEGRADED\x10\a\x12\x18\n" +
 	"\x14GROUP_STATE_FINISHED\x10\b\x12\x17\n" +
-	"\x13GROUP_STATE_INVALID\x10\t*\xbf\x01\n" +
+	"\x13GROUP_STATE_INVALID\x10\t*\x80\x02\n" +
 	"\fPendingState\x12\x1d\n" +
 	"\x19PENDING_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14PENDING_STATE_ACTIVE\x10\x01\x12\x19\n" +
 	"\x15PENDING_STATE_BACKOFF\x10\x02\x12\x1f\n" +
 	"\x1bPENDING_STATE_UNSCHEDULABLE\x10\x03\x12\x1b\n" +
 	"\x17PENDING_STATE_IN_FLIGHT\x10\x04\x12\x1d\n" +
-	"\x19PENDING_STATE_RETRY_DELAY\x10\x052\xc3\x06\n" +
+	"\x19PENDING_STATE_RETRY_DELAY\x10\x05\x12!\n" +
+	"\x1dPENDING_STATE_OTHER_SCHEDULER\x10\x06\x12\x1c\n" +
+	"\x18PENDING_STATE_NOT_QUEUED\x10\a2\x98\a\n" +
 	"\x11InspectionService\x12A\n" +
 	"\bListRuns\x12\x19.berth.v1.ListRunsRequest\x1a\x1a.berth.v1.ListRunsResponse\x12A\n" +
 	"\bListPods\x12\x19.berth.v1.ListPodsRequest\x1a\x1a.berth.v1.ListPodsResponse\x12G\n" +
@@ -2762,7 +3210,8 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x0eListCandidates\x12\x1f.berth.v1.ListCandidatesRequest\x1a .berth.v1.ListCandidatesResponse\x12Y\n" +
 	"\x10ListReservations\x12!.berth.v1.ListReservationsRequest\x1a\".berth.v1.ListReservationsResponse\x12J\n" +
 	"\vListPending\x12\x1c.berth.v1.ListPendingRequest\x1a\x1d.berth.v1.ListPendingResponse\x12>\n" +
-	"\aExplain\x12\x18.berth.v1.ExplainRequest\x1a\x19.berth.v1.ExplainResponse\x12A\n" +
+	"\aExplain\x12\x18.berth.v1.ExplainRequest\x1a\x19.berth.v1.ExplainResponse\x12S\n" +
+	"\x0eExplainPending\x12\x1f.berth.v1.ExplainPendingRequest\x1a .berth.v1.ExplainPendingResponse\x12A\n" +
 	"\bSimulate\x12\x19.berth.v1.SimulateRequest\x1a\x1a.berth.v1.SimulateResponse\x12P\n" +
 	"\rGetServerInfo\x12\x1e.berth.v1.GetServerInfoRequest\x1a\x1f.berth.v1.GetServerInfoResponse\x12U\n" +
 	"\x0eWatchDecisions\x12\x1f.berth.v1.WatchDecisionsRequest\x1a .berth.v1.WatchDecisionsResponse0\x01\x127\n" +
@@ -2781,7 +3230,7 @@ func file_berth_v1_inspection_service_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_inspection_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_berth_v1_inspection_service_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
+var file_berth_v1_inspection_service_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_berth_v1_inspection_service_proto_goTypes = []any{
 	(GroupState)(0),                  // 0: berth.v1.GroupState
 	(PendingState)(0),                // 1: berth.v1.PendingState
@@ -2808,109 +3257,125 @@ var file_berth_v1_inspection_service_proto_goTypes = []any{
 	(*MatrixRow)(nil),                // 22: berth.v1.MatrixRow
 	(*Matrix)(nil),                   // 23: berth.v1.Matrix
 	(*ExplainResponse)(nil),          // 24: berth.v1.ExplainResponse
-	(*ExpectedStart)(nil),            // 25: berth.v1.ExpectedStart
-	(*GetServerInfoRequest)(nil),     // 26: berth.v1.GetServerInfoRequest
-	(*PluginInfo)(nil),               // 27: berth.v1.PluginInfo
-	(*ProfileInfo)(nil),              // 28: berth.v1.ProfileInfo
-	(*ViewInfo)(nil),                 // 29: berth.v1.ViewInfo
-	(*GetServerInfoResponse)(nil),    // 30: berth.v1.GetServerInfoResponse
-	nil,                              // 31: berth.v1.RunSummary.RequestsEntry
-	nil,                              // 32: berth.v1.PodSummary.RequestsEntry
-	nil,                              // 33: berth.v1.CandidateSummary.ResourcesEntry
-	nil,                              // 34: berth.v1.PluginInfo.ArgumentsEntry
-	nil,                              // 35: berth.v1.GetServerInfoResponse.CountsEntry
-	(*ObjectKey)(nil),                // 36: berth.v1.ObjectKey
-	(*CandidateRef)(nil),             // 37: berth.v1.CandidateRef
-	(*timestamppb.Timestamp)(nil),    // 38: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),      // 39: google.protobuf.Duration
-	(*Reservation)(nil),              // 40: berth.v1.Reservation
-	(*Item)(nil),                     // 41: berth.v1.Item
-	(*ReadOptions)(nil),              // 42: berth.v1.ReadOptions
-	(*Rejection)(nil),                // 43: berth.v1.Rejection
-	(*PluginScore)(nil),              // 44: berth.v1.PluginScore
-	(*PlanResponse)(nil),             // 45: berth.v1.PlanResponse
-	(*SimulateRequest)(nil),          // 46: berth.v1.SimulateRequest
-	(*WatchDecisionsRequest)(nil),    // 47: berth.v1.WatchDecisionsRequest
-	(*DumpRequest)(nil),              // 48: berth.v1.DumpRequest
-	(*SimulateResponse)(nil),         // 49: berth.v1.SimulateResponse
-	(*WatchDecisionsResponse)(nil),   // 50: berth.v1.WatchDecisionsResponse
-	(*DumpResponse)(nil),             // 51: berth.v1.DumpResponse
+	(*NearestCandidate)(nil),         // 25: berth.v1.NearestCandidate
+	(*ExplainPendingRequest)(nil),    // 26: berth.v1.ExplainPendingRequest
+	(*PendingWorkload)(nil),          // 27: berth.v1.PendingWorkload
+	(*PendingCause)(nil),             // 28: berth.v1.PendingCause
+	(*ExplainPendingResponse)(nil),   // 29: berth.v1.ExplainPendingResponse
+	(*ExpectedStart)(nil),            // 30: berth.v1.ExpectedStart
+	(*GetServerInfoRequest)(nil),     // 31: berth.v1.GetServerInfoRequest
+	(*PluginInfo)(nil),               // 32: berth.v1.PluginInfo
+	(*ProfileInfo)(nil),              // 33: berth.v1.ProfileInfo
+	(*ViewInfo)(nil),                 // 34: berth.v1.ViewInfo
+	(*GetServerInfoResponse)(nil),    // 35: berth.v1.GetServerInfoResponse
+	nil,                              // 36: berth.v1.RunSummary.RequestsEntry
+	nil,                              // 37: berth.v1.PodSummary.RequestsEntry
+	nil,                              // 38: berth.v1.CandidateSummary.ResourcesEntry
+	nil,                              // 39: berth.v1.PluginInfo.ArgumentsEntry
+	nil,                              // 40: berth.v1.GetServerInfoResponse.CountsEntry
+	(*ObjectKey)(nil),                // 41: berth.v1.ObjectKey
+	(*CandidateRef)(nil),             // 42: berth.v1.CandidateRef
+	(*timestamppb.Timestamp)(nil),    // 43: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),      // 44: google.protobuf.Duration
+	(*Reservation)(nil),              // 45: berth.v1.Reservation
+	(*Item)(nil),                     // 46: berth.v1.Item
+	(*ReadOptions)(nil),              // 47: berth.v1.ReadOptions
+	(*Rejection)(nil),                // 48: berth.v1.Rejection
+	(*PluginScore)(nil),              // 49: berth.v1.PluginScore
+	(*PlanResponse)(nil),             // 50: berth.v1.PlanResponse
+	(*ReasonCount)(nil),              // 51: berth.v1.ReasonCount
+	(*SimulateRequest)(nil),          // 52: berth.v1.SimulateRequest
+	(*WatchDecisionsRequest)(nil),    // 53: berth.v1.WatchDecisionsRequest
+	(*DumpRequest)(nil),              // 54: berth.v1.DumpRequest
+	(*SimulateResponse)(nil),         // 55: berth.v1.SimulateResponse
+	(*WatchDecisionsResponse)(nil),   // 56: berth.v1.WatchDecisionsResponse
+	(*DumpResponse)(nil),             // 57: berth.v1.DumpResponse
 }
 var file_berth_v1_inspection_service_proto_depIdxs = []int32{
-	36, // 0: berth.v1.RunSummary.key:type_name -> berth.v1.ObjectKey
-	37, // 1: berth.v1.RunSummary.assigned:type_name -> berth.v1.CandidateRef
-	31, // 2: berth.v1.RunSummary.requests:type_name -> berth.v1.RunSummary.RequestsEntry
-	38, // 3: berth.v1.RunSummary.created_at:type_name -> google.protobuf.Timestamp
+	41, // 0: berth.v1.RunSummary.key:type_name -> berth.v1.ObjectKey
+	42, // 1: berth.v1.RunSummary.assigned:type_name -> berth.v1.CandidateRef
+	36, // 2: berth.v1.RunSummary.requests:type_name -> berth.v1.RunSummary.RequestsEntry
+	43, // 3: berth.v1.RunSummary.created_at:type_name -> google.protobuf.Timestamp
 	3,  // 4: berth.v1.ListRunsResponse.runs:type_name -> berth.v1.RunSummary
-	36, // 5: berth.v1.PodSummary.key:type_name -> berth.v1.ObjectKey
-	37, // 6: berth.v1.PodSummary.assigned:type_name -> berth.v1.CandidateRef
-	32, // 7: berth.v1.PodSummary.requests:type_name -> berth.v1.PodSummary.RequestsEntry
-	38, // 8: berth.v1.PodSummary.created_at:type_name -> google.protobuf.Timestamp
+	41, // 5: berth.v1.PodSummary.key:type_name -> berth.v1.ObjectKey
+	42, // 6: berth.v1.PodSummary.assigned:type_name -> berth.v1.CandidateRef
+	37, // 7: berth.v1.PodSummary.requests:type_name -> berth.v1.PodSummary.RequestsEntry
+	43, // 8: berth.v1.PodSummary.created_at:type_name -> google.protobuf.Timestamp
 	6,  // 9: berth.v1.ListPodsResponse.pods:type_name -> berth.v1.PodSummary
-	36, // 10: berth.v1.GroupSummary.key:type_name -> berth.v1.ObjectKey
+	41, // 10: berth.v1.GroupSummary.key:type_name -> berth.v1.ObjectKey
 	0,  // 11: berth.v1.GroupSummary.state:type_name -> berth.v1.GroupState
-	39, // 12: berth.v1.GroupSummary.state_age:type_name -> google.protobuf.Duration
-	38, // 13: berth.v1.GroupSummary.created_at:type_name -> google.protobuf.Timestamp
+	44, // 12: berth.v1.GroupSummary.state_age:type_name -> google.protobuf.Duration
+	43, // 13: berth.v1.GroupSummary.created_at:type_name -> google.protobuf.Timestamp
 	9,  // 14: berth.v1.ListGroupsResponse.groups:type_name -> berth.v1.GroupSummary
-	37, // 15: berth.v1.CandidateSummary.candidate:type_name -> berth.v1.CandidateRef
-	33, // 16: berth.v1.CandidateSummary.resources:type_name -> berth.v1.CandidateSummary.ResourcesEntry
+	42, // 15: berth.v1.CandidateSummary.candidate:type_name -> berth.v1.CandidateRef
+	38, // 16: berth.v1.CandidateSummary.resources:type_name -> berth.v1.CandidateSummary.ResourcesEntry
 	13, // 17: berth.v1.ListCandidatesResponse.candidates:type_name -> berth.v1.CandidateSummary
-	40, // 18: berth.v1.ListReservationsResponse.reservations:type_name -> berth.v1.Reservation
-	36, // 19: berth.v1.PendingItem.item:type_name -> berth.v1.ObjectKey
+	45, // 18: berth.v1.ListReservationsResponse.reservations:type_name -> berth.v1.Reservation
+	41, // 19: berth.v1.PendingItem.item:type_name -> berth.v1.ObjectKey
 	1,  // 20: berth.v1.PendingItem.state:type_name -> berth.v1.PendingState
-	38, // 21: berth.v1.PendingItem.not_before:type_name -> google.protobuf.Timestamp
-	39, // 22: berth.v1.PendingItem.backoff_left:type_name -> google.protobuf.Duration
+	43, // 21: berth.v1.PendingItem.not_before:type_name -> google.protobuf.Timestamp
+	44, // 22: berth.v1.PendingItem.backoff_left:type_name -> google.protobuf.Duration
 	18, // 23: berth.v1.ListPendingResponse.items:type_name -> berth.v1.PendingItem
-	41, // 24: berth.v1.ExplainRequest.item:type_name -> berth.v1.Item
-	42, // 25: berth.v1.ExplainRequest.read:type_name -> berth.v1.ReadOptions
+	46, // 24: berth.v1.ExplainRequest.item:type_name -> berth.v1.Item
+	47, // 25: berth.v1.ExplainRequest.read:type_name -> berth.v1.ReadOptions
 	18, // 26: berth.v1.QueuePlace.item:type_name -> berth.v1.PendingItem
-	37, // 27: berth.v1.MatrixRow.candidate:type_name -> berth.v1.CandidateRef
-	43, // 28: berth.v1.MatrixRow.rejections:type_name -> berth.v1.Rejection
-	44, // 29: berth.v1.MatrixRow.scores:type_name -> berth.v1.PluginScore
+	42, // 27: berth.v1.MatrixRow.candidate:type_name -> berth.v1.CandidateRef
+	48, // 28: berth.v1.MatrixRow.rejections:type_name -> berth.v1.Rejection
+	49, // 29: berth.v1.MatrixRow.scores:type_name -> berth.v1.PluginScore
 	22, // 30: berth.v1.Matrix.rows:type_name -> berth.v1.MatrixRow
-	45, // 31: berth.v1.ExplainResponse.plan:type_name -> berth.v1.PlanResponse
-	38, // 32: berth.v1.ExplainResponse.created_at:type_name -> google.protobuf.Timestamp
-	38, // 33: berth.v1.ExplainResponse.now:type_name -> google.protobuf.Timestamp
+	50, // 31: berth.v1.ExplainResponse.plan:type_name -> berth.v1.PlanResponse
+	43, // 32: berth.v1.ExplainResponse.created_at:type_name -> google.protobuf.Timestamp
+	43, // 33: berth.v1.ExplainResponse.now:type_name -> google.protobuf.Timestamp
 	21, // 34: berth.v1.ExplainResponse.queue:type_name -> berth.v1.QueuePlace
 	23, // 35: berth.v1.ExplainResponse.matrix:type_name -> berth.v1.Matrix
-	25, // 36: berth.v1.ExplainResponse.expected_start:type_name -> berth.v1.ExpectedStart
-	38, // 37: berth.v1.ExpectedStart.earliest:type_name -> google.protobuf.Timestamp
-	38, // 38: berth.v1.ExpectedStart.latest:type_name -> google.protobuf.Timestamp
-	34, // 39: berth.v1.PluginInfo.arguments:type_name -> berth.v1.PluginInfo.ArgumentsEntry
-	27, // 40: berth.v1.ProfileInfo.plugins:type_name -> berth.v1.PluginInfo
-	39, // 41: berth.v1.ViewInfo.age:type_name -> google.protobuf.Duration
-	29, // 42: berth.v1.GetServerInfoResponse.views:type_name -> berth.v1.ViewInfo
-	28, // 43: berth.v1.GetServerInfoResponse.profiles:type_name -> berth.v1.ProfileInfo
-	35, // 44: berth.v1.GetServerInfoResponse.counts:type_name -> berth.v1.GetServerInfoResponse.CountsEntry
-	38, // 45: berth.v1.GetServerInfoResponse.as_of:type_name -> google.protobuf.Timestamp
-	12, // 46: berth.v1.CandidateSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
-	2,  // 47: berth.v1.InspectionService.ListRuns:input_type -> berth.v1.ListRunsRequest
-	5,  // 48: berth.v1.InspectionService.ListPods:input_type -> berth.v1.ListPodsRequest
-	8,  // 49: berth.v1.InspectionService.ListGroups:input_type -> berth.v1.ListGroupsRequest
-	11, // 50: berth.v1.InspectionService.ListCandidates:input_type -> berth.v1.ListCandidatesRequest
-	15, // 51: berth.v1.InspectionService.ListReservations:input_type -> berth.v1.ListReservationsRequest
-	17, // 52: berth.v1.InspectionService.ListPending:input_type -> berth.v1.ListPendingRequest
-	20, // 53: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
-	46, // 54: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
-	26, // 55: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
-	47, // 56: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
-	48, // 57: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
-	4,  // 58: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
-	7,  // 59: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
-	10, // 60: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
-	14, // 61: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
-	16, // 62: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
-	19, // 63: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
-	24, // 64: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
-	49, // 65: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
-	30, // 66: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
-	50, // 67: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
-	51, // 68: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
-	58, // [58:69] is the sub-list for method output_type
-	47, // [47:58] is the sub-list for method input_type
-	47, // [47:47] is the sub-list for extension type_name
-	47, // [47:47] is the sub-list for extension extendee
-	0,  // [0:47] is the sub-list for field type_name
+	30, // 36: berth.v1.ExplainResponse.expected_start:type_name -> berth.v1.ExpectedStart
+	25, // 37: berth.v1.ExplainResponse.nearest:type_name -> berth.v1.NearestCandidate
+	42, // 38: berth.v1.NearestCandidate.candidate:type_name -> berth.v1.CandidateRef
+	51, // 39: berth.v1.NearestCandidate.reasons:type_name -> berth.v1.ReasonCount
+	47, // 40: berth.v1.ExplainPendingRequest.read:type_name -> berth.v1.ReadOptions
+	41, // 41: berth.v1.PendingCause.items:type_name -> berth.v1.ObjectKey
+	27, // 42: berth.v1.PendingCause.workloads:type_name -> berth.v1.PendingWorkload
+	24, // 43: berth.v1.PendingCause.example:type_name -> berth.v1.ExplainResponse
+	28, // 44: berth.v1.ExplainPendingResponse.causes:type_name -> berth.v1.PendingCause
+	43, // 45: berth.v1.ExpectedStart.earliest:type_name -> google.protobuf.Timestamp
+	43, // 46: berth.v1.ExpectedStart.latest:type_name -> google.protobuf.Timestamp
+	39, // 47: berth.v1.PluginInfo.arguments:type_name -> berth.v1.PluginInfo.ArgumentsEntry
+	32, // 48: berth.v1.ProfileInfo.plugins:type_name -> berth.v1.PluginInfo
+	44, // 49: berth.v1.ViewInfo.age:type_name -> google.protobuf.Duration
+	34, // 50: berth.v1.GetServerInfoResponse.views:type_name -> berth.v1.ViewInfo
+	33, // 51: berth.v1.GetServerInfoResponse.profiles:type_name -> berth.v1.ProfileInfo
+	40, // 52: berth.v1.GetServerInfoResponse.counts:type_name -> berth.v1.GetServerInfoResponse.CountsEntry
+	43, // 53: berth.v1.GetServerInfoResponse.as_of:type_name -> google.protobuf.Timestamp
+	12, // 54: berth.v1.CandidateSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
+	2,  // 55: berth.v1.InspectionService.ListRuns:input_type -> berth.v1.ListRunsRequest
+	5,  // 56: berth.v1.InspectionService.ListPods:input_type -> berth.v1.ListPodsRequest
+	8,  // 57: berth.v1.InspectionService.ListGroups:input_type -> berth.v1.ListGroupsRequest
+	11, // 58: berth.v1.InspectionService.ListCandidates:input_type -> berth.v1.ListCandidatesRequest
+	15, // 59: berth.v1.InspectionService.ListReservations:input_type -> berth.v1.ListReservationsRequest
+	17, // 60: berth.v1.InspectionService.ListPending:input_type -> berth.v1.ListPendingRequest
+	20, // 61: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
+	26, // 62: berth.v1.InspectionService.ExplainPending:input_type -> berth.v1.ExplainPendingRequest
+	52, // 63: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
+	31, // 64: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
+	53, // 65: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
+	54, // 66: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
+	4,  // 67: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
+	7,  // 68: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
+	10, // 69: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
+	14, // 70: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
+	16, // 71: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
+	19, // 72: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
+	24, // 73: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
+	29, // 74: berth.v1.InspectionService.ExplainPending:output_type -> berth.v1.ExplainPendingResponse
+	55, // 75: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
+	35, // 76: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
+	56, // 77: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
+	57, // 78: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
+	67, // [67:79] is the sub-list for method output_type
+	55, // [55:67] is the sub-list for method input_type
+	55, // [55:55] is the sub-list for extension type_name
+	55, // [55:55] is the sub-list for extension extendee
+	0,  // [0:55] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_inspection_service_proto_init() }
@@ -2928,7 +3393,7 @@ func file_berth_v1_inspection_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_inspection_service_proto_rawDesc), len(file_berth_v1_inspection_service_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   34,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -26,6 +26,7 @@ const (
 	InspectionService_ListReservations_FullMethodName = "/berth.v1.InspectionService/ListReservations"
 	InspectionService_ListPending_FullMethodName      = "/berth.v1.InspectionService/ListPending"
 	InspectionService_Explain_FullMethodName          = "/berth.v1.InspectionService/Explain"
+	InspectionService_ExplainPending_FullMethodName   = "/berth.v1.InspectionService/ExplainPending"
 	InspectionService_Simulate_FullMethodName         = "/berth.v1.InspectionService/Simulate"
 	InspectionService_GetServerInfo_FullMethodName    = "/berth.v1.InspectionService/GetServerInfo"
 	InspectionService_WatchDecisions_FullMethodName   = "/berth.v1.InspectionService/WatchDecisions"
@@ -54,6 +55,8 @@ type InspectionServiceClient interface {
 	ListPending(ctx context.Context, in *ListPendingRequest, opts ...grpc.CallOption) (*ListPendingResponse, error)
 	// Explain reports an item's scheduling status: one reason, the nearest misses, remedies, and its queue position.
 	Explain(ctx context.Context, in *ExplainRequest, opts ...grpc.CallOption) (*ExplainResponse, error)
+	// ExplainPending groups the Pending Pods and Runs of every scheduler by cause, and explains one example of each.
+	ExplainPending(ctx context.Context, in *ExplainPendingRequest, opts ...grpc.CallOption) (*ExplainPendingResponse, error)
 	// Simulate places items and groups one after another on a private copy of the cluster, after hypothetical changes.
 	Simulate(ctx context.Context, in *SimulateRequest, opts ...grpc.CallOption) (*SimulateResponse, error)
 	// GetServerInfo returns the server's version, role, view ages, profiles and counts.
@@ -142,6 +145,16 @@ func (c *inspectionServiceClient) Explain(ctx context.Context, in *ExplainReques
 	return out, nil
 }
 
+func (c *inspectionServiceClient) ExplainPending(ctx context.Context, in *ExplainPendingRequest, opts ...grpc.CallOption) (*ExplainPendingResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ExplainPendingResponse)
+	err := c.cc.Invoke(ctx, InspectionService_ExplainPending_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *inspectionServiceClient) Simulate(ctx context.Context, in *SimulateRequest, opts ...grpc.CallOption) (*SimulateResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(SimulateResponse)
@@ -222,6 +235,8 @@ type InspectionServiceServer interface {
 	ListPending(context.Context, *ListPendingRequest) (*ListPendingResponse, error)
 	// Explain reports an item's scheduling status: one reason, the nearest misses, remedies, and its queue position.
 	Explain(context.Context, *ExplainRequest) (*ExplainResponse, error)
+	// ExplainPending groups the Pending Pods and Runs of every scheduler by cause, and explains one example of each.
+	ExplainPending(context.Context, *ExplainPendingRequest) (*ExplainPendingResponse, error)
 	// Simulate places items and groups one after another on a private copy of the cluster, after hypothetical changes.
 	Simulate(context.Context, *SimulateRequest) (*SimulateResponse, error)
 	// GetServerInfo returns the server's version, role, view ages, profiles and counts.
@@ -260,6 +275,9 @@ func (UnimplementedInspectionServiceServer) ListPending(context.Context, *ListPe
 }
 func (UnimplementedInspectionServiceServer) Explain(context.Context, *ExplainRequest) (*ExplainResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Explain not implemented")
+}
+func (UnimplementedInspectionServiceServer) ExplainPending(context.Context, *ExplainPendingRequest) (*ExplainPendingResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method ExplainPending not implemented")
 }
 func (UnimplementedInspectionServiceServer) Simulate(context.Context, *SimulateRequest) (*SimulateResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Simulate not implemented")
@@ -420,6 +438,24 @@ func _InspectionService_Explain_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _InspectionService_ExplainPending_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ExplainPendingRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(InspectionServiceServer).ExplainPending(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: InspectionService_ExplainPending_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(InspectionServiceServer).ExplainPending(ctx, req.(*ExplainPendingRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _InspectionService_Simulate_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(SimulateRequest)
 	if err := dec(in); err != nil {
@@ -512,6 +548,10 @@ var InspectionService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Explain",
 			Handler:    _InspectionService_Explain_Handler,
+		},
+		{
+			MethodName: "ExplainPending",
+			Handler:    _InspectionService_ExplainPending_Handler,
 		},
 		{
 			MethodName: "Simulate",

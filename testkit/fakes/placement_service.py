@@ -308,7 +308,7 @@ class FakeService:
         return results.Page([make_reservation()], "more")
 
     async def list_pending(
-        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
+        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str, unqueued: bool = False
     ) -> results.Page[results.PendingItem]:
         """Return one Run in backoff."""
         await self._meet((namespace, page_size, page_token))

@@ -13,7 +13,7 @@ except ModuleNotFoundError:
 VERBS = {
     "get": ("berth.cli.get:get", "List Runs, Pods, groups, candidates, reservations or the queue."),
     "describe": ("berth.cli.describe:describe", "Show the details of a Run, Pod, group, Runtime Pod or Node."),
-    "why": ("berth.cli.why:why", "Show why a Run, Pod or group is pending, and what would help."),
+    "why": ("berth.cli.why:why", "Show why Pods, Runs or groups are pending, and what would help."),
     "explain": ("berth.cli.explain:explain", "Show each plugin's result for each Node or Runtime Pod."),
     "simulate": ("berth.cli.simulate:simulate", "Test what would fit in the cluster, or in a changed copy of it."),
     "filter": ("berth.cli.reads:filter_", "Show where a Run or Pod fits, and why it does not fit elsewhere."),
@@ -34,6 +34,7 @@ VERBS = {
 
 _EXAMPLES = """\b
 Examples:
+  berth why -A                          show why anything is Pending
   berth get runs -A                     list all Runs
   berth why run/train-7 -n team-a       show why a Run is pending
   berth score -f run.yaml               show where a new Run would go

@@ -5,9 +5,12 @@ This module imports gRPC, so verbs import it only when they are about to call a 
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Final
 
-from berth.cli import group_text, groups
+from berth.cli import group_text, groups, pending_text
+from berth.cli.failures import ServerError
+from berth.cli.options import ANY_GROUP
+from berth.cli.table import printable
 from berth.cli.item_text import OTHER_SCHEDULER, paragraph, status, verdict
 from berth.cli.printing import fields_of
 from berth.cli.session import Session
@@ -16,6 +19,8 @@ from berth.errors import BerthError
 from berth.v1 import resources_pb2 as pb
 from berth.v1.group_service_pb2 import PlanGroupRequest
 from berth.v1.inspection_service_pb2 import ExplainResponse
+
+_MAX_NAMES: Final = 1000
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +47,44 @@ async def explained(
         except BerthError as error:
             if error.reason != "INVALID_FIELD":  # returned by a server that does not watch groups
                 raise
-    return Explanation(list(paragraph(answer)), fields_of(answer), blocked)
+    return Explanation(list(map(printable, paragraph(answer))), fields_of(answer), blocked)
+
+
+async def explained_name(client: Client, session: Session, name: str, profile: str) -> Explanation:
+    """Explain the Run, else the Pod, else the group with this name. Raises ServerError UNKNOWN_ITEM."""
+    for what in (session.item("Run", name), session.item("Pod", name), (ANY_GROUP, name)):
+        try:
+            return await explained(client, session, what, profile)
+        except (BerthError, ServerError) as error:
+            if error.reason != "UNKNOWN_ITEM" and not _is_not_watched(error):
+                raise
+    raise ServerError("UNKNOWN_ITEM", f"there is no Run, Pod or group {name} in namespace {session.settings.namespace}.")
+
+
+def _is_not_watched(error: BerthError | ServerError) -> bool:
+    return error.reason == "INVALID_FIELD" and "does not watch" in error.message
+
+
+async def explained_pending(client: Client, namespace: str, selector: str, workload: str, profile: str) -> Explanation:
+    """Explain all Pending items of a namespace ("" for all), or those of a workload (`Kind/name`), by cause."""
+    answer = await client.explain_pending(
+        namespace=namespace, label_selector=selector, workload=workload, max_names=_MAX_NAMES, profile=profile
+    )
+    where = f" in namespace {namespace}" if namespace else ""
+    causes = pending_text.counted(len(answer.causes), "cause")
+    if workload and not answer.selected:
+        raise ServerError(
+            "UNKNOWN_ITEM",
+            f"there are no Pods of {workload}{where}. If it exists, `kubectl describe {workload.lower()}` shows why.",
+        )
+    if workload:
+        head = f"{workload}: {answer.pending} of {pending_text.counted(answer.selected, 'Pod')} Pending"
+    elif answer.pending:
+        head = f"{pending_text.total(answer)} Pending{where}, {causes}"
+    else:
+        head = f"Nothing is Pending{where}."
+    lines = [printable(head), *pending_text.paragraphs(answer, namespaces=not namespace)]
+    return Explanation(lines, fields_of(answer), any(each.unschedulable for each in answer.causes))
 
 
 async def _of_member(client: Client, item: pb.Item, answer: ExplainResponse, profile: str) -> Explanation:

@@ -41,7 +41,7 @@ class _Thing:
     field: str
     listing: str
     takes: Sequence[str] = ("namespace", "names", "label_selector")
-    fixed: Mapping[str, str] | None = None
+    fixed: Mapping[str, object] | None = None
 
 
 _THINGS: Final = {
@@ -51,7 +51,7 @@ _THINGS: Final = {
     "candidates": _Thing(columns.CANDIDATES, "candidates", "candidates"),
     "nodes": _Thing(columns.NODES, "candidates", "candidates", ("names", "label_selector"), {"kind": "Pod"}),
     "reservations": _Thing(columns.RESERVATIONS, "reservations", "reservations", ("namespace", "label_selector")),
-    "pending": _Thing(columns.PENDING, "items", "pending", ("namespace", "label_selector")),
+    "pending": _Thing(columns.PENDING, "items", "pending", ("namespace", "label_selector"), {"include_unqueued": True}),
 }
 _SUBJECTS: Final = {"runs": ["runs"], "pods": ["pods"], "groups": ["groups"], "candidates": ["Run"], "nodes": ["Pod"]}
 _SERVER_ONLY: Final = {"reservations": "reservations", "pending": "attempts, backoff and the real order of the queue"}
@@ -88,7 +88,11 @@ def get(
     watch: bool,
     no_headers: bool,
 ) -> None:
-    """List Runs, Pods, groups, candidates (Runtime Pods), Nodes, reservations, or the pending queue."""
+    """List Runs, Pods, groups, candidates (Runtime Pods), Nodes, reservations, or what is pending.
+
+    `pending` lists the queue, and then the unassigned Pods and Runs that are not in it, such as those of other
+    schedulers.
+    """
     what = _ALIASES.get(what, what)
     thing = _THINGS[what]
     if names and "names" not in thing.takes:

@@ -30,6 +30,8 @@ def paragraph(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
     if rejected:
         yield f"No {_CANDIDATE.get(answer.plan.pool.kind, 'runtime pod')} fits: {diagnosis.considered} considered"
         yield from reasons_of(diagnosis)
+        if not _is_repeated(answer):
+            yield from nearest(answer)
     yield from remedies(answer.would_fit_if)
     if answer.HasField("expected_start"):
         start = answer.expected_start
@@ -38,7 +40,26 @@ def paragraph(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
     if isinstance(outcome, outcomes.Unschedulable) and outcome.group:
         yield f"It is a member of group {outcome.group}, and is placed only with that group."
     yield from map(caveat, diagnosis.caveats)
+    yield from answer.notes
     yield from status(answer)
+
+
+def nearest(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
+    """Yield the candidate that the fewest filters reject, and what each of these filters finds."""
+    if not answer.HasField("nearest"):
+        return
+    misses = [each.nearest_miss.removeprefix("node(s) had ") or each.reason for each in answer.nearest.reasons]
+    head = f"Nearest {_CANDIDATE.get(answer.plan.pool.kind, 'runtime pod')}: {answer.nearest.candidate.name}"
+    if len(misses) == 1:
+        yield f"{head} ({misses[0]})"
+    else:
+        yield f"{head}, which fails {len(misses)} filters:"
+        yield from (f"  - {each}" for each in misses)
+
+
+def _is_repeated(answer: "inspection_pb.ExplainResponse") -> bool:
+    """Whether the only line of the diagnosis already says all about the nearest candidate."""
+    return len(answer.plan.diagnosis.reasons) == len(answer.nearest.reasons) == 1
 
 
 def verdict(answer: "inspection_pb.ExplainResponse") -> str:

@@ -76,10 +76,10 @@ class _Sampler:
             with _optional(frame, "Nodes"):
                 frame.candidates += [each async for each in listing.candidates(client, kind="Pod")]
         with _optional(frame, "the queue"):
-            page = await client.list_pending(namespace=namespace, page_size=listing.PAGE)
+            page = await client.list_pending(namespace=namespace, page_size=listing.PAGE, include_unqueued=True)
             frame.pending += page.items
             if page.next_page_token:
-                frame.notes.append(f"WAITING counts the first {listing.PAGE} items of the queue.")
+                frame.notes.append(f"WAITING counts the first {listing.PAGE} items.")
         with _optional(frame, "decisions"):
             events = client.watch_decisions(since_id=self._since, namespace=namespace, once=True)
             async for event in self._session.in_time(events):

@@ -37,6 +37,30 @@ class InspectionCalls(Transport):
         )
         return await self._call(lambda to: to.inspection.Explain, request)
 
+    async def explain_pending(
+        self,
+        *,
+        namespace: str = "",
+        label_selector: str = "",
+        workload: str = "",
+        max_names: int = 0,
+        profile: str = "",
+        max_view_age: float | None = None,
+        any_replica: bool = False,
+    ) -> inspection_pb.ExplainPendingResponse:
+        """Group the Pending Pods and Runs of every scheduler by cause, with one explained example of each cause.
+
+        An empty `namespace` selects all. `workload`, such as "Deployment/web", selects the Pods of one workload.
+        """
+        request = inspection_pb.ExplainPendingRequest(
+            namespace=namespace,
+            label_selector=label_selector,
+            workload=workload,
+            max_names=max_names,
+            read=read_options(profile, max_view_age, any_replica=any_replica),
+        )
+        return await self._call(lambda to: to.inspection.ExplainPending, request)
+
     async def simulate(
         self,
         *steps: whatif.StepLike,
@@ -150,11 +174,14 @@ class InspectionCalls(Transport):
         return await self._call(lambda to: to.inspection.ListReservations, request)
 
     async def list_pending(
-        self, *, namespace: str = "", label_selector: str = "", page_size: int = 0, page_token: str = ""
+        self, *, namespace: str = "", label_selector: str = "", page_size: int = 0, page_token: str = "", include_unqueued: bool = False
     ) -> inspection_pb.ListPendingResponse:
-        """List one page of the scheduling queue, next entry first."""
+        """List one page of the scheduling queue, next entry first.
+
+        `include_unqueued` appends the other unassigned Pods and Runs, such as those of other schedulers.
+        """
         request = inspection_pb.ListPendingRequest(
-            namespace=namespace, label_selector=label_selector, page_size=page_size, page_token=page_token
+            namespace=namespace, label_selector=label_selector, page_size=page_size, page_token=page_token, include_unqueued=include_unqueued
         )
         return await self._call(lambda to: to.inspection.ListPending, request)
 

@@ -90,6 +90,10 @@ class _PendingStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_PendingS
     """An attempt is in progress."""
     PENDING_STATE_RETRY_DELAY: _PendingState.ValueType  # 5
     """Waits for its retry delay to end."""
+    PENDING_STATE_OTHER_SCHEDULER: _PendingState.ValueType  # 6
+    """Not in the queue, because another scheduler is responsible for it. Listed only with `include_unqueued`."""
+    PENDING_STATE_NOT_QUEUED: _PendingState.ValueType  # 7
+    """Not in the queue, for example because of scheduling gates. Listed only with `include_unqueued`."""
 
 class PendingState(_PendingState, metaclass=_PendingStateEnumTypeWrapper):
     """The state of a queue entry."""
@@ -105,6 +109,10 @@ PENDING_STATE_IN_FLIGHT: PendingState.ValueType  # 4
 """An attempt is in progress."""
 PENDING_STATE_RETRY_DELAY: PendingState.ValueType  # 5
 """Waits for its retry delay to end."""
+PENDING_STATE_OTHER_SCHEDULER: PendingState.ValueType  # 6
+"""Not in the queue, because another scheduler is responsible for it. Listed only with `include_unqueued`."""
+PENDING_STATE_NOT_QUEUED: PendingState.ValueType  # 7
+"""Not in the queue, for example because of scheduling gates. Listed only with `include_unqueued`."""
 Global___PendingState: _TypeAlias = PendingState  # noqa: Y015
 
 @_typing.final
@@ -782,6 +790,7 @@ class ListPendingRequest(_message.Message):
     PAGE_SIZE_FIELD_NUMBER: _builtins.int
     PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     LABEL_SELECTOR_FIELD_NUMBER: _builtins.int
+    INCLUDE_UNQUEUED_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     """The namespace to list, or empty for all namespaces."""
     page_size: _builtins.int
@@ -790,6 +799,10 @@ class ListPendingRequest(_message.Message):
     """The `next_page_token` of the previous page, or empty for the first page."""
     label_selector: _builtins.str
     """An optional selector for the labels of the item or root group, in the syntax of `kubectl -l`."""
+    include_unqueued: _builtins.bool
+    """After the queue, also list the unassigned Pods and Runs that are not in it, such as those of other schedulers. They
+    have no position, and their `reasons` and `message` come from an evaluation during this call.
+    """
     def __init__(
         self,
         *,
@@ -797,10 +810,11 @@ class ListPendingRequest(_message.Message):
         page_size: _builtins.int = ...,
         page_token: _builtins.str = ...,
         label_selector: _builtins.str = ...,
+        include_unqueued: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["label_selector", b"label_selector", "namespace", b"namespace", "page_size", b"page_size", "page_token", b"page_token"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["include_unqueued", b"include_unqueued", "label_selector", b"label_selector", "namespace", b"namespace", "page_size", b"page_size", "page_token", b"page_token"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1049,6 +1063,8 @@ class ExplainResponse(_message.Message):
     WOULD_FIT_IF_FIELD_NUMBER: _builtins.int
     MATRIX_FIELD_NUMBER: _builtins.int
     EXPECTED_START_FIELD_NUMBER: _builtins.int
+    NEAREST_FIELD_NUMBER: _builtins.int
+    NOTES_FIELD_NUMBER: _builtins.int
     reason: _builtins.str
     """One word, chosen by the order of precedence in docs/api/Explain.md."""
     message: _builtins.str
@@ -1083,6 +1099,14 @@ class ExplainResponse(_message.Message):
     def expected_start(self) -> Global___ExpectedStart:
         """Set only if the item waits for capacity and declared maximum run times bound the wait."""
 
+    @_builtins.property
+    def nearest(self) -> Global___NearestCandidate:
+        """The candidate that comes nearest to fitting when all filters are counted. Set only if nothing fits."""
+
+    @_builtins.property
+    def notes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Sentences that qualify the answer, such as the item's scheduling gates or a kind of object that a dump lacks."""
+
     def __init__(
         self,
         *,
@@ -1096,14 +1120,206 @@ class ExplainResponse(_message.Message):
         would_fit_if: _abc.Iterable[_builtins.str] | None = ...,
         matrix: Global___Matrix | None = ...,
         expected_start: Global___ExpectedStart | None = ...,
+        nearest: Global___NearestCandidate | None = ...,
+        notes: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["created_at", b"created_at", "expected_start", b"expected_start", "matrix", b"matrix", "now", b"now", "plan", b"plan", "queue", b"queue"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["created_at", b"created_at", "expected_start", b"expected_start", "matrix", b"matrix", "nearest", b"nearest", "now", b"now", "plan", b"plan", "queue", b"queue"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["created_at", b"created_at", "expected_start", b"expected_start", "matrix", b"matrix", "message", b"message", "now", b"now", "phase", b"phase", "plan", b"plan", "queue", b"queue", "reason", b"reason", "would_fit_if", b"would_fit_if"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["created_at", b"created_at", "expected_start", b"expected_start", "matrix", b"matrix", "message", b"message", "nearest", b"nearest", "notes", b"notes", "now", b"now", "phase", b"phase", "plan", b"plan", "queue", b"queue", "reason", b"reason", "would_fit_if", b"would_fit_if"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ExplainResponse: _TypeAlias = ExplainResponse  # noqa: Y015
+
+@_typing.final
+class NearestCandidate(_message.Message):
+    """The rejected candidate that the fewest filters reject."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CANDIDATE_FIELD_NUMBER: _builtins.int
+    REASONS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def candidate(self) -> _resources_pb2.CandidateRef: ...
+    @_builtins.property
+    def reasons(self) -> _containers.RepeatedCompositeFieldContainer[_resources_pb2.ReasonCount]:
+        """One entry for each filter that rejects the candidate. `nearest_miss` names the label, taint or amount at fault."""
+
+    def __init__(
+        self,
+        *,
+        candidate: _resources_pb2.CandidateRef | None = ...,
+        reasons: _abc.Iterable[_resources_pb2.ReasonCount] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate", "reasons", b"reasons"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___NearestCandidate: _TypeAlias = NearestCandidate  # noqa: Y015
+
+@_typing.final
+class ExplainPendingRequest(_message.Message):
+    """Selects the Pending Pods and Runs to explain."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAMESPACE_FIELD_NUMBER: _builtins.int
+    LABEL_SELECTOR_FIELD_NUMBER: _builtins.int
+    WORKLOAD_FIELD_NUMBER: _builtins.int
+    MAX_NAMES_FIELD_NUMBER: _builtins.int
+    READ_FIELD_NUMBER: _builtins.int
+    namespace: _builtins.str
+    """The namespace, or empty for all namespaces."""
+    label_selector: _builtins.str
+    """An optional label selector, in the syntax of `kubectl -l`."""
+    workload: _builtins.str
+    """If set, only the Pods of this workload, as `Kind/name`: `Deployment/web`. The kind is not case-sensitive."""
+    max_names: _builtins.int
+    """How many items and workloads each cause names. Defaults to 100; at most 1000."""
+    @_builtins.property
+    def read(self) -> _resources_pb2.ReadOptions: ...
+    def __init__(
+        self,
+        *,
+        namespace: _builtins.str = ...,
+        label_selector: _builtins.str = ...,
+        workload: _builtins.str = ...,
+        max_names: _builtins.int = ...,
+        read: _resources_pb2.ReadOptions | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["read", b"read"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["label_selector", b"label_selector", "max_names", b"max_names", "namespace", b"namespace", "read", b"read", "workload", b"workload"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ExplainPendingRequest: _TypeAlias = ExplainPendingRequest  # noqa: Y015
+
+@_typing.final
+class PendingWorkload(_message.Message):
+    """The items of one workload that wait for the same cause."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAMESPACE_FIELD_NUMBER: _builtins.int
+    KIND_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    COUNT_FIELD_NUMBER: _builtins.int
+    namespace: _builtins.str
+    kind: _builtins.str
+    """The top-level controller, such as Deployment. An item without a controller is its own workload."""
+    name: _builtins.str
+    count: _builtins.int
+    """The number of its items that wait for this cause."""
+    def __init__(
+        self,
+        *,
+        namespace: _builtins.str = ...,
+        kind: _builtins.str = ...,
+        name: _builtins.str = ...,
+        count: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["count", b"count", "kind", b"kind", "name", b"name", "namespace", b"namespace"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PendingWorkload: _TypeAlias = PendingWorkload  # noqa: Y015
+
+@_typing.final
+class PendingCause(_message.Message):
+    """The Pods or Runs that wait for the same cause."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KIND_FIELD_NUMBER: _builtins.int
+    REASONS_FIELD_NUMBER: _builtins.int
+    SUMMARY_FIELD_NUMBER: _builtins.int
+    COUNT_FIELD_NUMBER: _builtins.int
+    ITEMS_FIELD_NUMBER: _builtins.int
+    WORKLOADS_FIELD_NUMBER: _builtins.int
+    EXAMPLE_FIELD_NUMBER: _builtins.int
+    UNSCHEDULABLE_FIELD_NUMBER: _builtins.int
+    kind: _builtins.str
+    """The kind of the items: Run or Pod."""
+    summary: _builtins.str
+    """The cause as a phrase that names what is at fault, such as `no Node has disktype=ssd`."""
+    count: _builtins.int
+    """The number of items."""
+    unschedulable: _builtins.bool
+    """True if the items do not fit, alone or with their group."""
+    @_builtins.property
+    def reasons(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The cause in words from a fixed list. If nothing fits, there is one for each filter that rejects the nearest
+        candidate. See docs/api/ExplainPending.md.
+        """
+
+    @_builtins.property
+    def items(self) -> _containers.RepeatedCompositeFieldContainer[_resources_pb2.ObjectKey]:
+        """The oldest items, up to `max_names`."""
+
+    @_builtins.property
+    def workloads(self) -> _containers.RepeatedCompositeFieldContainer[Global___PendingWorkload]:
+        """The workloads with the most items, up to `max_names`."""
+
+    @_builtins.property
+    def example(self) -> Global___ExplainResponse:
+        """The explanation of the first of `items`."""
+
+    def __init__(
+        self,
+        *,
+        kind: _builtins.str = ...,
+        reasons: _abc.Iterable[_builtins.str] | None = ...,
+        summary: _builtins.str = ...,
+        count: _builtins.int = ...,
+        items: _abc.Iterable[_resources_pb2.ObjectKey] | None = ...,
+        workloads: _abc.Iterable[Global___PendingWorkload] | None = ...,
+        example: Global___ExplainResponse | None = ...,
+        unschedulable: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["example", b"example"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["count", b"count", "example", b"example", "items", b"items", "kind", b"kind", "reasons", b"reasons", "summary", b"summary", "unschedulable", b"unschedulable", "workloads", b"workloads"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PendingCause: _TypeAlias = PendingCause  # noqa: Y015
+
+@_typing.final
+class ExplainPendingResponse(_message.Message):
+    """The causes for which Pods and Runs are Pending."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CAUSES_FIELD_NUMBER: _builtins.int
+    PENDING_FIELD_NUMBER: _builtins.int
+    SELECTED_FIELD_NUMBER: _builtins.int
+    pending: _builtins.int
+    """The number of Pending items, including those of the causes that are left out."""
+    selected: _builtins.int
+    """The number of items that the request selects, in any phase."""
+    @_builtins.property
+    def causes(self) -> _containers.RepeatedCompositeFieldContainer[Global___PendingCause]:
+        """At most 50 causes: first those whose items do not fit, and among them those with the most items."""
+
+    def __init__(
+        self,
+        *,
+        causes: _abc.Iterable[Global___PendingCause] | None = ...,
+        pending: _builtins.int = ...,
+        selected: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["causes", b"causes", "pending", b"pending", "selected", b"selected"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ExplainPendingResponse: _TypeAlias = ExplainPendingResponse  # noqa: Y015
 
 @_typing.final
 class ExpectedStart(_message.Message):

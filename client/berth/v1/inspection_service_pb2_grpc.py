@@ -72,6 +72,11 @@ class InspectionServiceStub(object):
                 request_serializer=berth_dot_v1_dot_inspection__service__pb2.ExplainRequest.SerializeToString,
                 response_deserializer=berth_dot_v1_dot_inspection__service__pb2.ExplainResponse.FromString,
                 _registered_method=True)
+        self.ExplainPending = channel.unary_unary(
+                '/berth.v1.InspectionService/ExplainPending',
+                request_serializer=berth_dot_v1_dot_inspection__service__pb2.ExplainPendingRequest.SerializeToString,
+                response_deserializer=berth_dot_v1_dot_inspection__service__pb2.ExplainPendingResponse.FromString,
+                _registered_method=True)
         self.Simulate = channel.unary_unary(
                 '/berth.v1.InspectionService/Simulate',
                 request_serializer=berth_dot_v1_dot_simulation__pb2.SimulateRequest.SerializeToString,
@@ -149,6 +154,13 @@ class InspectionServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ExplainPending(self, request, context):
+        """ExplainPending groups the Pending Pods and Runs of every scheduler by cause, and explains one example of each.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def Simulate(self, request, context):
         """Simulate places items and groups one after another on a private copy of the cluster, after hypothetical changes.
         """
@@ -214,6 +226,11 @@ def add_InspectionServiceServicer_to_server(servicer, server):
                     servicer.Explain,
                     request_deserializer=berth_dot_v1_dot_inspection__service__pb2.ExplainRequest.FromString,
                     response_serializer=berth_dot_v1_dot_inspection__service__pb2.ExplainResponse.SerializeToString,
+            ),
+            'ExplainPending': grpc.unary_unary_rpc_method_handler(
+                    servicer.ExplainPending,
+                    request_deserializer=berth_dot_v1_dot_inspection__service__pb2.ExplainPendingRequest.FromString,
+                    response_serializer=berth_dot_v1_dot_inspection__service__pb2.ExplainPendingResponse.SerializeToString,
             ),
             'Simulate': grpc.unary_unary_rpc_method_handler(
                     servicer.Simulate,
@@ -426,6 +443,33 @@ class InspectionService(object):
             '/berth.v1.InspectionService/Explain',
             berth_dot_v1_dot_inspection__service__pb2.ExplainRequest.SerializeToString,
             berth_dot_v1_dot_inspection__service__pb2.ExplainResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ExplainPending(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/berth.v1.InspectionService/ExplainPending',
+            berth_dot_v1_dot_inspection__service__pb2.ExplainPendingRequest.SerializeToString,
+            berth_dot_v1_dot_inspection__service__pb2.ExplainPendingResponse.FromString,
             options,
             channel_credentials,
             insecure,

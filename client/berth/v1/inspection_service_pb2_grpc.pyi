@@ -36,6 +36,8 @@ class InspectionServiceStub:
     """ListPending lists the entries of the scheduling queue, next first."""
     Explain: _aio.UnaryUnaryMultiCallable[_inspection_service_pb2.ExplainRequest, _inspection_service_pb2.ExplainResponse]
     """Explain reports an item's scheduling status: one reason, the nearest misses, remedies, and its queue position."""
+    ExplainPending: _aio.UnaryUnaryMultiCallable[_inspection_service_pb2.ExplainPendingRequest, _inspection_service_pb2.ExplainPendingResponse]
+    """ExplainPending groups the Pending Pods and Runs of every scheduler by cause, and explains one example of each."""
     Simulate: _aio.UnaryUnaryMultiCallable[_simulation_pb2.SimulateRequest, _simulation_pb2.SimulateResponse]
     """Simulate places items and groups one after another on a private copy of the cluster, after hypothetical changes."""
     GetServerInfo: _aio.UnaryUnaryMultiCallable[_inspection_service_pb2.GetServerInfoRequest, _inspection_service_pb2.GetServerInfoResponse]
@@ -107,6 +109,14 @@ class InspectionServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _aio.ServicerContext[_inspection_service_pb2.ExplainRequest, _abc.Awaitable[_inspection_service_pb2.ExplainResponse]],
     ) -> _abc.Awaitable[_inspection_service_pb2.ExplainResponse]:
         """Explain reports an item's scheduling status: one reason, the nearest misses, remedies, and its queue position."""
+
+    @_abc_1.abstractmethod
+    def ExplainPending(
+        self,
+        request: _inspection_service_pb2.ExplainPendingRequest,
+        context: _aio.ServicerContext[_inspection_service_pb2.ExplainPendingRequest, _abc.Awaitable[_inspection_service_pb2.ExplainPendingResponse]],
+    ) -> _abc.Awaitable[_inspection_service_pb2.ExplainPendingResponse]:
+        """ExplainPending groups the Pending Pods and Runs of every scheduler by cause, and explains one example of each."""
 
     @_abc_1.abstractmethod
     def Simulate(

@@ -1,4 +1,4 @@
-"""The request and result of Explain, as plain values without protobuf.
+"""The requests and results of Explain and ExplainPending, as plain values without protobuf.
 
 An item is a Pod or Run, a candidate is a Node or Runtime Pod, and a pool is the set of an item's candidates.
 """
@@ -7,8 +7,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 
-from berth_server.api.requests import ItemRef, ReadOptions
-from berth_server.api.results import PendingItem, PlanResult, Rejection, ScoredCandidate
+from berth_server.api.requests import ExistingItem, ItemRef, ReadOptions
+from berth_server.api.results import PendingItem, PlanResult, ReasonCount, Rejection, ScoredCandidate
+from berth_server.objects.candidate import CandidateRef
+from berth_server.objects.selectors import EVERYTHING, Selector
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +64,14 @@ class Matrix:
 
 
 @dataclass(frozen=True, slots=True)
+class NearestCandidate:
+    """The candidate that the fewest filters reject, with one entry for each of these filters."""
+
+    candidate: CandidateRef
+    reasons: Sequence[ReasonCount]
+
+
+@dataclass(frozen=True, slots=True)
 class ExplainResult:
     """Why an item is pending, or where it is placed."""
 
@@ -79,3 +89,51 @@ class ExplainResult:
     """Alternative changes, each of which would make the item fit."""
     matrix: Matrix | None = None
     expected_start: ExpectedStart | None = None
+    nearest: NearestCandidate | None = None
+    notes: Sequence[str] = ()
+    """Sentences that qualify the answer. They name no candidate."""
+
+
+@dataclass(frozen=True, slots=True)
+class ExplainPendingRequest:
+    """Asks for the causes of all pending items. An empty `namespace` or `workload` (`Kind/name`) selects all."""
+
+    namespace: str = ""
+    selector: Selector = EVERYTHING
+    workload: str = ""
+    max_names: int = 100
+    read: ReadOptions = field(default_factory=ReadOptions)
+
+
+@dataclass(frozen=True, slots=True)
+class PendingWorkload:
+    """A top-level controller, or an item without one, and the number of its items that wait for one cause."""
+
+    namespace: str
+    kind: str
+    name: str
+    count: int
+
+
+@dataclass(frozen=True, slots=True)
+class PendingCause:
+    """The items that wait for the same cause, oldest first. `example` explains the first."""
+
+    kind: str
+    reasons: Sequence[str]
+    summary: str
+    """A phrase that may name the labels and taints of candidates."""
+    count: int
+    items: Sequence[ExistingItem]
+    workloads: Sequence[PendingWorkload]
+    example: ExplainResult
+    unschedulable: bool
+
+
+@dataclass(frozen=True, slots=True)
+class ExplainPendingResult:
+    """The most frequent causes, the number of pending items, and the number of selected items in any phase."""
+
+    causes: Sequence[PendingCause]
+    pending: int
+    selected: int

@@ -255,13 +255,15 @@ class PoppedItem:
 
 
 class PendingState(Enum):
-    """The state of a queue key."""
+    """The state of a queue key, or why a pending item is not in the queue."""
 
     ACTIVE = "ACTIVE"
     BACKOFF = "BACKOFF"
     UNSCHEDULABLE = "UNSCHEDULABLE"
     IN_FLIGHT = "IN_FLIGHT"
     RETRY_DELAY = "RETRY_DELAY"
+    OTHER_SCHEDULER = "OTHER_SCHEDULER"
+    NOT_QUEUED = "NOT_QUEUED"
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,7 @@ from berth_server.api.decisions import DecisionsRequest, DecisionsResult
 from berth_server.api.ports import LEASE_SECONDS, Inspection, Service
 from berth_server.auth import rights
 from berth_server.auth.access import Authorizer
-from berth_server.auth.redaction import counts, decided, simulated
+from berth_server.auth.redaction import cause, counts, decided, explained, simulated
 from berth_server.objects.access import Right
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.selectors import EVERYTHING, Selector
@@ -154,10 +154,15 @@ class AuthorizingInspection:
         """See ports.Inspection. A caller who may not list candidates gets only the reason and counts."""
         await self._authorizer.check(rights.READ.within(request.item.namespace))
         answer = await self._inspection.explain(request)
-        if await self._authorizer.allows(rights.CANDIDATES.within(answer.plan.pool.namespace)):
-            return answer
-        plan = replace(answer.plan, diagnosis=counts(answer.plan.diagnosis), best=())
-        return replace(answer, plan=plan, would_fit_if=(), matrix=None)
+        return answer if await self._may_list(answer.plan.pool) else explained(answer)
+
+    async def explain_pending(self, request: explanation.ExplainPendingRequest) -> explanation.ExplainPendingResult:
+        """See ports.Inspection. The result lists items, and each cause is redacted as in `explain`."""
+        await self._authorizer.check(rights.READ.within(request.namespace))
+        await self._authorizer.check(rights.ITEMS.within(request.namespace))
+        answer = await self._inspection.explain_pending(request)
+        causes = [each if await self._may_list(each.example.plan.pool) else cause(each) for each in answer.causes]
+        return replace(answer, causes=causes)
 
     async def simulate(self, request: simulation.SimulateRequest) -> simulation.SimulateResult:
         """See ports.Inspection.
@@ -248,12 +253,13 @@ class AuthorizingInspection:
         )
 
     async def list_pending(
-        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
+        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str, unqueued: bool = False
     ) -> results.Page[results.PendingItem]:
-        """See ports.Inspection."""
+        """See ports.Inspection. A caller who may not list items gets only the queue."""
         await self._authorizer.check(rights.PENDING.within(namespace))
+        unqueued = unqueued and await self._authorizer.allows(rights.ITEMS.within(namespace))
         return await self._inspection.list_pending(
-            namespace=namespace, selector=selector, page_size=page_size, page_token=page_token
+            namespace=namespace, selector=selector, page_size=page_size, page_token=page_token, unqueued=unqueued
         )
 
     async def queue_stats(self) -> results.QueueStats:
@@ -274,6 +280,9 @@ class AuthorizingInspection:
     async def server_info(self) -> results.ServerInfo:
         """See ports.Inspection. Every authenticated caller may read it."""
         return await self._inspection.server_info()
+
+    async def _may_list(self, pool: PoolKey) -> bool:
+        return await self._authorizer.allows(rights.CANDIDATES.within(pool.namespace))
 
 
 def _planning(request: requests.PlanRequest) -> Right:

@@ -6,6 +6,7 @@ Such a caller still sees where its own Pod or Run is placed, and how many candid
 from dataclasses import replace
 
 from berth_server.api import results
+from berth_server.api.explanation import ExplainResult, PendingCause
 from berth_server.api.group_results import GroupResult, MemberResult, PlanGroupResult
 from berth_server.api.simulation import StepResult
 
@@ -14,6 +15,18 @@ def counts(diagnosis: results.Diagnosis) -> results.Diagnosis:
     """Return the diagnosis with only the count of each reason, without candidate names or amounts."""
     reasons = [results.ReasonCount(each.plugin, each.reason, each.count) for each in diagnosis.reasons]
     return replace(diagnosis, reasons=reasons)
+
+
+def explained(answer: ExplainResult) -> ExplainResult:
+    """Return an explanation with only the reason and the counts."""
+    plan = replace(answer.plan, diagnosis=counts(answer.plan.diagnosis), best=())
+    return replace(answer, plan=plan, would_fit_if=(), matrix=None, nearest=None)
+
+
+def cause(found: PendingCause) -> PendingCause:
+    """Return a cause whose summary has no labels, taints or amounts of candidates."""
+    summary = ", ".join(found.reasons) if found.unschedulable else found.summary
+    return replace(found, summary=summary, example=explained(found.example))
 
 
 def decided(answer: PlanGroupResult) -> PlanGroupResult:

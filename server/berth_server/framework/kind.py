@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import ClassVar, Protocol
 
+from berth_server.framework.contracts import Nearest
 from berth_server.framework.eligibility import Ineligibility, Settled
 from berth_server.framework.profile import Factory
 from berth_server.objects.candidate import Candidate, PoolKey
@@ -18,7 +19,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.resources import Resource
 from berth_server.objects.writes import StatusPatch, Write
-from berth_server.state.view import View
+from berth_server.state.view import Rows, View
 
 Seen = Item | Candidate | Related | None
 """The translation of a Kubernetes object, or None if the kind ignores the object."""
@@ -46,6 +47,8 @@ class Messages:
     """The activation metric's label value for each type of change that is not in `wakeups`."""
     remedies: Mapping[str, str] = field(default_factory=dict)
     """The remedy to suggest for each reason. Remedies for capacity are computed from the missing amounts."""
+    selectors: frozenset[str] = frozenset()
+    """The reasons that mean that the item does not select the candidate. Such a candidate is the worst in a tie."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,6 +105,10 @@ class KindEligibility(Protocol):
     def is_gated(self, item: Item) -> bool:
         """Whether the item has scheduling gates."""
         return False
+
+    def gates(self, item: Item) -> Sequence[str]:
+        """Return the names of the item's scheduling gates."""
+        return ()
 
     def concerns(self, item: Item) -> object:
         """Return the fields outside the spec whose change makes the queue retry the item.
@@ -196,6 +203,10 @@ class KindMessages(Protocol):
     def describe_pool(self, pool: PoolKey, name: str) -> str:
         """Describe a named candidate of the pool: `Runtime Pod gpu-1 of runtime gpu in namespace data`."""
         ...
+
+    def culprit(self, item: Item, view: View, rows: Rows, reason: str) -> Nearest | None:
+        """Name the item's constraint for which `rows` are rejected. None leaves the wording to the filter."""
+        return None
 
     def format_quantity(self, resource: str, units: int) -> str:
         """Format an amount of a resource: `16Gi`."""

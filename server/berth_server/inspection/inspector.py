@@ -9,12 +9,13 @@ from importlib.metadata import version as version_of
 
 from berth_server.api import group_results, paging, results, simulation
 from berth_server.api.decisions import DecisionsRequest, DecisionsResult
-from berth_server.api.explanation import ExplainRequest, ExplainResult
+from berth_server.api.explanation import ExplainPendingRequest, ExplainPendingResult, ExplainRequest, ExplainResult
 from berth_server.api.requests import ReadOptions
 from berth_server.config.file import Config
 from berth_server.framework.engine import Engine
 from berth_server.framework.profile import Profile
 from berth_server.inspection.explain.explainer import Explainer
+from berth_server.inspection.explain.pending import PendingExplainer
 from berth_server.inspection.group_list import summaries
 from berth_server.inspection.replay import dump
 from berth_server.inspection.replay.registry import Registry
@@ -46,10 +47,15 @@ class Inspector:
         self._dump_records = dump_records
         self._simulator = Simulator(service.reader)
         self._explainer = Explainer(service.reader, service.reservations, service.queue, service.breaker, as_of)
+        self._pending = PendingExplainer(service, self._explainer)
 
     async def explain(self, request: ExplainRequest) -> ExplainResult:
         """See ports.Inspection."""
         return await self._explainer.explain(request)
+
+    async def explain_pending(self, request: ExplainPendingRequest) -> ExplainPendingResult:
+        """See ports.Inspection."""
+        return await self._pending.explain(request)
 
     async def simulate(self, request: simulation.SimulateRequest) -> simulation.SimulateResult:
         """See ports.Inspection."""
@@ -161,7 +167,7 @@ class Inspector:
         return results.Page([reservation_info(self._service.clock, each) for each in held], following)
 
     async def list_pending(
-        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
+        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str, unqueued: bool = False
     ) -> results.Page[results.PendingItem]:
         """See ports.Inspection."""
         self._service.reader.require_leader()
@@ -185,7 +191,10 @@ class Inspector:
                 return results.Page(shown, paging.encode(scope, str(number - 1)))
             if number > start:
                 shown.append(shown_row(self._service.reader, self._service.queue.row(entry, position, pool_position)))
-        return results.Page(shown)
+        if unqueued:
+            shown += await self._pending.unqueued(namespace, selector, max(start - number, 0), page_size - len(shown) + 1)
+        following = paging.encode(scope, str(start + page_size)) if len(shown) > page_size else ""
+        return results.Page(shown[:page_size], following)
 
     async def queue_stats(self) -> results.QueueStats:
         """See ports.Inspection."""

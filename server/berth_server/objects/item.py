@@ -76,6 +76,8 @@ class Item:
     """The seconds after which the item is stopped, or None if it declares no limit."""
     started: int | None = None
     """When `max_run_time` started to count, in wall microseconds, or None if it has not started."""
+    owners: tuple[str, ...] = ()
+    """The `Kind/name` of the workloads that the item belongs to, top first: a Deployment, then its ReplicaSet."""
 
     @property
     def title(self) -> str:

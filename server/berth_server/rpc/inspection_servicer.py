@@ -50,6 +50,15 @@ class InspectionServicer(InspectionServiceServicer):
         question = decode_inspection.explain_question(request, deadline=self._deadlines.until(context))
         return encode_advice.explain_response(await self._inspection.explain(question))
 
+    async def ExplainPending(  # noqa: N802 - named in the proto
+        self,
+        request: pb.ExplainPendingRequest,
+        context: grpc.aio.ServicerContext[pb.ExplainPendingRequest, Awaitable[pb.ExplainPendingResponse]],
+    ) -> pb.ExplainPendingResponse:
+        """Group the pending items by cause."""
+        question = decode_inspection.explain_pending_request(request, deadline=self._deadlines.until(context))
+        return encode_advice.explain_pending_response(await self._inspection.explain_pending(question))
+
     async def Simulate(  # noqa: N802 - named in the proto
         self,
         request: SimulateRequest,
@@ -111,7 +120,8 @@ class InspectionServicer(InspectionServiceServicer):
     ) -> pb.ListPendingResponse:
         """List the items in the queue."""
         page = decode_inspection.namespace_page(request)
-        return encode_inspection.pending_response(await self._inspection.list_pending(**page._asdict()))
+        rows = await self._inspection.list_pending(**page._asdict(), unqueued=request.include_unqueued)
+        return encode_inspection.pending_response(rows)
 
     async def GetServerInfo(  # noqa: N802 - named in the proto
         self,

@@ -20,6 +20,10 @@ class Inspection(Protocol):
         """Explain an item's status and what would make it fit. Only the leader reports its queue position."""
         ...
 
+    async def explain_pending(self, request: "explanation.ExplainPendingRequest") -> "explanation.ExplainPendingResult":
+        """Group the pending items of every scheduler by cause."""
+        ...
+
     async def simulate(self, request: "simulation.SimulateRequest") -> "simulation.SimulateResult":
         """Place items and groups one after another on a copy of the state, after hypothetical changes."""
         ...
@@ -71,9 +75,9 @@ class Inspection(Protocol):
         ...
 
     async def list_pending(
-        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
+        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str, unqueued: bool = False
     ) -> "results.Page[results.PendingItem]":
-        """List the items and group trees in the queue, starting with the next to be scheduled."""
+        """List the items and group trees in the queue, next first. `unqueued` appends the other waiting items."""
         ...
 
     async def queue_stats(self) -> "results.QueueStats":

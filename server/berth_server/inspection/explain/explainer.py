@@ -9,8 +9,10 @@ from datetime import datetime
 
 from berth_server.api.explanation import ExplainRequest, ExplainResult, QueuePlace
 from berth_server.api.requests import ExistingItem
-from berth_server.api.results import Fits, Unschedulable
-from berth_server.framework.eligibility import Member
+from berth_server.api.results import Fits, PlanResult, Unschedulable
+from berth_server.framework.eligibility import IneligibleReason, Member
+from berth_server.framework.kind import Kind
+from berth_server.inspection.explain.nearest import nearest_candidate
 from berth_server.groups.model.assembly import root_of
 from berth_server.inspection.explain.expected_start import expected_start
 from berth_server.inspection.explain.matrix import matrix
@@ -55,7 +57,7 @@ class Explainer:
             # The state may have changed during the await, so look the item up again.
             item = self._reader.find(request.item)
         cycle, kind = self._reader.new_cycle(item, read.profile), self._reader.kind(item)
-        now = self._as_of or self._reader.clock.wall()
+        now = self.now()
         plan = dry_run(self._reader, self._reservations, cycle, now=now)
         ineligibility, brake = (
             (self._reader.ineligibility(item), self._breaker.reason(item.kind)) if is_known else (None, None)
@@ -73,14 +75,20 @@ class Explainer:
             queue=place,
             would_fit_if=remedies(self._reader.state, kind, cycle) if isinstance(plan.result, Unschedulable) else (),
             matrix=matrix(cycle, request.matrix_rows) if is_judged and request.matrix_rows else None,
+            nearest=nearest_candidate(kind, cycle, now) if isinstance(plan.result, Unschedulable) else None,
+            notes=_notes(kind, item, plan) if reason == IneligibleReason.OTHER_SCHEDULER.value else (),
         )
         if plan.result != Unschedulable() or ineligibility is not None or blocked:
             return answer
         return replace(answer, expected_start=await expected_start(self._reader, cycle, now, queued=is_known))
 
+    def now(self) -> int:
+        """Return the cluster's time in wall microseconds."""
+        return self._as_of or self._reader.clock.wall()
+
     async def _place(self, item: Item) -> QueuePlace | None:
         """Return the queue position of the item or its group tree, or None if this replica has not queued it."""
-        uid = self._key(item)
+        uid = self.queue_key(item)
         if not self._reader.replica.leader or uid not in self._queue:
             return None
         mine, of, pool_of = None, 0, 0
@@ -96,13 +104,20 @@ class Explainer:
             of = position
             if entry.key.pool == item.pool:
                 pool_of = pool_position
-        if mine is None or item.uid not in self._reader.state.items or uid != self._key(item):
+        if mine is None or item.uid not in self._reader.state.items or uid != self.queue_key(item):
             return None
         return QueuePlace(shown_row(self._reader, self._queue.row(*mine)), of, pool_of)
 
-    def _key(self, item: Item) -> str:
+    def queue_key(self, item: Item) -> str:
         """Return the UID under which the item is queued. A waiting group member is queued under its tree's root."""
         group = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
         waits = isinstance(self._reader.ineligibility(item), Member) and item.uid not in self._reader.state.holds
         root = root_of(self._reader.state, group) if group is not None and waits else None
         return root.uid if isinstance(root, Group) else item.uid
+
+
+def _notes(kind: Kind, item: Item, plan: PlanResult) -> list[str]:
+    """Return what else may keep another scheduler from placing the item."""
+    if gates := kind.gates(item):
+        return [f"No scheduler places it while spec.schedulingGates has {', '.join(gates)}."]
+    return [f"Its scheduler last reported: {item.message}"] if item.message and isinstance(plan.result, Fits) else []

@@ -3,6 +3,8 @@
 from collections.abc import Mapping, Sequence
 from typing import ClassVar
 
+from berth_server.kinds.pod.culprits import culprit
+from berth_server.framework.contracts import Nearest
 from berth_server.framework.eligibility import Ineligibility, Settled
 from berth_server.framework.kind import Kind, Messages, Seen, Share
 from berth_server.framework.profile import Factory
@@ -24,7 +26,7 @@ from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.resources import Resource
 from berth_server.objects.writes import StatusPatch, Write
-from berth_server.state.view import View
+from berth_server.state.view import Rows, View
 
 
 class PodKind(Kind):
@@ -73,6 +75,10 @@ class PodKind(Kind):
     def is_gated(self, item: Item) -> bool:
         """See Kind."""
         return item.stage is Stage.PENDING and bool(routing_of(item).gates)
+
+    def gates(self, item: Item) -> Sequence[str]:
+        """See Kind."""
+        return routing_of(item).gates
 
     def concerns(self, item: Item) -> object:
         """See Kind."""
@@ -141,6 +147,10 @@ class PodKind(Kind):
     def describe_pool(self, pool: PoolKey, name: str) -> str:  # noqa: ARG002 -- see Kind
         """See Kind."""
         return f"Node {name}"
+
+    def culprit(self, item: Item, view: View, rows: Rows, reason: str) -> Nearest | None:
+        """See Kind."""
+        return culprit(needs_of(item), view, rows, reason)
 
     def format_quantity(self, resource: str, units: int) -> str:
         """See Kind."""

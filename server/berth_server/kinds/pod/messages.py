@@ -66,4 +66,5 @@ MESSAGES: Final = Messages(
         ChangeKind.RELATED_CHANGED: "volume_or_namespace",
     },
     remedies=REMEDIES,
+    selectors=frozenset({"OtherNode", "NodeAffinity", "VolumeNodeAffinity", "VolumeZone"}),
 )

@@ -20,7 +20,7 @@ def with_nearest_miss(kind: Kind, cycle: Cycle, rows: Rows, code: int, now: int 
     if now is not None and reason in kind.MESSAGES.unavailable and (silent := _longest_silent(view, rows)):
         text = "no heartbeat yet" if silent.stamp is None else f"oldest {max(now - silent.stamp, 0) // SECOND} s"
         return ReasonCount(plugin, reason, len(rows), text, silent.ref)
-    found = cycle.nearest(rows, code)
+    found = kind.culprit(cycle.item, view, rows, reason) or cycle.nearest(rows, code)
     if found is None:
         return ReasonCount(plugin, reason, len(rows))
     text = found.note or "; ".join(_needs(kind, lack) + _held(kind, view, found.row, lack) for lack in found.lacks)

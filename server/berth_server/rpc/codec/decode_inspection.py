@@ -3,7 +3,7 @@
 from typing import Final, NamedTuple
 
 from berth.v1 import inspection_service_pb2 as pb
-from berth_server.api.explanation import ExplainRequest
+from berth_server.api.explanation import ExplainPendingRequest, ExplainRequest
 from berth_server.objects.selectors import Selector
 from berth_server.rpc.codec import fields, parts
 from berth_server.rpc.codec.label_selector import label_selector
@@ -63,6 +63,24 @@ def explain_question(request: pb.ExplainRequest, *, deadline: float | None) -> E
         item=parts.item_ref(request.item, "item", check),
         read=parts.read_options(request.read, deadline, check),
         matrix_rows=fields.row_count(request.matrix_rows, "matrix_rows", check, default=0),
+    )
+    return check.passed(question)
+
+
+def explain_pending_request(request: pb.ExplainPendingRequest, *, deadline: float | None) -> ExplainPendingRequest:
+    """Decode an ExplainPending."""
+    check = Violations()
+    kind, _, name = request.workload.partition("/")
+    if request.workload and not (kind and name):
+        check.add("workload", "must be Kind/name, such as Deployment/web")
+    fields.bounded(kind, "workload", check)
+    fields.bounded(name, "workload", check)
+    question = ExplainPendingRequest(
+        namespace=parts.namespace_of(request.namespace, "namespace", check),
+        selector=label_selector(request.label_selector, check),
+        workload=request.workload,
+        max_names=fields.row_count(request.max_names, "max_names", check, default=DEFAULT_ROWS),
+        read=parts.read_options(request.read, deadline, check),
     )
     return check.passed(question)
 

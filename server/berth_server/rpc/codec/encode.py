@@ -177,10 +177,13 @@ def put_diagnosis(into: pb.Diagnosis, diagnosis: results.Diagnosis) -> None:
     into.message = diagnosis.message
     for caveat in diagnosis.caveats:
         into.caveats.append(f"not_judged: {caveat}")
-    for each in diagnosis.reasons:
-        reason = into.reasons.add(
-            plugin=each.plugin, reason=each.reason, count=each.count, nearest_miss=each.nearest_miss
-        )
+    add_reasons(into.reasons.add, diagnosis.reasons)
+
+
+def add_reasons(add: Callable[..., pb.ReasonCount], reasons: Iterable[results.ReasonCount]) -> None:
+    """Add rejection reasons to a repeated field."""
+    for each in reasons:
+        reason = add(plugin=each.plugin, reason=each.reason, count=each.count, nearest_miss=each.nearest_miss)
         if each.nearest is not None:
             put_candidate(reason.nearest, each.nearest)
         for lack in each.lacks:

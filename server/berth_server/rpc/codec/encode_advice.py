@@ -1,8 +1,8 @@
-"""Encodes the result of Explain. Submessages are filled in place, as in `encode`."""
+"""Encodes the results of Explain and ExplainPending. Submessages are filled in place, as in `encode`."""
 
 from berth.v1 import inspection_service_pb2 as pb
-from berth_server.api.explanation import ExplainResult, Matrix
-from berth_server.rpc.codec.encode import add_scores, int32, put_candidate, put_plan
+from berth_server.api.explanation import ExplainPendingResult, ExplainResult, Matrix
+from berth_server.rpc.codec.encode import add_scores, int32, add_reasons, put_candidate, put_plan
 from berth_server.rpc.codec.encode_inspection import put_pending
 from berth_server.rpc.codec.times import put_instant
 
@@ -26,6 +26,29 @@ def explain_response(answer: ExplainResult) -> pb.ExplainResponse:
         put_instant(response.expected_start.earliest, start.earliest)
         put_instant(response.expected_start.latest, start.latest)
         response.expected_start.assumption = start.assumption
+    if answer.nearest is not None:
+        put_candidate(response.nearest.candidate, answer.nearest.candidate)
+        add_reasons(response.nearest.reasons.add, answer.nearest.reasons)
+    response.notes.extend(answer.notes)
+    return response
+
+
+def explain_pending_response(answer: ExplainPendingResult) -> pb.ExplainPendingResponse:
+    """Encode the causes of the pending items."""
+    response = pb.ExplainPendingResponse(pending=int32(answer.pending), selected=int32(answer.selected))
+    for cause in answer.causes:
+        into = response.causes.add(
+            kind=cause.kind,
+            reasons=cause.reasons,
+            summary=cause.summary,
+            count=int32(cause.count),
+            example=explain_response(cause.example),
+            unschedulable=cause.unschedulable,
+        )
+        for item in cause.items:
+            into.items.add(namespace=item.namespace, name=item.name, uid=item.uid)
+        for each in cause.workloads:
+            into.workloads.add(namespace=each.namespace, kind=each.kind, name=each.name, count=int32(each.count))
     return response
 
 

@@ -15,6 +15,8 @@ _PENDING_STATE: Final = {
     results.PendingState.UNSCHEDULABLE: inspection_pb.PENDING_STATE_UNSCHEDULABLE,
     results.PendingState.IN_FLIGHT: inspection_pb.PENDING_STATE_IN_FLIGHT,
     results.PendingState.RETRY_DELAY: inspection_pb.PENDING_STATE_RETRY_DELAY,
+    results.PendingState.OTHER_SCHEDULER: inspection_pb.PENDING_STATE_OTHER_SCHEDULER,
+    results.PendingState.NOT_QUEUED: inspection_pb.PENDING_STATE_NOT_QUEUED,
 }
 
 

@@ -1,0 +1,77 @@
+"""Formats the ExplainPending response as text. It must not call a server or print."""
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Final
+
+from berth.cli.durations import span
+from berth.cli.item_text import caveat, nearest, remedies
+from berth.cli.table import printable, some
+from berth.cli.terminal import coloured
+
+if TYPE_CHECKING:
+    from berth.v1 import inspection_service_pb2 as pb
+
+_NAMES_WIDTH: Final = 88
+_NAMESPACES: Final = 3
+
+
+def paragraphs(answer: "pb.ExplainPendingResponse", *, namespaces: bool) -> Iterator[str]:
+    """Yield a paragraph for each cause. With `namespaces`, each name has its namespace."""
+    notes = dict.fromkeys(note for cause in answer.causes for note in cause.example.notes)
+    for cause in answer.causes:
+        yield ""
+        summary = coloured(printable(cause.summary), "red" if cause.unschedulable else "yellow")
+        yield f"{counted(cause.count, cause.kind)}{_age(cause)}: {summary}"
+        yield from (f"  {printable(line)}" for line in (*_names(cause, namespaces=namespaces), *_advice(cause)))
+    if left_out := answer.pending - sum(cause.count for cause in answer.causes):
+        yield from ("", f"{left_out} more have other causes. Select fewer with -n or -l.")
+    if gaps := [printable(note) for note in notes if note.startswith("The dump")]:
+        yield from ("", *gaps)
+
+
+def total(answer: "pb.ExplainPendingResponse") -> str:
+    """Count the Pending items: `2 Pods and 12 Runs`."""
+    kinds = Counter[str]()
+    for cause in answer.causes:
+        kinds[cause.kind] += cause.count
+    if kinds.total() < answer.pending:
+        return f"{answer.pending} {' and '.join(f'{kind}s' for kind in sorted(kinds))}"
+    return " and ".join(counted(count, kind) for kind, count in sorted(kinds.items()))
+
+
+def counted(count: int, noun: str) -> str:
+    """Format `1 Pod` or `2 Pods`."""
+    return f"{count} {noun}{'' if count == 1 else 's'}"
+
+
+def _age(cause: "pb.PendingCause") -> str:
+    seconds = cause.example.now.seconds - cause.example.created_at.seconds
+    if seconds <= 0 or not cause.example.HasField("created_at"):
+        return ""
+    return f", waiting {'' if cause.count == 1 else 'up to '}{span(seconds)}"
+
+
+def _names(cause: "pb.PendingCause", *, namespaces: bool) -> Iterator[str]:
+    """Yield a line of workloads for each of the first namespaces."""
+    found: defaultdict[str, list[str]] = defaultdict(list)
+    for each in cause.workloads:
+        size = f" ({counted(each.count, cause.kind)})" if each.kind != cause.kind else ""
+        found[each.namespace].append(f"{each.kind.lower()}/{each.name}{size}")
+    for namespace, names in list(found.items())[:_NAMESPACES]:
+        yield (f"{namespace}: " if namespaces else "") + some(names, _NAMES_WIDTH)
+    if len(found) > _NAMESPACES:
+        yield f"and in {counted(len(found) - _NAMESPACES, 'more namespace')}"
+
+
+def _advice(cause: "pb.PendingCause") -> list[str]:
+    """Return the nearest candidate and the remedies of the cause's example, and name it unless it is the only item."""
+    example = cause.example
+    if not (cause.unschedulable and example.plan.HasField("unschedulable")):
+        return []
+    is_new = any(each.nearest_miss and each.nearest.name for each in example.nearest.reasons)
+    lines = [*(nearest(example) if is_new else ()), *remedies(example.would_fit_if)]
+    lines += map(caveat, example.plan.diagnosis.caveats)
+    if not lines or cause.count == 1:
+        return lines
+    return [f"For example, {cause.kind.lower()}/{cause.items[0].name}:", *(f"  {line}" for line in lines)]

@@ -1,0 +1,138 @@
+"""Implements ExplainPending, and lists the pending items (Pods or Runs) that are not in the queue."""
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from berth_server.api.errors import PlacementError
+from berth_server.api.explanation import (
+    ExplainPendingRequest,
+    ExplainPendingResult,
+    ExplainRequest,
+    PendingCause,
+    PendingWorkload,
+)
+from berth_server.api.requests import ExistingItem, ReadOptions
+from berth_server.api.results import PendingItem, PendingState
+from berth_server.inspection.explain.causes import Cause, CauseFinder
+from berth_server.inspection.explain.explainer import Explainer
+from berth_server.objects.item import Item, Stage
+from berth_server.objects.selectors import Selector
+from berth_server.placement.context.steps import ShortSteps
+from berth_server.placement.service import PlacementService
+
+MAX_CAUSES: Final = 50
+_Found = list[tuple[Item, Cause]]
+
+
+class PendingExplainer:
+    """Evaluates pending items in short steps, so a result may mix states that are a moment apart."""
+
+    def __init__(self, service: PlacementService, explainer: Explainer) -> None:
+        self._service = service
+        self._reader = service.reader
+        self._explainer = explainer
+
+    async def explain(self, request: ExplainPendingRequest) -> ExplainPendingResult:
+        """See ports.Inspection."""
+        self._reader.engines_of(request.read.profile)
+        self._reader.check_view(request.read)
+        workload = request.workload.lower()
+        selected = await self._items(
+            request.namespace, request.selector, lambda item: not workload or workload in map(str.lower, item.owners)
+        )
+        found = await self._causes([item for item in selected if _is_pending(item)], request.read)
+        groups: defaultdict[tuple[object, ...], _Found] = defaultdict(list)
+        for item, cause in found:
+            # Causes are redacted by pool, so one that describes candidates must not span pools.
+            groups[item.pool if cause.unschedulable else item.kind, cause].append((item, cause))
+        ranked = sorted(groups.values(), key=lambda each: (not each[0][1].unschedulable, -len(each)))
+        causes = [await self._described(each, request) for each in ranked[:MAX_CAUSES]]
+        return ExplainPendingResult([each for each in causes if each is not None], len(found), len(selected))
+
+    async def unqueued(self, namespace: str, selector: Selector, start: int, count: int) -> list[PendingItem]:
+        """Return `count` of the unassigned items that are neither queued nor reserved, oldest first, from `start`."""
+
+        def wants(item: Item) -> bool:
+            if item.assigned or not _is_pending(item) or item.uid in self._reader.state.holds:
+                return False
+            return self._explainer.queue_key(item) not in self._service.queue
+
+        items = sorted(await self._items(namespace, selector, wants), key=_oldest_first)[start : start + count]
+        return [self._row(item, cause) for item, cause in await self._causes(items, ReadOptions())]
+
+    async def _items(self, namespace: str, selector: Selector, wants: Callable[[Item], bool]) -> list[Item]:
+        return [
+            item
+            async for item in ShortSteps(self._reader.clock).each(list(self._reader.state.items.values()))
+            if namespace in ("", item.namespace) and selector.matches(item.labels) and wants(item)
+        ]
+
+    async def _causes(self, items: Sequence[Item], read: ReadOptions) -> _Found:
+        """Return the items with their causes, oldest first. Items that stop being pending meanwhile are left out."""
+        finder = CauseFinder(self._reader, self._service, read, self._explainer.now())
+        pause, found = ShortSteps(self._reader.clock), []
+        for listed in sorted(items, key=_oldest_first):
+            await pause()
+            if (item := self._reader.state.items.get(listed.uid)) is not None and _is_pending(item):
+                found.append((item, await finder.of(item)))
+        return found
+
+    async def _described(self, found: _Found, request: ExplainPendingRequest) -> PendingCause | None:
+        """Describe one cause, or return None if all its items were deleted meanwhile."""
+        for start, (first, cause) in enumerate(found):
+            try:
+                example = await self._explainer.explain(ExplainRequest(_ref(first), request.read))
+            except PlacementError:
+                if first.uid in self._reader.state.items:
+                    raise
+                continue
+            items = [item for item, _ in found[start:]]
+            is_unanimous = all(each.detail == cause.detail for _, each in found)
+            workloads = Counter(map(_workload, items)).most_common(request.max_names)
+            return PendingCause(
+                kind=first.kind,
+                reasons=cause.reasons,
+                summary=(is_unanimous and cause.detail) or cause.summary,
+                count=len(items),
+                items=[_ref(item) for item in items[: request.max_names]],
+                workloads=[PendingWorkload(*name, count) for name, count in workloads],
+                example=example,
+                unschedulable=cause.unschedulable,
+            )
+        return None
+
+    def _row(self, item: Item, cause: Cause) -> PendingItem:
+        return PendingItem(
+            kind=item.kind,
+            namespace=item.namespace,
+            name=item.name,
+            uid=item.uid,
+            state=PendingState.NOT_QUEUED if self._reader.kind(item).is_ours(item) else PendingState.OTHER_SCHEDULER,
+            position=0,
+            attempts=0,
+            reasons=cause.reasons,
+            message=cause.message or cause.summary,
+            not_before=None,
+            pool_position=0,
+            backoff_left=0.0,
+            errors=0,
+        )
+
+
+def _is_pending(item: Item) -> bool:
+    """Whether kubectl shows the item as Pending. That includes a Pod which has a Node and has not started."""
+    return (item.stage is Stage.PENDING or item.phase == "Pending") and not item.terminating
+
+
+def _oldest_first(item: Item) -> tuple[int, str, str, str]:
+    return item.arrival, item.namespace, item.name, item.kind
+
+
+def _ref(item: Item) -> ExistingItem:
+    return ExistingItem(item.kind, item.namespace, item.name, item.uid)
+
+
+def _workload(item: Item) -> tuple[str, str, str]:
+    kind, _, name = item.owners[0].partition("/") if item.owners else (item.kind, "", item.name)
+    return item.namespace, kind, name
