@@ -122,7 +122,11 @@ def pending(
     """Yield the entries of the scheduling queue, next first. See `Client.list_pending`."""
     return _rows(
         lambda token: client.list_pending(
-            namespace=namespace, label_selector=label_selector, page_size=PAGE, page_token=token, include_unqueued=include_unqueued
+            namespace=namespace,
+            label_selector=label_selector,
+            page_size=PAGE,
+            page_token=token,
+            include_unqueued=include_unqueued,
         ),
         lambda page: page.items,
     )

@@ -206,6 +206,15 @@ class FakeService:
         """Record the abandoned attempts."""
         self.asked.append(("abandoned", *attempt_ids))
 
+    async def explain_pending(self, question: explanation.ExplainPendingRequest) -> explanation.ExplainPendingResult:
+        """Return one cause, with the answer of `explain` as its example."""
+        item = requests.ExistingItem("Run", "default", "train")
+        example = await self.explain(explanation.ExplainRequest(item, question.read))
+        cause = explanation.PendingCause(
+            "Run", [example.reason], "insufficient gpu", 1, [item], (), example, unschedulable=True
+        )
+        return explanation.ExplainPendingResult([cause], 1, 1)
+
     async def explain(self, question: explanation.ExplainRequest) -> explanation.ExplainResult:
         """Explain a pending Run, with one rejected and one scored candidate."""
         await self._meet(question)
@@ -221,6 +230,7 @@ class FakeService:
             now=EVALUATED_AT,
             phase="Pending",
             created_at=EVALUATED_AT,
+            nearest=explanation.NearestCandidate(make_pod(2), make_diagnosis().reasons),
             queue=explanation.QueuePlace(make_pending(), 41, 7),
             would_fit_if=["one Run with gpu>=1 on py-2 ends"],
             matrix=explanation.Matrix(["RuntimePodAvailability"], ["LeastLoaded"], rows, 1),
@@ -308,7 +318,13 @@ class FakeService:
         return results.Page([make_reservation()], "more")
 
     async def list_pending(
-        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str, unqueued: bool = False
+        self,
+        *,
+        namespace: str,
+        selector: Selector = EVERYTHING,
+        page_size: int,
+        page_token: str,
+        unqueued: bool = False,
     ) -> results.Page[results.PendingItem]:
         """Return one Run in backoff."""
         await self._meet((namespace, page_size, page_token))

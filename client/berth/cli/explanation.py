@@ -9,11 +9,11 @@ from typing import Any, Final
 
 from berth.cli import group_text, groups, pending_text
 from berth.cli.failures import ServerError
-from berth.cli.options import ANY_GROUP
-from berth.cli.table import printable
 from berth.cli.item_text import OTHER_SCHEDULER, paragraph, status, verdict
+from berth.cli.options import ANY_GROUP
 from berth.cli.printing import fields_of
 from berth.cli.session import Session
+from berth.cli.table import printable
 from berth.client import Client
 from berth.errors import BerthError
 from berth.v1 import resources_pb2 as pb
@@ -58,7 +58,9 @@ async def explained_name(client: Client, session: Session, name: str, profile: s
         except (BerthError, ServerError) as error:
             if error.reason != "UNKNOWN_ITEM" and not _is_not_watched(error):
                 raise
-    raise ServerError("UNKNOWN_ITEM", f"there is no Run, Pod or group {name} in namespace {session.settings.namespace}.")
+    raise ServerError(
+        "UNKNOWN_ITEM", f"there is no Run, Pod or group {name} in namespace {session.settings.namespace}."
+    )
 
 
 def _is_not_watched(error: BerthError | ServerError) -> bool:

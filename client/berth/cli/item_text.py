@@ -58,8 +58,10 @@ def nearest(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
 
 
 def _is_repeated(answer: "inspection_pb.ExplainResponse") -> bool:
-    """Whether the only line of the diagnosis already says all about the nearest candidate."""
-    return len(answer.plan.diagnosis.reasons) == len(answer.nearest.reasons) == 1
+    """Whether the first line of the diagnosis already says all about the nearest candidate."""
+    first, nearest = answer.plan.diagnosis.reasons[0], answer.nearest
+    is_named = first.nearest.name in ("", nearest.candidate.name)
+    return is_named and [each.reason for each in nearest.reasons] == [first.reason]
 
 
 def verdict(answer: "inspection_pb.ExplainResponse") -> str:

@@ -35,7 +35,15 @@ Examples:
 @options.exit_code_option
 @options.reads
 def why(
-    session: Session, item: tuple[str, str] | None, filename: str | None, selector: str, profile: str, form: str, *, everywhere: bool, exit_code: bool
+    session: Session,
+    item: tuple[str, str] | None,
+    filename: str | None,
+    selector: str,
+    profile: str,
+    form: str,
+    *,
+    everywhere: bool,
+    exit_code: bool,
 ) -> None:
     """Show why a Run, Pod or group is pending, what would help, and its position in the queue.
 
@@ -65,7 +73,9 @@ def _overview(
     from berth.cli.explanation import explained_pending  # noqa: PLC0415 - imports gRPC
 
     session = session.about("Pod") if workload else session
-    return session.call(lambda client: explained_pending(client, namespace, selector, "/".join(workload or ()), profile))
+    return session.call(
+        lambda client: explained_pending(client, namespace, selector, "/".join(workload or ()), profile)
+    )
 
 
 def _one(session: Session, item: tuple[str, str] | None, filename: str | None, profile: str) -> "Explanation":

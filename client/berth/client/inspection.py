@@ -174,14 +174,24 @@ class InspectionCalls(Transport):
         return await self._call(lambda to: to.inspection.ListReservations, request)
 
     async def list_pending(
-        self, *, namespace: str = "", label_selector: str = "", page_size: int = 0, page_token: str = "", include_unqueued: bool = False
+        self,
+        *,
+        namespace: str = "",
+        label_selector: str = "",
+        page_size: int = 0,
+        page_token: str = "",
+        include_unqueued: bool = False,
     ) -> inspection_pb.ListPendingResponse:
         """List one page of the scheduling queue, next entry first.
 
         `include_unqueued` appends the other unassigned Pods and Runs, such as those of other schedulers.
         """
         request = inspection_pb.ListPendingRequest(
-            namespace=namespace, label_selector=label_selector, page_size=page_size, page_token=page_token, include_unqueued=include_unqueued
+            namespace=namespace,
+            label_selector=label_selector,
+            page_size=page_size,
+            page_token=page_token,
+            include_unqueued=include_unqueued,
         )
         return await self._call(lambda to: to.inspection.ListPending, request)
 

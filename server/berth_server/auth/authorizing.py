@@ -253,7 +253,13 @@ class AuthorizingInspection:
         )
 
     async def list_pending(
-        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str, unqueued: bool = False
+        self,
+        *,
+        namespace: str,
+        selector: Selector = EVERYTHING,
+        page_size: int,
+        page_token: str,
+        unqueued: bool = False,
     ) -> results.Page[results.PendingItem]:
         """See ports.Inspection. A caller who may not list items gets only the queue."""
         await self._authorizer.check(rights.PENDING.within(namespace))

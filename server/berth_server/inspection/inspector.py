@@ -167,7 +167,13 @@ class Inspector:
         return results.Page([reservation_info(self._service.clock, each) for each in held], following)
 
     async def list_pending(
-        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str, unqueued: bool = False
+        self,
+        *,
+        namespace: str,
+        selector: Selector = EVERYTHING,
+        page_size: int,
+        page_token: str,
+        unqueued: bool = False,
     ) -> results.Page[results.PendingItem]:
         """See ports.Inspection."""
         self._service.reader.require_leader()
@@ -192,7 +198,9 @@ class Inspector:
             if number > start:
                 shown.append(shown_row(self._service.reader, self._service.queue.row(entry, position, pool_position)))
         if unqueued:
-            shown += await self._pending.unqueued(namespace, selector, max(start - number, 0), page_size - len(shown) + 1)
+            shown += await self._pending.unqueued(
+                namespace, selector, max(start - number, 0), page_size - len(shown) + 1
+            )
         following = paging.encode(scope, str(start + page_size)) if len(shown) > page_size else ""
         return results.Page(shown[:page_size], following)
 

@@ -146,7 +146,7 @@ def method_of(rpc: str) -> Any:
 def test_every_rpc_says_which_right_it_takes() -> None:
     """A new RPC needs a row in rpc/method_rights.py and an entry in CALLS."""
     assert set(RIGHTS) == set(methods())
-    assert {path.rpartition("/")[2] for path in RIGHTS} == {DRIVE, *(rpc for rpc, *_ in CALLS)}
+    assert {path.rpartition("/")[2] for path in RIGHTS} == {DRIVE, "ExplainPending", *(rpc for rpc, *_ in CALLS)}
 
 
 @pytest.mark.parametrize(
@@ -200,7 +200,7 @@ async def test_a_call_on_a_stream_takes_the_same_right(
         call.cancel()
 
 
-@pytest.mark.parametrize("rpc", sorted({DRIVE, *(rpc for rpc, *_ in CALLS)}))
+@pytest.mark.parametrize("rpc", sorted({DRIVE, "ExplainPending", *(rpc for rpc, *_ in CALLS)}))
 async def test_strangers_are_told_nothing(rpc: str) -> None:
     """With a missing or bad token every RPC fails with UNAUTHENTICATED, before the request is validated."""
     async with guarded() as server:
@@ -209,6 +209,25 @@ async def test_strangers_are_told_nothing(rpc: str) -> None:
                 await server.call(rpc, {}, metadata)
             assert caught.value.code() is grpc.StatusCode.UNAUTHENTICATED
         assert not server.rig.service.asked
+
+
+async def test_explain_pending_takes_two_rights_and_is_redacted() -> None:
+    """It lists items and explains them. Only a caller who may list candidates learns what they lack."""
+    items = Right("list", "items", "a")
+    async with guarded() as server:
+        for rights in ((READ,), (items,), (READ.within("b"), items.within("b"))):
+            server.may(*rights)
+            with pytest.raises(grpc.aio.AioRpcError) as caught:
+                await server.call("ExplainPending", {"namespace": "a"})
+            assert caught.value.code() is grpc.StatusCode.PERMISSION_DENIED
+        assert not server.rig.service.asked
+        for more, want in (
+            ((), "InsufficientCapacity"),
+            ((Right("list", "candidates", "default"),), "insufficient gpu"),
+        ):
+            server.may(READ, items, *more)
+            (cause,) = (await server.call("ExplainPending", {"namespace": "a"})).causes
+            assert (cause.summary, cause.example.HasField("nearest")) == (want, bool(more))
 
 
 async def test_a_batch_is_refused_as_a_whole() -> None:
@@ -247,6 +266,7 @@ async def test_names_are_told_to_those_who_may_list_them() -> None:
             told = await server.call("Explain", {"item": ITEM, "matrixRows": 3})
             assert told.reason == "InsufficientCapacity"
             assert bool(told.plan.best) is bool(told.would_fit_if) is told.HasField("matrix") is want
+            assert told.HasField("nearest") is want
             assert bool(told.plan.diagnosis.reasons[0].nearest_miss) is want
 
 

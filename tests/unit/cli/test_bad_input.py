@@ -13,9 +13,10 @@ UNREACHABLE = "127.0.0.1:1"
 @pytest.mark.parametrize(
     ("arguments", "want"),
     [
-        pytest.param(["why"], "name one item, or give its manifest with -f", id="nothing-asked"),
+        pytest.param(["score"], "name one item, or give its manifest with -f", id="nothing-asked"),
+        pytest.param(["why", "a", "-A"], "-A and -l cannot be used with", id="name-everywhere"),
         pytest.param(["why", "a", "-f", "x"], "name one item, or give its manifest with -f", id="both"),
-        pytest.param(["why", "job/a"], "'job' is not a kind of item; write run/NAME or pod/NAME", id="kind"),
+        pytest.param(["why", "team/a"], "'team' is not a kind of item; write run/NAME or pod/NAME", id="kind"),
         pytest.param(["score", "run/"], "'run/' has no name", id="no-name"),
         pytest.param(["get", "jobs"], "is not one of 'runs'", id="no-such-list"),
         pytest.param(["get", "runs", "-o", "xml"], "is not one of 'table'", id="no-such-form"),
@@ -39,7 +40,10 @@ def test_wrong_command_lines(arguments: list[str], want: str) -> None:
     ("arguments", "text", "want"),
     [
         pytest.param(
-            ["why", "nope"], "", "Error from server (UNKNOWN_ITEM): there is no Run nope in namespace ns.", id="item"
+            ["why", "nope"],
+            "",
+            "Error from server (UNKNOWN_ITEM): there is no Run, Pod or group nope in namespace ns.",
+            id="item",
         ),
         pytest.param(["why", "-f", "-"], "a: [", "error: stdin: line 2: broken YAML", id="broken-manifest"),
         pytest.param(["why", "-f", "-"], "", "error: -: the file has no objects", id="empty-manifest"),

@@ -104,7 +104,14 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
         pytest.param(
             [run("train", affinity=FAR), pod("p1", ready="False", capacity={"runs": 0})],
             "train",
-            ["No runtime pod fits: 1 considered", "  1  RuntimePodNotReady", waiting()],
+            [
+                "No runtime pod fits: 1 considered",
+                "  1  RuntimePodNotReady",
+                "Nearest runtime pod: p1, which fails 2 filters:",
+                "  - RuntimePodNotReady",
+                "  - target app=loader is on none of the runtime pods",
+                waiting(),
+            ],
             id="no-remedy-is-enough",
         ),
         pytest.param(

@@ -75,7 +75,13 @@ class Inspection(Protocol):
         ...
 
     async def list_pending(
-        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str, unqueued: bool = False
+        self,
+        *,
+        namespace: str,
+        selector: Selector = EVERYTHING,
+        page_size: int,
+        page_token: str,
+        unqueued: bool = False,
     ) -> "results.Page[results.PendingItem]":
         """List the items and group trees in the queue, next first. `unqueued` appends the other waiting items."""
         ...

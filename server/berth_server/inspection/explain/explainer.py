@@ -12,10 +12,10 @@ from berth_server.api.requests import ExistingItem
 from berth_server.api.results import Fits, PlanResult, Unschedulable
 from berth_server.framework.eligibility import IneligibleReason, Member
 from berth_server.framework.kind import Kind
-from berth_server.inspection.explain.nearest import nearest_candidate
 from berth_server.groups.model.assembly import root_of
 from berth_server.inspection.explain.expected_start import expected_start
 from berth_server.inspection.explain.matrix import matrix
+from berth_server.inspection.explain.nearest import nearest_candidate
 from berth_server.inspection.explain.reason import reason_of
 from berth_server.inspection.explain.remedies import remedies
 from berth_server.objects.group import POD_GROUP, Group

@@ -2,7 +2,7 @@
 
 from berth.v1 import inspection_service_pb2 as pb
 from berth_server.api.explanation import ExplainPendingResult, ExplainResult, Matrix
-from berth_server.rpc.codec.encode import add_scores, int32, add_reasons, put_candidate, put_plan
+from berth_server.rpc.codec.encode import add_reasons, add_scores, int32, put_candidate, put_plan
 from berth_server.rpc.codec.encode_inspection import put_pending
 from berth_server.rpc.codec.times import put_instant
 

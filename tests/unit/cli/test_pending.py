@@ -1,0 +1,185 @@
+"""Why anything is Pending: causes, workloads, names without a kind, and what the answers name."""
+
+import json
+
+import pytest
+
+import berth
+from berth.embedded import serving
+from testkit.builders import pod, run
+from testkit.group_objects import pod_group
+from testkit.pods import node_json, pod_json
+from tests.unit.cli.asking import Cluster
+
+OTHER = "default-scheduler"
+GPU = [{"key": "gpu", "value": "yes", "effect": "NoSchedule"}]
+HOST = "kubernetes.io/hostname"
+REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
+DB = [{"topologyKey": HOST, "labelSelector": {"matchLabels": {"app": "db"}}}]
+
+
+def waiting(name, cpu="1", **spec):
+    return pod_json(name, cpu=cpu, scheduler=OTHER, **spec)
+
+
+def node_affinity(*terms):
+    rules = [[{"key": key, "operator": operator, "values": values} for key, operator, values in each] for each in terms]
+    return {"nodeAffinity": {REQUIRED: {"nodeSelectorTerms": [{"matchExpressions": each} for each in rules]}}}
+
+
+def ports(*numbers):
+    return [{"name": "a", "image": "a", "ports": [{"containerPort": 1, "hostPort": each} for each in numbers]}]
+
+
+def spread(key):
+    selector = {"matchLabels": {"app": "db"}}
+    return [
+        {
+            "topologyKey": key,
+            "maxSkew": 1,
+            "minDomains": 9,
+            "whenUnsatisfiable": "DoNotSchedule",
+            "labelSelector": selector,
+        }
+    ]
+
+
+def causes(cluster, *arguments):
+    answer = json.loads(cluster.ask("why", *arguments, "-o", "json").stdout)
+    return [(each["summary"], [item["name"] for item in each["items"]]) for each in answer.get("causes", ())]
+
+
+@pytest.mark.parametrize(
+    ("spec", "want"),
+    [
+        pytest.param({"nodeSelector": {"a": "1", "disk": "ssd"}}, "no Node has disk=ssd", id="label"),
+        pytest.param({"nodeSelector": {"a": "I"}}, "no Node has a=I (Nodes have 1)", id="label-value"),
+        pytest.param({"nodeSelector": {"a": "1", "b": "2"}}, "lacks b=2", id="labels-on-different-nodes"),
+        pytest.param(
+            {"affinity": node_affinity([("x", "Exists", []), ("y", "Exists", [])], [("a", "Gt", ["3"])])},
+            "no Node has a>3 (Nodes have 1)",
+            id="nearest-term",
+        ),
+        pytest.param({"containers": ports(79, 80)}, "host port 80/TCP is in use", id="port"),
+        pytest.param({"topologySpreadConstraints": spread("zone")}, "lacks the topology label zone", id="topology-key"),
+        pytest.param(
+            {"topologySpreadConstraints": spread(HOST), "labels": {"app": "db"}},
+            f"would exceed maxSkew 1 over {HOST}",
+            id="skew",
+        ),
+        pytest.param(
+            {"affinity": {"podAntiAffinity": {REQUIRED: DB}}},
+            "must avoid a Pod with app=db on the same Node",
+            id="anti-affinity",
+        ),
+        pytest.param({"cpu": "9"}, "insufficient cpu", id="resource"),
+        pytest.param({"gates": ["kueue"]}, "held by the scheduling gate kueue", id="gate"),
+        pytest.param({}, "fits, but default-scheduler has not placed it", id="fits"),
+        pytest.param(
+            {"on": "n1", "phase": "Pending"}, "already assigned; waiting for images, volumes or start-up", id="bound"
+        ),
+    ],
+)
+def test_the_cause_names_what_is_at_fault(tmp_path, spec, want):
+    nodes = [node_json("n1", labels={"a": "1"}), node_json("n2", labels={"b": "2"})]
+    running = [pod_json(f"db-{on}", on=on, labels={"app": "db"}, containers=ports(80)) for on in ("n1", "n2")]
+    assert causes(Cluster(tmp_path, *nodes, *running, waiting("p", **spec))) == [(want, ["p"])]
+
+
+@pytest.mark.parametrize(
+    ("nodes", "want"),
+    [
+        pytest.param(
+            [node_json("big", cpu="3", taints=GPU), node_json("small", cpu="1", labels={"a": "1"})],
+            ("small", ["InsufficientCPU"]),
+            id="fewest-filters",
+        ),
+        pytest.param(
+            [node_json("other", cpu="8"), node_json("selected", cpu="8", labels={"a": "1"}, taints=GPU)],
+            ("selected", ["UntoleratedTaint"]),
+            id="a-selected-node-wins-a-tie",
+        ),
+        pytest.param(
+            [node_json("a", cpu="1", taints=GPU), node_json("b", cpu="3", taints=GPU)],
+            ("b", ["UntoleratedTaint", "NodeAffinity", "InsufficientCPU"]),
+            id="smallest-shortage-behind-other-filters",
+        ),
+    ],
+)
+def test_the_nearest_node_counts_all_filters(tmp_path, nodes, want):
+    cluster = Cluster(tmp_path, *nodes, waiting("p", "4", nodeSelector={"a": "1"}))
+    nearest = json.loads(cluster.ask("why", "p", "-o", "json").stdout)["nearest"]
+    assert (nearest["candidate"]["name"], [each["reason"] for each in nearest["reasons"]]) == want
+
+
+def test_items_are_grouped_by_cause(tmp_path):
+    pods = [waiting("a", "3"), waiting("b", "4"), waiting("c", "5", namespace="far"), waiting("d", gates=["g"])]
+    ended = [waiting("gone", "9", terminating=True), waiting("failed", "9", phase="Failed")]
+    result = Cluster(tmp_path, node_json(), *pods, *ended).ask("why", "-A", "--exit-code")
+    assert result.stdout.splitlines() == [
+        "4 Pods Pending, 2 causes",
+        "",
+        "3 Pods: insufficient cpu",
+        "  far: pod/c",
+        "  ns: pod/a, pod/b",
+        "  For example, pod/c:",
+        "    Nearest node: n1 (cpu: needs 5, free 2)",
+        "    It would fit with:",
+        "      - another Node with cpu=5",
+        "",
+        "1 Pod: held by the scheduling gate g",
+        "  ns: pod/d",
+    ]
+    assert result.exit_code == 3
+
+
+def test_the_namespace_and_labels_select(tmp_path):
+    pods = [waiting("a", "3", labels={"app": "x"}), waiting("b", "3"), waiting("c", "3", namespace="far")]
+    cluster = Cluster(tmp_path, node_json(), *pods)
+    assert causes(cluster) == [("insufficient cpu", ["a", "b"])]
+    assert causes(cluster, "-l", "app=x") == [("insufficient cpu", ["a"])]
+    result = cluster.ask("why", "-l", "app=y", "--exit-code")
+    assert (result.stdout, result.exit_code) == ("Nothing is Pending in namespace ns.\n", 0)
+
+
+def test_members_that_fit_alone_get_the_cause_of_their_group(tmp_path):
+    members = [pod_json(name, cpu="2", schedulingGroup={"podGroupName": "g"}) for name in "ab"]
+    ((summary, names),) = causes(Cluster(tmp_path, node_json(), pod_group("g", 2), *members))
+    assert (summary, names) == ("group ns/g: lacks 1 member: cpu 2 of 4 free", ["a", "b"])
+
+
+@pytest.mark.parametrize(
+    ("name", "want"),
+    [("both", "Run ns/both"), ("only-pod", "Scheduled by default-scheduler"), ("g", "PodGroup ns/g")],
+)
+def test_a_name_without_a_kind(tmp_path, name, want):
+    things = [run("both"), pod("p1"), waiting("both", uid="other"), waiting("only-pod"), pod_group("g")]
+    assert want in Cluster(tmp_path, node_json(), *things).ask("why", name).stdout
+
+
+def test_the_gate_of_another_schedulers_pod_is_named(tmp_path):
+    said = Cluster(tmp_path, node_json(), waiting("p", gates=["kueue"])).ask("why", "p").stdout
+    assert "No scheduler places it while spec.schedulingGates has kueue." in said
+
+
+def test_get_pending_and_top_include_other_schedulers(tmp_path):
+    pods = [pod_json("ours"), pod_json("gated", gates=["g"]), waiting("stuck", "3"), pod_json("runs", on="n1")]
+    cluster = Cluster(tmp_path, node_json(), *pods)
+    assert [" ".join(line.split()) for line in cluster.ask("get", "pending", "--no-headers").stdout.splitlines()] == [
+        "pod/ours ACTIVE 1 0 - -",
+        "pod/gated NOT_QUEUED - - - held by the scheduling gate g",
+        "pod/stuck OTHER_SCHEDULER - - - 0/1 nodes: 1 Insufficient cpu",
+    ]
+    assert "1 InsufficientCPU pod/stuck" in " ".join(cluster.ask("top").stdout.split())
+
+
+@pytest.mark.parametrize("size", [1, 2, 3, 5, 6])
+async def test_pages_continue_from_the_queue_into_the_other_items(tmp_path, size):
+    cluster = Cluster(tmp_path, node_json(), *map(pod_json, "ab"), *map(waiting, "cde"))
+    names, token = [], ""
+    async with serving(str(cluster.path)) as target, berth.Client(target) as client:
+        while not names or token:
+            page = await client.list_pending(page_size=size, page_token=token, include_unqueued=True)
+            names, token = [*names, *(each.item.name for each in page.items)], page.next_page_token
+        assert len((await client.list_pending()).items) == 2
+    assert names == list("abcde")
