@@ -183,3 +183,22 @@ async def test_pages_continue_from_the_queue_into_the_other_items(tmp_path, size
             names, token = [*names, *(each.item.name for each in page.items)], page.next_page_token
         assert len((await client.list_pending()).items) == 2
     assert names == list("abcde")
+
+
+@pytest.mark.parametrize(
+    ("asked", "kind", "name", "labels"),
+    [
+        ("deploy/web", "ReplicaSet", "web-5d9", {"pod-template-hash": "5d9"}),
+        ("deployment.apps/web", "ReplicaSet", "web-5d9", {"pod-template-hash": "5d9"}),
+        ("rs/web-5d9", "ReplicaSet", "web-5d9", {"pod-template-hash": "5d9"}),
+        ("cronjob/report", "Job", "report-29000000", {}),
+        ("jobset/train", "Job", "train-workers-0", {"jobset.sigs.k8s.io/jobset-name": "train"}),
+        ("Widget/w", "Widget", "w", {}),
+    ],
+)
+def test_a_workload_selects_its_pods(tmp_path, asked, kind, name, labels):
+    owned = waiting("owned", "3", labels=labels)
+    owned["metadata"]["ownerReferences"] = [{"kind": kind, "name": name, "controller": True}]
+    cluster = Cluster(tmp_path, node_json(), owned, waiting("other", "3"))
+    assert causes(cluster, asked) == [("insufficient cpu", ["owned"])]
+    assert "there are no Pods of" in cluster.ask("why", f"{asked}-2").stderr

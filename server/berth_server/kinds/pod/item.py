@@ -6,6 +6,7 @@ from typing import Final
 
 from berth_server.kinds.pod.candidate import NODES
 from berth_server.kinds.pod.objects import POD, Pod, PodSpec, PodStatus, pod_scheduled
+from berth_server.kinds.pod.owners import owners_of
 from berth_server.kinds.pod.spec import PodNeeds, parse_pod
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.resources import ObjectMeta
@@ -72,6 +73,7 @@ def item_of(pod: Pod, *, before: Item | None = None) -> Item:
         generation=metadata.generation,
         max_run_time=limit,
         started=micros(status.start_time) if limit else None,
+        owners=owners_of(metadata),
     )
 
 

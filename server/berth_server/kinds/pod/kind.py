@@ -10,8 +10,8 @@ from berth_server.framework.profile import Factory
 from berth_server.kinds.pod import eligibility, hypothetical, writes
 from berth_server.kinds.pod.candidate import candidate_of
 from berth_server.kinds.pod.caveats import blockers, caveats
-from berth_server.kinds.pod.default_spread import spread_caveats
 from berth_server.kinds.pod.culprits import culprit
+from berth_server.kinds.pod.default_spread import spread_caveats
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.item import item_of, routing_of
 from berth_server.kinds.pod.messages import MESSAGES

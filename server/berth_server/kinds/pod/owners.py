@@ -5,9 +5,10 @@ Berth needs no right to read them, and a dump need not contain them.
 """
 
 import re
-from collections.abc import Mapping
 from functools import lru_cache
 from typing import Final
+
+from berth_server.kinds.pod.workloads import PodMeta
 
 _OF_CRON_JOB: Final = re.compile(r"(.+)-[2-9][0-9]{7}")
 """A CronJob names a Job after itself and the scheduled time, in minutes since 1970."""
@@ -17,8 +18,12 @@ _LABELS: Final = {
 }
 
 
-def owners_of(kind: str, name: str, labels: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the `Kind/name` of the workloads above a Pod whose controller has this kind and name, top first."""
+def owners_of(metadata: PodMeta) -> tuple[str, ...]:
+    """Return the `Kind/name` of the workloads that a Pod belongs to, top first."""
+    controller = next((each for each in metadata.owner_references or () if each.controller), None)
+    if controller is None or not (controller.kind and controller.name):
+        return ()
+    kind, name, labels = controller.kind, controller.name, metadata.labels or {}
     above = [f"{owner}/{labels[label]}" for label, owner in _LABELS.items() if label in labels]
     if kind == "ReplicaSet" and name.endswith(suffix := f"-{labels.get('pod-template-hash')}"):
         above.append(f"Deployment/{name.removesuffix(suffix)}")
