@@ -39,6 +39,8 @@ const (
 	ReservationState_RESERVATION_STATE_UNCONFIRMED ReservationState = 3
 	// The write succeeded; the watch has not shown it yet.
 	ReservationState_RESERVATION_STATE_BOUND ReservationState = 4
+	// Bind was called. The server writes the item's claims and waits for them, and then sends the write.
+	ReservationState_RESERVATION_STATE_PRE_BINDING ReservationState = 5
 )
 
 // Enum value maps for ReservationState.
@@ -49,6 +51,7 @@ var (
 		2: "RESERVATION_STATE_BINDING",
 		3: "RESERVATION_STATE_UNCONFIRMED",
 		4: "RESERVATION_STATE_BOUND",
+		5: "RESERVATION_STATE_PRE_BINDING",
 	}
 	ReservationState_value = map[string]int32{
 		"RESERVATION_STATE_UNSPECIFIED": 0,
@@ -56,6 +59,7 @@ var (
 		"RESERVATION_STATE_BINDING":     2,
 		"RESERVATION_STATE_UNCONFIRMED": 3,
 		"RESERVATION_STATE_BOUND":       4,
+		"RESERVATION_STATE_PRE_BINDING": 5,
 	}
 )
 
@@ -1053,7 +1057,9 @@ type Reservation struct {
 	// The kind of the item: Run or Pod.
 	Kind string `protobuf:"bytes,9,opt,name=kind,proto3" json:"kind,omitempty"`
 	// The decision that made the reservation; see WatchDecisions.
-	DecisionId    string `protobuf:"bytes,12,opt,name=decision_id,json=decisionId,proto3" json:"decision_id,omitempty"`
+	DecisionId string `protobuf:"bytes,12,opt,name=decision_id,json=decisionId,proto3" json:"decision_id,omitempty"`
+	// What the item waits for in the state PRE_BINDING, such as "PersistentVolumeClaim ns/data to be provisioned".
+	WaitingFor    string `protobuf:"bytes,13,opt,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1158,6 +1164,13 @@ func (x *Reservation) GetDecisionId() string {
 	return ""
 }
 
+func (x *Reservation) GetWaitingFor() string {
+	if x != nil {
+		return x.WaitingFor
+	}
+	return ""
+}
+
 var File_berth_v1_resources_proto protoreflect.FileDescriptor
 
 const file_berth_v1_resources_proto_rawDesc = "" +
@@ -1231,7 +1244,7 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"\tcandidate\x18\x01 \x01(\v2\x16.berth.v1.CandidateRefR\tcandidate\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\x03R\x05total\x12-\n" +
 	"\x06scores\x18\x03 \x03(\v2\x15.berth.v1.PluginScoreR\x06scores\x121\n" +
-	"\trejection\x18\x04 \x01(\v2\x13.berth.v1.RejectionR\trejection\"\xed\x03\n" +
+	"\trejection\x18\x04 \x01(\v2\x13.berth.v1.RejectionR\trejection\"\x8e\x04\n" +
 	"\vReservation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12'\n" +
 	"\x04item\x18\x02 \x01(\v2\x13.berth.v1.ObjectKeyR\x04item\x124\n" +
@@ -1245,16 +1258,19 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"created_at\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x12\x12\n" +
 	"\x04kind\x18\t \x01(\tR\x04kind\x12\x1f\n" +
 	"\vdecision_id\x18\f \x01(\tR\n" +
-	"decisionId\x1a;\n" +
+	"decisionId\x12\x1f\n" +
+	"\vwaiting_for\x18\r \x01(\tR\n" +
+	"waitingFor\x1a;\n" +
 	"\rRequestsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01*\xb0\x01\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01*\xd3\x01\n" +
 	"\x10ReservationState\x12!\n" +
 	"\x1dRESERVATION_STATE_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16RESERVATION_STATE_HELD\x10\x01\x12\x1d\n" +
 	"\x19RESERVATION_STATE_BINDING\x10\x02\x12!\n" +
 	"\x1dRESERVATION_STATE_UNCONFIRMED\x10\x03\x12\x1b\n" +
-	"\x17RESERVATION_STATE_BOUND\x10\x04*W\n" +
+	"\x17RESERVATION_STATE_BOUND\x10\x04\x12!\n" +
+	"\x1dRESERVATION_STATE_PRE_BINDING\x10\x05*W\n" +
 	"\vConsistency\x12\x1b\n" +
 	"\x17CONSISTENCY_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12CONSISTENCY_LEADER\x10\x01\x12\x13\n" +

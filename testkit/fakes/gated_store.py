@@ -13,7 +13,8 @@ from typing import Any
 from berth_server.api.ports import KubeError, Listing, ObjectRef, OutcomeUnknownError, WatchEvent
 from berth_server.kinds.run.objects import Run
 from berth_server.kube.memory.store import EmbeddedStore
-from berth_server.objects.resources import Resource
+from berth_server.objects.resources import Identity, ObjectMeta, Resource
+from berth_server.objects.writes import ObjectWrite
 
 
 @dataclass(eq=False)
@@ -26,6 +27,8 @@ class HeldWrite:
     answer: asyncio.Future[Resource] = field(repr=False)
     target: str = ""
     landed: Resource | KubeError | None = None
+    related: ObjectWrite | None = None
+    """Set if this is a write of PreBind."""
 
 
 class GatedStore:
@@ -86,13 +89,25 @@ class GatedStore:
         self.writes.append(write)
         await write.answer
 
+    async def apply(self, write: ObjectWrite) -> Identity:
+        if self.failures:
+            raise self.failures.pop(0)
+        if not self.held:
+            return await self.api.apply(write)
+        ref = ObjectRef(write.kind, write.namespace, write.name, write.uid)
+        held = HeldWrite(ref, {}, write.version, asyncio.get_running_loop().create_future(), related=write)
+        self.writes.append(held)
+        return (await held.answer).metadata
+
     # --- what the test decides ---------------------------------------------------------------------------------
 
     async def land(self, write: HeldWrite) -> None:
         """Apply a write without answering the caller."""
         try:
             write.landed = await (
-                self._bind(write.ref, write.target, write.version)
+                self._apply(write.related)
+                if write.related
+                else self._bind(write.ref, write.target, write.version)
                 if write.target
                 else self._patch(write.ref, write.status, write.version)
             )
@@ -123,6 +138,10 @@ class GatedStore:
         if write.landed is None:
             self.late.append(write)
         write.answer.set_exception(OutcomeUnknownError("the request timed out"))
+
+    async def _apply(self, write: ObjectWrite) -> Resource:
+        result = await self.api.apply(write)
+        return Resource(ObjectMeta(result.name, result.namespace, result.uid, result.resource_version))
 
     async def _bind(self, ref: ObjectRef, target: str, version: int) -> Resource:
         await self.api.bind(ref, target, version=version)

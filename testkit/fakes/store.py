@@ -4,7 +4,8 @@ from collections.abc import AsyncIterator, Mapping
 from typing import Any
 
 from berth_server.api.ports import Listing, NotFoundError, ObjectRef, WatchEvent
-from berth_server.objects.resources import Resource
+from berth_server.objects.resources import Identity, Resource
+from berth_server.objects.writes import ObjectWrite
 
 
 class DeafStore:
@@ -26,6 +27,9 @@ class DeafStore:
 
     async def patch_status(self, ref: ObjectRef, status: Mapping[str, Any], *, version: int) -> Resource:
         raise AssertionError(f"nobody writes {ref} in this test")
+
+    async def apply(self, write: ObjectWrite) -> Identity:
+        raise AssertionError(f"nobody writes {write.title} in this test")
 
     async def minor(self) -> int:
         return 38

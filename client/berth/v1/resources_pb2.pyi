@@ -37,6 +37,8 @@ class _ReservationStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Rese
     """The outcome of a write is unknown, and the server is resolving it."""
     RESERVATION_STATE_BOUND: _ReservationState.ValueType  # 4
     """The write succeeded; the watch has not shown it yet."""
+    RESERVATION_STATE_PRE_BINDING: _ReservationState.ValueType  # 5
+    """Bind was called. The server writes the item's claims and waits for them, and then sends the write."""
 
 class ReservationState(_ReservationState, metaclass=_ReservationStateEnumTypeWrapper):
     """The state of a reservation. Only a HELD reservation expires."""
@@ -50,6 +52,8 @@ RESERVATION_STATE_UNCONFIRMED: ReservationState.ValueType  # 3
 """The outcome of a write is unknown, and the server is resolving it."""
 RESERVATION_STATE_BOUND: ReservationState.ValueType  # 4
 """The write succeeded; the watch has not shown it yet."""
+RESERVATION_STATE_PRE_BINDING: ReservationState.ValueType  # 5
+"""Bind was called. The server writes the item's claims and waits for them, and then sends the write."""
 Global___ReservationState: _TypeAlias = ReservationState  # noqa: Y015
 
 class _Consistency:
@@ -531,6 +535,7 @@ class Reservation(_message.Message):
     CREATED_AT_FIELD_NUMBER: _builtins.int
     KIND_FIELD_NUMBER: _builtins.int
     DECISION_ID_FIELD_NUMBER: _builtins.int
+    WAITING_FOR_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     state: Global___ReservationState.ValueType
     owner: _builtins.str
@@ -538,6 +543,8 @@ class Reservation(_message.Message):
     """The kind of the item: Run or Pod."""
     decision_id: _builtins.str
     """The decision that made the reservation; see WatchDecisions."""
+    waiting_for: _builtins.str
+    """What the item waits for in the state PRE_BINDING, such as "PersistentVolumeClaim ns/data to be provisioned"."""
     @_builtins.property
     def item(self) -> Global___ObjectKey: ...
     @_builtins.property
@@ -563,10 +570,11 @@ class Reservation(_message.Message):
         created_at: _timestamp_pb2.Timestamp | None = ...,
         kind: _builtins.str = ...,
         decision_id: _builtins.str = ...,
+        waiting_for: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate", "created_at", b"created_at", "held_until", b"held_until", "item", b"item"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate", "created_at", b"created_at", "decision_id", b"decision_id", "held_until", b"held_until", "id", b"id", "item", b"item", "kind", b"kind", "owner", b"owner", "requests", b"requests", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate", "created_at", b"created_at", "decision_id", b"decision_id", "held_until", b"held_until", "id", b"id", "item", b"item", "kind", b"kind", "owner", b"owner", "requests", b"requests", "state", b"state", "waiting_for", b"waiting_for"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

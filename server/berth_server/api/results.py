@@ -130,6 +130,7 @@ class ReservationState(Enum):
     """The state of a reservation. Only a HELD reservation expires."""
 
     HELD = "HELD"
+    PRE_BINDING = "PRE_BINDING"
     BINDING = "BINDING"
     UNCONFIRMED = "UNCONFIRMED"
     BOUND = "BOUND"
@@ -150,6 +151,7 @@ class ReservationInfo(Struct, frozen=True):
     owner: str
     created_at: datetime
     decision_id: str = ""
+    waiting_for: str = ""
 
 
 class Reserved(Struct, frozen=True):

@@ -28,6 +28,7 @@ from berth_server.kinds.run.item import Retry
 from berth_server.kinds.run.messages import Availability
 from berth_server.kinds.run.spec import ParsedSpec
 from berth_server.kinds.run.workspace import Workspace
+from berth_server.objects.assumptions import Assumption
 from berth_server.objects.candidate import Candidate, CandidateRef, PoolKey
 from berth_server.objects.faults import Fault, InvalidSpec, UnsupportedField
 from berth_server.objects.group import Group
@@ -88,6 +89,7 @@ RECORDS: Final = Registry(
     # Scheduler state
     Record("Reservation", Reservation, renamed={"checked_generation": "judged"}),
     Record("ReservationState", State),
+    Record("Assumption", Assumption),
     Record("QueueEntry", PendingRow),
     Record("QueueKey", QueueKey),
     Record("QueueState", PendingState),

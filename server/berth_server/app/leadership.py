@@ -70,6 +70,7 @@ class Candidacy:
         if self._elector.election.state is not LeaderState.LEADING:
             return
         open_writes = sum(each.state in {State.BINDING, State.UNCONFIRMED} for each in service.reservations)
+        open_writes += len(service.claim_writer.unsettled)
         if open_writes:
             self._log.warning("not releasing the lease: writes are still in flight", writes=open_writes)
             return
@@ -79,7 +80,12 @@ class Candidacy:
         await self._leads.wait()
         began = self._clock.monotonic()
         self._log.info("acquired the lease: waiting for the watches to catch up")
-        kinds = [kind for kind, followed in service.kinds.followed.items() if followed.role is not Role.RELATED]
+        # The previous leader may also have written claims, if it could list them.
+        kinds = [
+            kind
+            for kind, followed in service.kinds.followed.items()
+            if followed.role is not Role.RELATED or (followed.writes and not service.ingest.views[kind].absent)
+        ]
         await asyncio.gather(*(self._catch_up(service, kind) for kind in kinds))
         self._replica.leader = True
         self._log.info("leading", after_seconds=round(self._clock.monotonic() - began, 3))

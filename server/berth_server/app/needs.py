@@ -27,6 +27,8 @@ def needed_rights(settings: Settings, config: Config, kinds: Kinds, lease_namesp
         if config.pods.mode == "schedule":
             yield NeededRight("patch", kinds.followed["Pod"].api, "status")
             yield NeededRight("create", kinds.followed["Pod"].api, "binding")
+            for each in kinds.followed.values():
+                yield from (NeededRight(verb, each.api, subresource) for verb, subresource in each.writes)
         for followed in kinds.followed.values():
             if followed.role is Role.GROUP:
                 yield NeededRight("patch", followed.api, "status")

@@ -149,6 +149,7 @@ async def _run_until(stopping: Stopping, settings: Settings, parts: Parts, serve
     await parts.service.drain()
     await closing
     await _cancel(background)
+    await service.stop()
     if candidacy is not None:
         await candidacy.release(service)
 

@@ -13,7 +13,7 @@ from typing import Final
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.ports import Placing
 from berth_server.api.requests import BindGroupRequest, BindRequest, GroupRef, PlanRequest, ReserveGroupRequest
-from berth_server.api.results import PoppedItem
+from berth_server.api.results import PoppedItem, ReservationState
 from berth_server.driver.order import PlanOrder
 from berth_server.observability.logging import Log
 
@@ -126,6 +126,8 @@ class Driver:
     def _log_error(self, popped: PoppedItem, error: PlacementError) -> None:
         # Do not log expected errors: another owner reserved the item, the item is a group member, or it was deleted.
         # The server has already recorded them on the attempt.
+        if error.metadata.get("state") == ReservationState.PRE_BINDING.value:
+            return  # the bind continues on the server
         if error.reason not in {Reason.MEMBER_OF_GROUP, Reason.RESERVED_BY_OTHER, Reason.UNKNOWN_ITEM}:
             self._log.warning(
                 error.message,

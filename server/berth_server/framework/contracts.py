@@ -7,8 +7,9 @@ is an array with one value per row. Plugins do no I/O and do not modify their ar
 2. PreFilter: `Plugin.prepare` computes the plugin's `Prepared` value for one cycle. None skips the plugin.
 3. Filter: `Filter.filter` rejects candidates.
 4. Score: `Score.score` and `Score.normalize` rank the feasible candidates.
-5. Reserve and Unreserve: `state.reservations` reserves and releases the capacity.
-6. Bind: `Kind.assignment` builds the API request that assigns the item to the chosen candidate.
+5. Reserve and Unreserve: `state.reservations` holds the capacity, and the assumptions of `binding.Reserve` plugins.
+6. PreBind: `binding.Reserve.pre_bind` has the item's claims written, and waits for them.
+7. Bind: `Kind.assignment` builds the API request that assigns the item to the chosen candidate.
 """
 
 from collections.abc import Hashable, Mapping, Sequence

@@ -15,6 +15,7 @@ from numpy.typing import NDArray
 from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Filter, Nearest, PluginError, Prepared, Score
 from berth_server.framework.cycle_state import CycleState, guarded, prepare
 from berth_server.framework.profile import Profile
+from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
@@ -97,6 +98,15 @@ class Cycle:
             for plugin, offset, prepared in self.cycle_state.filters
             if (verdict := self._verdict(plugin, prepared, row))
         ]
+
+    def reserve(self, row: int) -> Assumptions:
+        """Run the Reserve plugins on a feasible row, and return their assumptions. This changes nothing."""
+        found: Assumptions = ()
+        for reserver in self.profile.reservers:
+            for plugin, _, prepared in self.cycle_state.filters:
+                if plugin is reserver:
+                    found += guarded(reserver.NAME, reserver.reserve, prepared, self.view, row)
+        return found
 
     def verdicts(self) -> NDArray[np.uint8]:
         """Run every filter on every row. Return a matrix of codes with one line per filter that is not skipped."""

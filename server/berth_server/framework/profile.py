@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from berth_server.config.file import PluginConfig
+from berth_server.framework.binding import Reserve
 from berth_server.framework.contracts import ArgumentError, Filter, Plugin, Score
 from berth_server.framework.fast_paths import ArgmaxScore, Fixed, IncrementalScore, RowArgmaxScore, RowFilter, RowScore
 from berth_server.queue.events import QueueingHints
@@ -39,6 +40,8 @@ class Profile:
     """The scores that can evaluate a single row, by name."""
     row_leaders: Mapping[str, RowArgmaxScore]
     """The ArgmaxScores that can evaluate a single row, by name."""
+    reservers: tuple[Reserve, ...]
+    """The filters that also implement Reserve and PreBind."""
     arguments: Mapping[str, Mapping[str, object]]
 
     @property
@@ -99,6 +102,7 @@ def build(name: str, choices: Iterable[PluginConfig], registry: Sequence[Factory
         row_filters={plugin.NAME: plugin for plugin in filters if isinstance(plugin, RowFilter)},
         row_scores={plugin.NAME: plugin for plugin, _ in scores if isinstance(plugin, RowScore)},
         row_leaders={plugin.NAME: plugin for plugin, _ in scores if isinstance(plugin, RowArgmaxScore)},
+        reservers=tuple(plugin for plugin in filters if isinstance(plugin, Reserve)),
         arguments=arguments,
     )
 

@@ -7,6 +7,7 @@ during a write, the outcome is unknown and the caller must resolve it.
 import asyncio
 import re
 from collections.abc import AsyncIterator, Callable, Mapping
+from dataclasses import replace
 from typing import Any, Final
 
 import msgspec
@@ -17,7 +18,8 @@ from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH, STRATEGI
 from berth_server.kube.informer.informer import SILENCE_SECONDS, Informer
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.decode import DecodeError
-from berth_server.objects.resources import Resource
+from berth_server.objects.resources import Identity, Resource
+from berth_server.objects.writes import CreateObject, DeleteObject, ObjectWrite, PatchObject
 from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 
@@ -30,6 +32,14 @@ _WRITE_QUERY: Final = f"timeout={SERVER_TIMEOUT_SECONDS}s&fieldManager=berth"
 _OK: Final = 200
 _MINOR: Final = re.compile(r"[0-9]+")
 _CREATED: Final = 201
+_ACCEPTED: Final = 202
+
+
+class _Written(msgspec.Struct):
+    metadata: Identity
+
+
+_written: Final = msgspec.json.Decoder(_Written)
 
 
 class KubernetesStore:
@@ -117,15 +127,33 @@ class KubernetesStore:
         }
         await self._write("POST", ref, "binding", body, JSON_TYPE)
 
+    async def apply(self, write: ObjectWrite) -> Identity:
+        """See Store."""
+        ref, api = ObjectRef(write.kind, write.namespace, write.name), self._scheme.api(write.kind)
+        required = {"uid": write.uid} | ({"resourceVersion": str(write.version)} if write.version else {})
+        match write:
+            case PatchObject():
+                body = {**write.body, "metadata": {**write.body.get("metadata", {}), **required}}
+                answer = await self._write("PATCH", ref, write.subresource, body, MERGE_PATCH)
+            case CreateObject():
+                answer = await self._write("POST", replace(ref, name=""), "", write.manifest(api), JSON_TYPE)
+            case DeleteObject():
+                await self._write("DELETE", ref, "", {"preconditions": required}, JSON_TYPE)
+                return Identity(write.name, write.namespace, write.uid)
+            case _:
+                raise TypeError(type(write).__name__)
+        return _written.decode(answer.body).metadata
+
     async def _write(self, method: str, ref: ObjectRef, subresource: str, body: Any, content_type: str) -> Response:
         """Send one write and return the successful response. Raises a KubeError."""
         if (wait := self._not_before - self._monotonic()) > 0:
             await asyncio.sleep(wait)
+        path = self._scheme.api(ref.kind).path(ref.namespace, ref.name) + (f"/{subresource}" if subresource else "")
         self._writing += 1
         try:
             answer = await self._connection.request(
                 method,
-                f"{self._scheme.api(ref.kind).path(ref.namespace, ref.name)}/{subresource}?{_WRITE_QUERY}",
+                f"{path}?{_WRITE_QUERY}",
                 body=msgspec.json.encode(body),
                 content_type=content_type,
                 seconds=CLIENT_TIMEOUT_SECONDS,
@@ -134,7 +162,7 @@ class KubernetesStore:
             raise OutcomeUnknownError(str(error)) from None
         finally:
             self._writing -= 1
-        if answer.code not in (_OK, _CREATED):
+        if answer.code not in (_OK, _CREATED, _ACCEPTED):
             failure = write_failure(answer.code, answer.body, answer.retry_after)
             if isinstance(failure, ThrottledError):
                 self._not_before = max(self._not_before, self._monotonic() + failure.retry_after)

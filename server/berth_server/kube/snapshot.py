@@ -16,7 +16,8 @@ from berth_server.kube.informer.informer import PAGE, list_pages
 from berth_server.kube.informer.pages import Page, page_of
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.followed import Absence, Followed
-from berth_server.objects.resources import Resource
+from berth_server.objects.resources import Identity, Resource
+from berth_server.objects.writes import ObjectWrite
 
 _RETRIES: Final = 3
 """The maximum number of retries for a page when the API server sends Retry-After, as it does under load."""
@@ -70,6 +71,10 @@ class SnapshotStore:
         raise FencedError(_READ_ONLY)
 
     async def patch_status(self, ref: ObjectRef, status: Mapping[str, Any], *, version: int) -> Resource:  # noqa: ARG002 - see Store
+        """Raise FencedError."""
+        raise FencedError(_READ_ONLY)
+
+    async def apply(self, write: ObjectWrite) -> Identity:  # noqa: ARG002 - see Store
         """Raise FencedError."""
         raise FencedError(_READ_ONLY)
 

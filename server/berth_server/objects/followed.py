@@ -94,6 +94,8 @@ class Followed:
 
     If this is empty, Berth does not start without the right to list the resource.
     """
+    writes: tuple[tuple[str, str], ...] = ()
+    """The (verb, subresource) pairs that PreBind needs. A new leader waits until this watch has caught up."""
 
     @property
     def optional(self) -> bool:
@@ -130,6 +132,7 @@ def _merged(one: Followed, other: Followed) -> Followed:
         metadata_only=one.metadata_only and other.metadata_only,
         moderation=max(one.moderation, other.moderation),
         heartbeat=one.heartbeat if other.heartbeat is no_heartbeat else other.heartbeat,
+        writes=one.writes or other.writes,
         addon=one.addon and other.addon,
         limitation=one.limitation if other.optional else "",
     )

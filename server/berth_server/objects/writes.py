@@ -6,10 +6,11 @@ patch.
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.conditions import OwnCondition
+from berth_server.objects.followed import Api
 
 NOW: Final = object()
 """A placeholder in a patch. The writer replaces it with the time of sending."""
@@ -31,3 +32,53 @@ class Binding:
 
 
 Write = StatusPatch | Binding
+
+
+@dataclass(frozen=True, slots=True)
+class ObjectWrite:
+    """A conditional write to a related object, such as a claim or a volume. Sending it twice has the effect of once."""
+
+    kind: str
+    namespace: str
+    name: str
+    uid: str
+    version: int
+    """The version that the object must have. 0 for CreateObject, which requires that the name is free."""
+
+    verb: ClassVar[str]
+    """The RBAC verb."""
+
+    @property
+    def title(self) -> str:
+        """The object's name for messages."""
+        return f"{self.kind} {self.namespace}/{self.name}" if self.namespace else f"{self.kind} {self.name}"
+
+
+@dataclass(frozen=True, slots=True)
+class PatchObject(ObjectWrite):
+    """A merge patch (RFC 7386) of the object, or of its `status` subresource."""
+
+    body: Mapping[str, Any]
+    subresource: str = ""
+    verb: ClassVar[str] = "patch"
+
+
+@dataclass(frozen=True, slots=True)
+class CreateObject(ObjectWrite):
+    """Creates the object. `body` needs no apiVersion, kind, name or namespace."""
+
+    body: Mapping[str, Any]
+    verb: ClassVar[str] = "create"
+
+    def manifest(self, api: Api) -> dict[str, Any]:
+        """Return the whole object."""
+        metadata = {**self.body.get("metadata", {}), "name": self.name, "namespace": self.namespace}
+        version = f"{api.group}/{api.version}" if api.group else api.version
+        return {**self.body, "apiVersion": version, "kind": self.kind, "metadata": metadata}
+
+
+@dataclass(frozen=True, slots=True)
+class DeleteObject(ObjectWrite):
+    """Deletes the object. With version 0, only the UID must match."""
+
+    verb: ClassVar[str] = "delete"

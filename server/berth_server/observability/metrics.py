@@ -32,7 +32,7 @@ ACTIVATION_CAUSES: Final = (
     "sweep",
     "group_sweep",
 )
-CYCLE_PHASES: Final = ("decide", "bind")
+CYCLE_PHASES: Final = ("decide", "pre_bind", "bind")
 QUEUES: Final = ("active", "backoff", "unschedulable", "gated")
 WATCH_RESTART_CAUSES: Final = ("gone", "error", "closed")
 EVENT_RESULTS: Final = ("sent", "dropped", "failed")

@@ -28,7 +28,10 @@ from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 from berth_server.observability.tracing import NoTracer, Tracer
 from berth_server.placement.binding.binder import Binder
+from berth_server.placement.binding.changes import Changes
+from berth_server.placement.binding.claim_writer import ClaimWriter
 from berth_server.placement.binding.group_binder import GroupBinder
+from berth_server.placement.binding.pre_bind import PreBinder
 from berth_server.placement.binding.settle import Settler
 from berth_server.placement.context.api_client import ApiClient
 from berth_server.placement.context.attempts import Attempts
@@ -127,7 +130,12 @@ class PlacementService:
         self._reserver = Reserver(reader, held, attempts, decisions, telemetry)
         self._planner = Planner(reader, held, attempts, decisions, telemetry, self._reserver)
         self.settler = Settler(reader, held, api, telemetry, given.jitter, self._bind_landed)
-        self._binder = Binder(reader, held, attempts, api, breaker, telemetry, self._reserver, self.settler.take)
+        changes = Changes(clock)
+        self.claim_writer = writer = ClaimWriter(ingest, api, changes, given.log, given.jitter)
+        ingest.subscribe(changes.updated)
+        ingest.subscribe_rewound(writer.rewound)
+        self._pre_binder = pre = PreBinder(reader, held, attempts, writer, changes, telemetry, self.work.done)
+        self._binder = Binder(reader, held, attempts, api, breaker, telemetry, self._reserver, pre, self.settler.take)
 
         trees = Trees(reader)
         self._group_planner = planner = GroupPlanner(reader, trees)
@@ -136,7 +144,7 @@ class PlacementService:
         self._group_placer = GroupPlacer(
             reader, held, attempts, given.tracer, trees, planner, committer, holds, decided, keys.report_later
         )
-        self._group_binder = GroupBinder(reader, held, attempts, trees, holds, self._binder)
+        self._group_binder = GroupBinder(reader, held, attempts, trees, holds, self._binder, pre)
 
         self.sweeper = Sweeper(reader, queue, telemetry)
         self.group_sweeper = GroupSweeper(reader, queue, telemetry, keys, self._group_placer.would_fit)
@@ -154,6 +162,7 @@ class PlacementService:
 
     async def drain(self) -> None:
         """Wait until all writes in flight have finished, without cancelling any."""
+        await self.claim_writer.drain()
         await self._group_binder.drain()
         await self._binder.drain()
         await self.reporter.drain()
@@ -166,7 +175,8 @@ class PlacementService:
         await self.ingest.follow()
 
     async def stop(self) -> None:
-        """Stop watching the cluster."""
+        """Stop watching the cluster, and abandon the binds that wait for claims."""
+        await self._pre_binder.stop()
         await self.ingest.stop()
 
     async def filter(self, request: FilterRequest) -> results.FilterResult:
@@ -266,6 +276,7 @@ class PlacementService:
     def _reservation_ended(self, reservation: Reservation, end: End) -> None:
         if end is End.HANDED_OVER and reservation.state is State.UNCONFIRMED:
             self._binder.count_scheduled(reservation)
+        self._pre_binder.ended(reservation, end)
         self.handlers.reservation_ended(reservation, end)
 
 

@@ -70,7 +70,7 @@ class Error:
     not_before: float = -inf
     """The earliest time of the next attempt, in monotonic seconds."""
     refused: bool = False
-    """Whether the API server refused the write."""
+    """Whether the API server refused a write, or PreBind failed. The item's status then gets the message."""
     alone: bool = False
     """Whether the API server refused this item but accepted others. The backoff limit is then much longer."""
     size: int = 1

@@ -8,6 +8,7 @@ consistent. Objects are identified by UID, so a new UID under a known name is a 
 
 from collections.abc import Set as AbstractSet
 
+from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import ScheduleWakeup, ignored
@@ -16,6 +17,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.resources import Node
 from berth_server.objects.selectors import Selector
+from berth_server.state.assumed import Assumed
 from berth_server.state.events import StateEvent
 from berth_server.state.freshness import Pulse
 from berth_server.state.groups import Groups
@@ -54,11 +56,19 @@ class ClusterState:
         """Item UID -> UID of the candidate that it is reserved on."""
         self._hold_names: dict[str, Named] = {}
         """Item UID -> candidate name, for reservations that move to a recreated candidate with the same name."""
+        self.assumed: Assumed[str] = Assumed()
+        """The volumes and devices that are held, by item UID or by the name of a batch of writes."""
         self.nominations = Nominations(self.groups.priority_of)
         self.occupancy = Occupancy(self.candidate_uids.get, self._occupied)
         self.overcommits = Overcommits()
         self._around = SharedState(
-            self.occupancy, self.candidates, self.candidate_uids, self.related, self.nominations, self.selectors
+            self.occupancy,
+            self.candidates,
+            self.candidate_uids,
+            self.related,
+            self.nominations,
+            self.selectors,
+            self.assumed,
         )
         self._events: list[StateEvent] = []
 
@@ -178,11 +188,13 @@ class ClusterState:
 
     # --- reservations ---------------------------------------------------------------------------------------------
 
-    def hold(self, item: Item, candidate_uid: str, by_name: str = "") -> None:
+    def hold(self, item: Item, candidate_uid: str, by_name: str = "", assumed: Assumptions = ()) -> None:
         """Reserve capacity for `item` on a candidate, replacing any previous reservation.
 
         `by_name` is the candidate's name, if the reservation should pass to a new candidate with that name.
         """
+        if assumed:
+            self._assume(item.uid, assumed)
         self._changing(Table.HOLDS, item.uid, self._hold_of(item.uid))
         self.holds[item.uid] = candidate_uid
         if by_name:
@@ -194,6 +206,7 @@ class ClusterState:
         """End an item's reservation, because it was dropped or because the watch showed the assignment."""
         if item_uid not in self.holds:
             return
+        self._assume(item_uid, ())
         self._changing(Table.HOLDS, item_uid, self._hold_of(item_uid))
         del self.holds[item_uid]
         self._hold_names.pop(item_uid, None)
@@ -203,6 +216,10 @@ class ClusterState:
             self._keep_room(item)
         else:
             self.occupancy.vacate(item_uid)
+
+    def assume(self, holder: str, assumed: Assumptions) -> None:
+        """Replace the assumptions of a holder. An empty tuple releases them."""
+        self.generation += self._assume(holder, assumed)
 
     # --- reads ----------------------------------------------------------------------------------------------------
 
@@ -236,6 +253,17 @@ class ClusterState:
         """
         self.journal.append((self.generation, table, key, before))
         self.generation += 1
+
+    def _assume(self, holder: str, assumed: Assumptions) -> bool:
+        """Store and journal assumptions, and return whether they changed. The caller starts the new generation."""
+        before = self.assumed.of_holder(holder)
+        if before == assumed:
+            return False
+        self.journal.append((self.generation, Table.ASSUMED, holder, before or None))
+        self.assumed.set(holder, assumed)
+        if before:
+            self._events.extend(StateEvent(ChangeKind.RELATED_CHANGED, key) for key in self.pools if not key.namespace)
+        return True
 
     def _hold_of(self, item_uid: str) -> tuple[str, str] | None:
         uid, name = self.holds.get(item_uid), self._hold_names.get(item_uid)

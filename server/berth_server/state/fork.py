@@ -10,6 +10,7 @@ from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from itertools import count
 
+from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
@@ -41,6 +42,8 @@ class Fork(ClusterState):
         self.related.update(state.related)
         related = list(state.related.values())
         self.holds.update(state.holds)
+        for holder, assumed in state.assumed.by_holder.items():
+            self.assumed.set(holder, assumed)
 
         def index() -> Iterator[None]:
             uids = {candidate.uid for candidate, _ in candidates}
@@ -70,16 +73,18 @@ class Fork(ClusterState):
         self.put_candidate(candidate, monotonic=0.0, wall=0)
         self.take_events()
 
-    def place(self, item: Item, candidate: str) -> None:
+    def place(self, item: Item, candidate: str, assumed: Assumptions = ()) -> None:
         """Put a known or new item on the candidate of that UID."""
         self._know(item)
-        self.hold(item, candidate)
+        self.hold(item, candidate, assumed=assumed)
         self.take_events()
 
-    def place_copy(self, presence: Presence, candidate: str) -> None:
+    def place_copy(self, presence: Presence, candidate: str, assumed: Assumptions = ()) -> None:
         """Place an anonymous item on a candidate. It is cheaper than `place`, but cannot be referred to later."""
         self.generation += 1
-        self.occupancy.occupy(f"copy:{next(self._serial)}", {candidate: presence})
+        uid = f"copy:{next(self._serial)}"
+        self.occupancy.occupy(uid, {candidate: presence})
+        self.assumed.set(uid, assumed)
         self.take_events()
 
     def delete(self, uid: str) -> None:

@@ -25,6 +25,8 @@ class Table(Enum):
     """UID -> `Item`."""
     HOLDS = "holds"
     """Reservations: item UID -> (candidate UID, candidate name). The name is empty unless the item binds by name."""
+    ASSUMED = "assumed"
+    """The UID of a reserved item, or the name of a batch of writes -> `Assumptions`."""
 
 
 Undo = tuple[int, Table, Any, Any]

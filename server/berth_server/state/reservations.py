@@ -1,14 +1,12 @@
 """The state machine of reservations: capacity held for an item until the watch shows its assignment.
 
-    HELD ──bind──▶ BINDING ──success──▶ BOUND ──seen──▶ handed over
-      │               │ │                  │
-      │               │ └─unknown─▶ UNCONFIRMED ─seen─▶ handed over
-      ▼               ▼                  ▼ ▼
-    dropped        dropped             dropped
+    HELD ──▶ (PRE_BINDING) ──▶ BINDING ──success──▶ BOUND ──seen──▶ handed over
+                                  └──unknown──▶ UNCONFIRMED ──seen──▶ handed over
 
-HELD means that no write is in flight, and it is the only state that expires. From BINDING on, a reservation ends only
-when the write's outcome is known, because with a lagging watch a timeout would free the capacity too early. Nothing is
-persisted. Only `placement` calls this module, synchronously, and the `ended` callback reports every end.
+Every state can also be dropped. HELD means that no write is in flight, and it is the only state that expires. In
+PRE_BINDING the item's claims are written; those writes hold their own assumptions, so the reservation may end at any
+time. From BINDING on, it ends only when the write's outcome is known, because with a lagging watch a timeout would free
+the capacity too early. Nothing is persisted. Only `placement` calls this module, and `ended` reports every end.
 
 An item is a Pod or a Run, and a candidate is a Node or a Runtime Pod. A tree is a root group with all its descendant
 groups. The write is the request that binds an item.
@@ -20,6 +18,7 @@ from dataclasses import dataclass
 from enum import Enum
 from math import inf
 
+from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.clock import ScheduleWakeup, ignored
 from berth_server.objects.heap import LazyHeap
@@ -31,9 +30,15 @@ class State(Enum):
     """The state of a reservation."""
 
     HELD = "HELD"
+    PRE_BINDING = "PRE_BINDING"
     BINDING = "BINDING"
     UNCONFIRMED = "UNCONFIRMED"
     BOUND = "BOUND"
+
+    @property
+    def is_unsent(self) -> bool:
+        """Whether the assignment has not been sent, so that the reservation may end at any time."""
+        return self is State.HELD or self is State.PRE_BINDING
 
 
 class End(Enum):
@@ -52,6 +57,8 @@ class End(Enum):
     """A later check found that the item no longer fits."""
     REFUSED = "refused"
     """The API server refused the write: nothing was written."""
+    PRE_BIND_FAILED = "pre_bind_failed"
+    """A claim could not be written, or did not become ready in time."""
     INVALIDATED = "invalidated"
     """A write with an unknown outcome can no longer succeed."""
 
@@ -67,7 +74,7 @@ class Reservation:
     owner: str
     attempt_id: str
     held_until: float
-    """Monotonic seconds."""
+    """Monotonic seconds. HELD: when it expires. PRE_BINDING: when PreBind times out."""
     created_at: int
     """Wall microseconds."""
     profile: str = ""
@@ -83,6 +90,10 @@ class Reservation:
     decision_id: str = ""
     waived: tuple[int, ...] = ()
     """Filter rejection codes to ignore in a recheck, because members of the tree that were placed later cause them."""
+    pre_bound: Assumptions = ()
+    """The assumptions for which PreBind has been started."""
+    waiting_for: str = ""
+    """PRE_BINDING: what the item waits for."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +103,7 @@ class MemberAssignment:
     item: Item
     candidate: Candidate
     attempt_id: str = ""
+    assumed: Assumptions = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,11 +180,12 @@ class Reservations:
         held_until: float,
         wall: int,
         profile: str = "",
+        assumed: Assumptions = (),
     ) -> Reservation:
         """Reserve capacity for an item that has no reservation. The bind checks it again with the same `profile`."""
         assert item.uid not in self._by_item, f"{item.uid} is reserved already"
         held = self._hold(
-            Reservation(secrets.token_hex(16), item, candidate, owner, attempt_id, held_until, wall, profile)
+            Reservation(secrets.token_hex(16), item, candidate, owner, attempt_id, held_until, wall, profile), assumed
         )
         self._flush_events()
         return held
@@ -185,28 +198,18 @@ class Reservations:
         taken = [assignment for assignment in assignments if assignment.item.uid in self._by_item]
         assert not taken, f"{taken[0].item.uid} is reserved already"
         common = terms.held_until, terms.wall, terms.profile
-        held = [
-            self._hold(
-                Reservation(
-                    secrets.token_hex(16),
-                    assignment.item,
-                    assignment.candidate,
-                    terms.owner,
-                    assignment.attempt_id,
-                    *common,
-                )
-            )
-            for assignment in assignments
-        ]
-        for reservation in held:
-            reservation.group = terms.group
+        held = []
+        for each in assignments:
+            new = Reservation(secrets.token_hex(16), each.item, each.candidate, terms.owner, each.attempt_id, *common)
+            new.group = terms.group
+            held.append(self._hold(new, each.assumed))
         self._flush_events()
         return held
 
-    def _hold(self, reservation: Reservation) -> Reservation:
+    def _hold(self, reservation: Reservation, assumed: Assumptions) -> Reservation:
         item, candidate = reservation.item, reservation.candidate
         self._by_id[reservation.id] = self._by_item[item.uid] = reservation
-        self._state.hold(item, candidate.uid, candidate.name if candidate.by_name else "")
+        self._state.hold(item, candidate.uid, candidate.name if candidate.by_name else "", assumed)
         reservation.checked_generation = self._state.generation
         self._hold_until(reservation, reservation.held_until)
         return reservation
@@ -230,20 +233,30 @@ class Reservations:
     def commit(self, root: str, held_until: float) -> None:
         """Start binding a tree. From now on, each member's reservation ends independently of the others."""
         for reservation in self._by_group.pop(root).values():
+            if reservation.state is State.PRE_BINDING:
+                reservation.state, reservation.held_until = State.HELD, held_until
             self.renew(reservation, held_until)
+
+    def exclude(self, reservation: Reservation, end: End) -> None:
+        """End the reservation of one member of an uncommitted tree, and keep the others."""
+        members = self._by_group.get(reservation.group, {})
+        if len(members) > 1:
+            members.pop(reservation.id, None)
+        self.drop(reservation, end)
 
     def restore(self, reservation: Reservation) -> None:
         """Add a reservation from a dump, unchanged. It never expires."""
         item, candidate = self._state.items[reservation.item.uid], reservation.candidate
         self._by_id[reservation.id] = self._by_item[item.uid] = reservation
-        if reservation.group and reservation.state is State.HELD:
+        if reservation.group and reservation.state.is_unsent:
             self._by_group.setdefault(reservation.group, {})[reservation.id] = reservation
         self._state.hold(item, candidate.uid, candidate.name if candidate.by_name else "")
 
     def renew(self, reservation: Reservation, held_until: float) -> None:
-        """Extend a reservation to `held_until`. This never shortens it."""
-        assert reservation.state is State.HELD
-        self._hold_until(reservation, max(reservation.held_until, held_until))
+        """Extend a HELD reservation to `held_until`. This never shortens it."""
+        assert reservation.state.is_unsent
+        if reservation.state is State.HELD:
+            self._hold_until(reservation, max(reservation.held_until, held_until))
 
     def adopt(self, reservation: Reservation, attempt_id: str) -> None:
         """Transfer a reservation to an attempt, which is then notified of its end and of the result of its write."""
@@ -285,9 +298,16 @@ class Reservations:
 
     # --- the write ------------------------------------------------------------------------------------------------
 
+    def pre_bind(self, reservation: Reservation, timeout_at: float) -> None:
+        """Record that PreBind starts. The reservation no longer expires, because PreBind enforces `timeout_at`."""
+        assert reservation.state is State.HELD
+        self._holds.discard(reservation.id)
+        reservation.state, reservation.held_until = State.PRE_BINDING, timeout_at
+        reservation.pre_bound = self._state.assumed.of_holder(reservation.item.uid)
+
     def send(self, reservation: Reservation, version: int) -> None:
         """Record that the bind is being sent, conditional on the resourceVersion `version`."""
-        assert reservation.state is State.HELD
+        assert reservation.state.is_unsent
         assert reservation.id not in self._by_group.get(reservation.group, ()), "its group is not committed"
         self._holds.discard(reservation.id)
         reservation.state = State.BINDING
@@ -318,7 +338,7 @@ class Reservations:
         reservation = self._by_item.get(item.uid)
         if reservation is None:
             return
-        if reservation.state is State.HELD:
+        if reservation.state.is_unsent:
             if not _still_ours(reservation, item):
                 self.drop(reservation, End.ITEM_CHANGED)
             return
@@ -340,8 +360,8 @@ class Reservations:
             self.drop(reservation, End.ITEM_GONE)
 
     def candidate_gone(self, uid: str) -> None:
-        """Drop the HELD reservations on a candidate that was removed or replaced."""
-        lost = [held for held in self._by_id.values() if held.candidate.uid == uid and held.state is State.HELD]
+        """Drop the reservations on a candidate that was removed or replaced, unless their bind was sent."""
+        lost = [held for held in self._by_id.values() if held.candidate.uid == uid and held.state.is_unsent]
         self.drop_all(lost, End.CANDIDATE_GONE)
 
     def _apply_newest(self, reservation: Reservation) -> None:

@@ -12,8 +12,10 @@ from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
+from berth_server.state.assumed import Assumed
 from berth_server.state.cluster import ClusterState
 from berth_server.state.occupancy import Place, Presence, presence_of
 from berth_server.state.pool import Columns, Int64s
@@ -51,26 +53,27 @@ class _Use:
 class Trial:
     """Tentative placements and removals on top of the state. A trial belongs to the one decision that created it."""
 
-    __slots__ = ("_delta", "_generation", "_log", "_placed", "_removed", "_state", "_uids", "_use")
+    __slots__ = ("_assumed", "_delta", "_generation", "_log", "_placed", "_removed", "_state", "_uids", "_use")
 
     def __init__(self, state: ClusterState) -> None:
         self._state = state
         self._generation = state.generation
         self._placed, self._removed = _Layer(1), _Layer(-1)
-        self._log: list[tuple[_Layer, Hashable, Presences | None]] = []
-        """Each change, with the value that it replaced."""
+        self._log: list[tuple[_Layer, Hashable, Presences | None, Assumptions]] = []
+        """Each change, with the values that it replaced."""
+        self._assumed: Assumed[Hashable] = Assumed()
         self._delta: dict[str, dict[str, int]] = {}
         """Candidate UID -> resource -> the exact difference from the ledger."""
         self._uids: set[str] = set()
         self._use: dict[PoolKey, _Use] = {}
 
-    def place(self, item: Item, candidate: str) -> None:
+    def place(self, item: Item, candidate: str, assumed: Assumptions = ()) -> None:
         """Place an item on the candidate with that UID, replacing its earlier placement in this trial.
 
-        To move an item that the state already has on a candidate, `remove` it first.
+        `assumed` comes from `Cycle.reserve`. To move an item that the state has on a candidate, `remove` it first.
         """
         # Hypothetical items have no UID, and each placement of one counts.
-        self._change(self._placed, item.uid or object(), {candidate: presence_of(item)})
+        self._change(self._placed, item.uid or object(), {candidate: presence_of(item)}, assumed)
 
     def unplace(self, uid: str) -> None:
         """Take back the trial's placement of an item, if there is one."""
@@ -115,7 +118,8 @@ class Trial:
         shown.flags.writeable = False
         besides = {candidate: presence.target for candidate, presence in own.items()}
         targets = placed.targets.get((item.kind, item.namespace))
-        return view.with_overlay(Overlay(shown, targets, besides, placed.targets, removed.targets, is_removed))
+        overlay = Overlay(shown, targets, besides, placed.targets, removed.targets, is_removed, self._assumed)
+        return view.with_overlay(overlay)
 
     def _follow_state(self) -> None:
         """Catch up with the state, in which a removed item may have changed, moved or disappeared."""
@@ -145,12 +149,14 @@ class Trial:
             delta = _plus(dict(delta), presence, -1)
         used[:, row] = [min(base.get(name, 0) + delta.get(name, 0), MAX_UNITS) for name in columns.resources]
 
-    def _change(self, layer: _Layer, key: Hashable, presences: Presences | None) -> None:
-        self._log.append((layer, key, layer.items.get(key)))
-        self._set(layer, key, presences)
+    def _change(self, layer: _Layer, key: Hashable, presences: Presences | None, assumed: Assumptions = ()) -> None:
+        self._log.append((layer, key, layer.items.get(key), self._assumed.of_holder(key)))
+        self._set(layer, key, presences, assumed)
 
-    def _set(self, layer: _Layer, key: Hashable, presences: Presences | None) -> None:
+    def _set(self, layer: _Layer, key: Hashable, presences: Presences | None, assumed: Assumptions = ()) -> None:
         """Put an item into a layer, or with None take it out. A removed item gets its presences from the state."""
+        if layer is self._placed and (assumed or self._assumed.by_holder):
+            self._assumed.set(key, assumed)
         for candidate, presence in layer.items.pop(key, _NOWHERE).items():
             self._charge(candidate, presence, -layer.sign)
             layer.targets[presence.place].remove(presence.target, candidate)

@@ -18,11 +18,13 @@ from typing import Any, TypeVar
 import numpy as np
 from numpy.typing import NDArray
 
+from berth_server.objects.assumptions import Assumption, ClaimKey
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.related import FORBIDDEN, Related, RelatedKey
 from berth_server.objects.selectors import Selector
+from berth_server.state.assumed import Assumed
 from berth_server.state.domains import Domains, domains_by, domains_of, topology_value
 from berth_server.state.nominations import Nominations, Nominee, held_capacity
 from berth_server.state.occupancy import Named, Occupancy, Place
@@ -49,6 +51,7 @@ class SharedState:
     related: Mapping[RelatedKey, Related]
     nominations: Nominations
     selectors: SelectorIndex
+    assumed: Assumed[str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +80,8 @@ class Overlay:
     """The targets of the state that the trial has removed."""
     is_removed: bool
     """Whether the item itself is among them."""
+    assumed: Assumed[Hashable]
+    """The assumptions of the trial's placements."""
 
 
 class View:
@@ -93,6 +98,7 @@ class View:
         "_overlay",
         "_place",
         "_targets",
+        "_uid",
         "columns",
         "generation",
         "nominated",
@@ -108,7 +114,7 @@ class View:
         self.pool = pool
         self.columns = columns = pool.columns()
         self.generation = generation
-        self._around = around
+        self._around, self._uid = around, item.uid
         self._overlay: Overlay | None = None
         occupancy = around.occupancy
         self._place = place = (item.kind, item.namespace)
@@ -249,6 +255,12 @@ class View:
     def selecting(self, kind: str, namespace: str, labels: Mapping[str, str]) -> list[Selector]:
         """Return the selectors of the related objects of this kind that select `labels`. See SelectorIndex."""
         return list(self._around.selectors.matching((self.pool.key.kind, kind, namespace), labels))
+
+    def assumed(self, plugin: str) -> Mapping[ClaimKey, Assumption]:
+        """Return a plugin's assumptions by claim, except the item's own. `related` may already show some of them."""
+        found = self._around.assumed.of_plugin(plugin, self._uid)
+        tried = None if self._overlay is None else self._overlay.assumed.of_plugin(plugin, self._uid)
+        return {**found, **tried} if found and tried else tried or found
 
     def is_forbidden(self, kind: str) -> bool:
         """Whether Berth may not list this kind of object, so that `related` finds none even if some exist."""

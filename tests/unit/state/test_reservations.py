@@ -38,7 +38,9 @@ class Desk:
             held_until=HELD_UNTIL,
             wall=NOW,
         )
-        if state is not State.HELD:
+        if state is State.PRE_BINDING:
+            self.reservations.pre_bind(held, HELD_UNTIL)
+        elif state is not State.HELD:
             self.reservations.send(held, SENT)
         if state is State.UNCONFIRMED:
             self.reservations.unknown(held, SENT)
@@ -135,6 +137,8 @@ TABLE: dict[str, tuple[Event, tuple[object, object, object, object]]] = {
     "succeeded": (succeeds, (REFUSED, State.BOUND, State.BOUND, REFUSED)),
     "unknown": (unknown, (REFUSED, State.UNCONFIRMED, REFUSED, REFUSED)),
 }
+# PRE_BINDING reacts as HELD does, but does not expire.
+STATES = (State.HELD, State.BINDING, State.UNCONFIRMED, State.BOUND, State.PRE_BINDING)
 
 
 @pytest.mark.parametrize(
@@ -142,7 +146,7 @@ TABLE: dict[str, tuple[Event, tuple[object, object, object, object]]] = {
     [
         pytest.param(state, event, want, id=f"{state.value} {name}")
         for name, (event, wants) in TABLE.items()
-        for state, want in zip(State, wants, strict=True)
+        for state, want in zip(STATES, (*wants, STAYS if event is expires else wants[0]), strict=True)
     ],
 )
 def test_every_state_times_every_event(state: State, event: Event, want: object) -> None:
@@ -192,7 +196,7 @@ def test_observations_while_binding_are_remembered(observations: list[Item], the
     assert want in (held.state, *desk.ends)
 
 
-@pytest.mark.parametrize("state", [pytest.param(state, id=state.value) for state in State if state is not State.HELD])
+@pytest.mark.parametrize("state", [pytest.param(state, id=state.value) for state in State if not state.is_unsent])
 def test_room_counts_once_at_every_instant(state: State) -> None:
     """Exactly one slot is used from the hold until the assignment replaces it."""
     desk = Desk()

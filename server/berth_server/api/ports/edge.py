@@ -10,8 +10,8 @@ from typing import Any, Protocol
 
 from berth_server.objects.decode import Undecodable
 from berth_server.objects.followed import Absence
-from berth_server.objects.resources import Resource
-from berth_server.objects.writes import StatusPatch, Write
+from berth_server.objects.resources import Identity, Resource
+from berth_server.objects.writes import ObjectWrite, StatusPatch, Write
 
 
 class KubeError(Exception):
@@ -159,6 +159,13 @@ class Store(Protocol):
         The API server neither checks that the target exists nor returns the new version. Raises a KubeError.
         ConflictError means that `version` is outdated, that the UID differs, or that the object is already bound, gated
         or terminating.
+        """
+        ...
+
+    async def apply(self, write: ObjectWrite) -> Identity:
+        """Patch, create or delete an object, and return its UID and new version. A deletion returns version 0.
+
+        Raises a KubeError. ConflictError means that the version is outdated or that the name is taken.
         """
         ...
 

@@ -82,7 +82,7 @@ class _Evaluation:
         for some in chunks(taken.placed if keep else ()):
             await self._context.pause()
             for each in some:
-                self._context.trial.place(each.item, each.candidate)
+                self._context.trial.place(each.item, each.candidate, each.assumed)
         return taken
 
     async def _in_all_places(self, leaf: Leaf, places: list[Region]) -> Outcome | None:

@@ -55,9 +55,9 @@ async def fill(context: PlacementContext, leaf: Leaf, region: Region, explain: E
         codes = cycle.filter(rows)
         row = _choose(context, cycle, rows, codes)
         if row >= 0:
-            candidate = cycle.view.columns.uids[row]
-            context.trial.place(item, candidate)
-            filled.placed.append(Placed(item, candidate))
+            candidate, assumed = cycle.view.columns.uids[row], cycle.reserve(row)
+            context.trial.place(item, candidate, assumed)
+            filled.placed.append(Placed(item, candidate, assumed))
         else:
             filled.refused.append(Refused(item, explain(cycle, rows, codes, not filled.refused)))
         filled.left -= 1

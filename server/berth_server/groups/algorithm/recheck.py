@@ -96,7 +96,9 @@ def still_fit(context: PlacementContext, members: Sequence[tuple[Region, Placed]
         row = cycle.view.columns.row_of_uid.get(each.candidate)
         if row is None or row not in context.rows(cycle.view, region) or cycle.filter_one(row):
             return False
-        context.trial.place(each.item, each.candidate)
+        if cycle.reserve(row) != each.assumed:
+            return False
+        context.trial.place(each.item, each.candidate, each.assumed)
     return True
 
 
@@ -113,7 +115,7 @@ async def caused_by_later(context: PlacementContext, placed: Sequence[Placed]) -
     for some in chunks(placed if dependent else ()):
         await context.pause()
         for each in some:
-            context.trial.place(each.item, each.candidate)
+            context.trial.place(each.item, each.candidate, each.assumed)
     found = {}
     for each in dependent:
         await context.pause()
@@ -126,5 +128,5 @@ async def caused_by_later(context: PlacementContext, placed: Sequence[Placed]) -
             local = {plugin.NAME for plugin in cycle.profile.filters if plugin.ROW_LOCAL}
             codes = cycle.filter_all(row)
             found[each.item.uid] = tuple(code for code in codes if cycle.profile.reasons[code - 1][0] not in local)
-        context.trial.place(each.item, each.candidate)
+        context.trial.place(each.item, each.candidate, each.assumed)
     return found

@@ -9,6 +9,7 @@ from enum import Enum
 from typing import Any, Final
 
 from berth_server.groups.model.tree import Tree
+from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.item import Item
 
 NOBODY: Final = "no pods were schedulable"
@@ -29,10 +30,11 @@ class Verdict(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Placed:
-    """A member and the UID of the candidate chosen for it."""
+    """A member and the UID of the candidate chosen for it, with the volumes and devices that it gets there."""
 
     item: Item
     candidate: str
+    assumed: Assumptions = ()
 
 
 @dataclass(frozen=True, slots=True)

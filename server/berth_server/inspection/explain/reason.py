@@ -71,7 +71,8 @@ def reason_of(
             return _no_fit(kind, item, plan.diagnosis)
     assert isinstance(result, Fits | Unschedulable)
     if (held := result.reservation) is not None:
-        return WaitReason.RESERVED.value, f"{item.title} is reserved on {held.candidate.name} by {held.owner}."
+        waits = f", and waits for {held.waiting_for}" if held.waiting_for else ""
+        return WaitReason.RESERVED.value, f"{item.title} is reserved on {held.candidate.name} by {held.owner}{waits}."
     assert isinstance(result, Fits)
     if brake is None:
         return WaitReason.FITS.value, f"{item.title} would go to {result.candidate.name}."

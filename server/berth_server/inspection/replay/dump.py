@@ -19,6 +19,7 @@ from berth_server.config.file import Config
 from berth_server.inspection.replay import format1
 from berth_server.inspection.replay.encoding import Encoder, UnknownNameError, decode
 from berth_server.inspection.replay.registry import Registry
+from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.faults import shown
 from berth_server.objects.group import Group
@@ -33,7 +34,17 @@ FORMAT: Final = 2
 """See docs/reference/dump-format.md for the changes that need a new format."""
 FORMAT_KEY: Final = "berthDump"
 """The first key of the document. Its value is the format version."""
-SECTIONS: Final = ("related", "candidates", "groups", "items", "reservations", "queue", "journal", "decisions")
+SECTIONS: Final = (
+    "related",
+    "candidates",
+    "groups",
+    "items",
+    "reservations",
+    "assumed",
+    "queue",
+    "journal",
+    "decisions",
+)
 """The keys of the document that hold lists of records. Each is also an attribute of `Dump`."""
 CHUNK_BYTES: Final = 32 * 1024
 """The size of one chunk of output, which takes about two milliseconds to encode."""
@@ -74,6 +85,7 @@ class Dump:
     queue: Sequence[PendingRow]
     journal: Sequence[Undo]
     decisions: Sequence[Decision]
+    assumed: Sequence[tuple[str, Assumptions]] = ()
     format: int = FORMAT
     """The format in which it was written."""
 
@@ -115,6 +127,7 @@ async def take(service: PlacementService, config: Config, as_of: int | None, *, 
         queue=queue,
         journal=list(state.journal),
         decisions=list(service.decisions),
+        assumed=list(state.assumed.by_holder.items()),
     )
     for found in service.queue.listed():
         if found is None:

@@ -29,6 +29,8 @@ class Restored:
             service.state.put_item(item)
         for reservation in dump.reservations:
             service.reservations.restore(reservation)
+        for holder, assumed in dump.assumed:
+            service.state.assume(holder, assumed)
         for row in dump.queue:
             # The queue was listed after the state was captured, so it may contain newer items.
             if row.key.uid in service.state.items or service.state.groups.get(row.key.uid) is not None:
@@ -67,6 +69,8 @@ class Restored:
                 state.hold(state.items[key], *value)
             case Table.HOLDS:
                 self._orphaned[key] = value
+            case Table.ASSUMED:
+                state.assume(key, value)
 
     def _remove(self, table: Table, key: Any) -> None:
         state = self._service.state
@@ -81,3 +85,5 @@ class Restored:
                 state.remove_item(key)
             case Table.HOLDS:
                 state.unhold(key)
+            case Table.ASSUMED:
+                state.assume(key, ())

@@ -116,9 +116,9 @@ class Placer:
                 result = replace(result, reason=reason, message=diagnosis.message, diagnosis=diagnosis)
                 break
             if item.uid:
-                fork.place(item, columns.uids[row])
+                fork.place(item, columns.uids[row], cycle.reserve(row))
             else:
-                fork.place_copy(presence, columns.uids[row])
+                fork.place_copy(presence, columns.uids[row], cycle.reserve(row))
             placements[columns.names[row]] += 1
             placed += 1
             self._placed += 1
@@ -173,9 +173,9 @@ class Placer:
             self._fork.put_group(group)
         async for each in self._pause.each(outcome.placed):
             if as_copy:
-                self._fork.place_copy(presence_of(each.item), each.candidate)
+                self._fork.place_copy(presence_of(each.item), each.candidate, each.assumed)
             else:
-                self._fork.place(each.item, each.candidate)
+                self._fork.place(each.item, each.candidate, each.assumed)
         self._placed += len(outcome.placed)
 
     def _with_plan(self, result: StepResult, plan: PlanGroupResult) -> StepResult:

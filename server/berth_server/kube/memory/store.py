@@ -20,8 +20,9 @@ from berth_server.kube.memory.mergepatch import merge_by_type, merge_patch
 from berth_server.kube.memory.watch import Watch
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.decode import DecodeError
-from berth_server.objects.resources import Resource
+from berth_server.objects.resources import Identity, Resource
 from berth_server.objects.timestamps import format_time
+from berth_server.objects.writes import CreateObject, DeleteObject, ObjectWrite, PatchObject
 
 JSON = dict[str, Any]
 PAGE: Final = 500
@@ -131,6 +132,24 @@ class EmbeddedStore:
         others = [each for each in status.get("conditions") or () if each.get("type") != bound["type"]]
         new = {**old, "spec": {**spec, "nodeName": target}, "status": {**status, "conditions": [*others, bound]}}
         await self._commit(ref, EventType.MODIFIED, self._successor(stored, new))
+
+    async def apply(self, write: ObjectWrite) -> Identity:
+        """See Store."""
+        if isinstance(write, CreateObject):
+            return msgspec.convert(
+                (await self.create(write.manifest(self._scheme.api(write.kind))))["metadata"], Identity
+            )
+        ref = ObjectRef(write.kind, write.namespace, write.name, write.uid)
+        stored = self._find(ref)
+        _check_version(ref, stored, str(write.version or ""))
+        if isinstance(write, DeleteObject):
+            await self.delete(ref)
+            return Identity(write.name, write.namespace, write.uid)
+        assert isinstance(write, PatchObject)
+        if write.subresource:
+            return (await self.patch_status(ref, write.body["status"], version=stored.version)).metadata
+        patch = msgspec.json.decode(msgspec.json.encode(write.body))
+        return msgspec.convert((await self.update(merge_patch(_json(stored), patch)))["metadata"], Identity)
 
     # --- writes of other clients -------------------------------------------------------------------------------
 

@@ -2,7 +2,7 @@
 
 The write runs in its own task, so its outcome is recorded even if the call is cancelled or times out. A repeated call
 waits for the same task. A reservation goes from HELD to BINDING only once, with no await between the check and the
-change.
+change. If the item's claims have to be written first, PreBind runs in between, and the check is repeated after it.
 
 A reservation sets aside capacity for an item (a Pod or Run) on a candidate (a Node or Runtime Pod). An attempt is a
 driver's work on one queue entry, from Pop to Done.
@@ -30,6 +30,7 @@ from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item
 from berth_server.placement.binding.assign import assign
+from berth_server.placement.binding.pre_bind import TIMEOUT_SECONDS, PreBinder, waiting_for_claims
 from berth_server.placement.context.api_client import ApiClient, outgoing
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.breaker import CircuitBreaker
@@ -56,10 +57,12 @@ class Binder:
     _breaker: CircuitBreaker
     _telemetry: Telemetry
     _reserver: Reserver
+    _pre_binder: PreBinder
     _unsettled: Callable[[Reservation], None]
     """Called with each reservation whose write has an unknown outcome."""
     _slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(MAX_BINDS_IN_FLIGHT))
     _writes: dict[str, asyncio.Task[CycleResult[int]]] = field(default_factory=dict)
+    _pre_binds: dict[str, asyncio.Task[CycleResult[int]]] = field(default_factory=dict)
 
     async def bind(self, request: BindRequest, *, with_group: bool = False) -> results.BindResult:
         """See ports.Service. BindGroup sets `with_group`, which allows the item to be a group member."""
@@ -74,8 +77,16 @@ class Binder:
         if attempt is not None:
             self._reservations.adopt(found, attempt.id)
         if found.state is State.HELD:
-            self._begin(found)
-        if found.state is State.BINDING:
+            self._check(found)
+            if with_group or not self._pre_binder.is_needed(found):
+                self._send(found)
+            else:
+                self._start_pre_bind(found)
+        if found.state is State.PRE_BINDING:
+            if attempt is not None:
+                raise waiting_for_claims(found.item.title)
+            outcome, result = results.BindOutcome.BOUND, await asyncio.shield(self._pre_binds[found.id])
+        elif found.state is State.BINDING:
             # Shield the task, because the write's outcome must be recorded even if the caller disconnects.
             outcome, result = results.BindOutcome.BOUND, await asyncio.shield(self._writes[found.id])
         else:
@@ -119,8 +130,26 @@ class Binder:
         take = ReserveRequest(named, candidate, request.owner, hold=DEFAULT_HOLD_SECONDS, attempt_id=request.attempt_id)
         return self._reserver.take(self._reader.new_cycle(item), take)
 
-    def _begin(self, reservation: Reservation) -> None:
-        """Check the reservation again and send its write. If the check fails, drop the reservation and raise."""
+    def _start_pre_bind(self, reservation: Reservation) -> None:
+        self._reservations.pre_bind(reservation, self._reader.clock.monotonic() + TIMEOUT_SECONDS)
+        work, name = self._pre_bind(reservation), f"pre-bind {reservation.item.uid}"
+        task = self._pre_binds[reservation.id] = self._pre_binder.in_background(work, reservation.attempt_id, name)
+        task.add_done_callback(lambda _: self._pre_binds.pop(reservation.id, None))
+
+    async def _pre_bind(self, reservation: Reservation) -> CycleResult[int]:
+        """Wait for the item's claims, then bind it. Returns errors, because there may be no caller to await them."""
+        if error := await self._pre_binder.run(reservation):
+            self._reservations.drop(reservation, End.PRE_BIND_FAILED)
+            return CycleResult(CycleStatus.PRE_BIND_FAILED, error)
+        try:
+            self._check(reservation)
+        except Exception as lost:  # noqa: BLE001 -- `_check` has recorded it
+            return CycleResult(CycleStatus.CONFLICT, lost)
+        self._send(reservation)
+        return await asyncio.shield(self._writes[reservation.id])
+
+    def _check(self, reservation: Reservation) -> None:
+        """Check the reservation again. If the check fails, drop the reservation and raise."""
         try:
             lost = self._recheck(reservation)
         except Exception as bug:
@@ -131,6 +160,8 @@ class Binder:
             end, error = lost
             self._abort(reservation, end, CycleResult(CycleStatus.CONFLICT, error))
             raise error
+
+    def _send(self, reservation: Reservation) -> None:
         item = self._reader.state.items[reservation.item.uid]
         self._reservations.send(reservation, item.version)
         task = asyncio.create_task(self._write(reservation, item), name=f"bind {item.uid}")

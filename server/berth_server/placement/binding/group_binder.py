@@ -2,6 +2,9 @@
 
 If one member's write fails, the other members stay bound. The work runs in its own task, so that a caller that
 disconnects does not leave a gang half bound. A repeated call waits for the same task.
+
+If members have claims, PreBind ends for all of them before the first is bound. A member whose PreBind fails is left
+out, and the hold is released as a whole if the others do not reach the minimum.
 """
 
 import asyncio
@@ -16,14 +19,15 @@ from berth_server.api.results import BindOutcome, BindResult, Failure
 from berth_server.groups.model.assembly import fault_of
 from berth_server.groups.model.headcount import headcount
 from berth_server.objects.candidate import CandidateRef
-from berth_server.objects.group import Group
+from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.placement.binding.binder import Binder
+from berth_server.placement.binding.pre_bind import TIMEOUT_SECONDS, PreBinder, waiting_for_claims
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.holds import GroupHolds, reserved_by_other
 from berth_server.placement.groups.trees import Trees
-from berth_server.state.reservations import Reservation, Reservations
+from berth_server.state.reservations import End, Reservation, Reservations, State
 
 AT_ONCE: Final = 32
 """Concurrent writes per group. This is half of the binder's limit, so that other items are not starved."""
@@ -33,13 +37,15 @@ TURN_SECONDS: Final = 300.0
 
 @dataclass(frozen=True, slots=True)
 class _Binding:
-    """A hold that is being bound, identified by its `first` reservation.
+    """A hold that is being bound.
 
     The task returns errors instead of raising them, because there may be no caller to await it.
     """
 
-    first: Reservation
+    held: Sequence[Reservation]
     task: asyncio.Task[BindGroupResult | PlacementError]
+    in_background: bool = False
+    """Whether it waits for claims, which can take minutes."""
 
 
 @dataclass(eq=False)
@@ -52,6 +58,7 @@ class GroupBinder:
     _trees: Trees
     _holds: GroupHolds
     _binder: Binder
+    _pre_binder: PreBinder
     _bindings: list[_Binding] = field(default_factory=list)
     """Oldest first. A tree has two entries if it gets a new hold while the previous one is still being bound."""
 
@@ -62,37 +69,85 @@ class GroupBinder:
         if root is None:
             raise _nothing_held(request)
         held = self._reservations.of_group(root.uid)
-        binding = next((each for each in reversed(self._bindings) if each.first.group == root.uid), None)
-        if held and (binding is None or binding.first is not held[0]):
-            binding = self._begin(root, self._holds.own(root, request.owner))
+        binding = next((each for each in reversed(self._bindings) if each.held[0].group == root.uid), None)
+        if held and (binding is None or held[0] not in binding.held):
+            binding = self._begin(root, self._holds.own(root, request.owner), request.attempt_id)
         if binding is None:
             return await self._already_bound(root, request)
-        if binding.first.owner != request.owner:
+        if binding.held[0].owner != request.owner:
             raise reserved_by_other(root)
+        if binding.in_background and request.attempt_id:
+            raise waiting_for_claims(root.title)
         result = await asyncio.shield(binding.task)
         if isinstance(result, PlacementError):
             raise result
         return result
 
     async def drain(self) -> None:
-        """Wait until all group binds in progress have finished."""
-        while self._bindings:
-            await asyncio.wait([each.task for each in self._bindings])
+        """Wait until all group binds in progress have finished, except those that wait for claims."""
+        while tasks := [each.task for each in self._bindings if not self._waits(each)]:
+            await asyncio.wait(tasks)
 
-    def _begin(self, root: Group, held: Sequence[Reservation]) -> _Binding:
-        if held[0].checked_generation == self._reader.state.generation:
+    def _waits(self, binding: _Binding) -> bool:
+        return binding.in_background and any(
+            each.state is State.PRE_BINDING and self._reservations.get(each.id) for each in binding.held
+        )
+
+    def _begin(self, root: Group, held: Sequence[Reservation], attempt_id: str) -> _Binding:
+        name = f"bind {root.title}"
+        if any(map(self._pre_binder.is_needed, held)):
+            for each in held:
+                self._reservations.pre_bind(each, self._reader.clock.monotonic() + TIMEOUT_SECONDS)
+            task = self._pre_binder.in_background(self._pre_bound(root, held), attempt_id, name)
+            binding = _Binding(held, task, in_background=True)
+        elif held[0].checked_generation == self._reader.state.generation:
             # Nothing has changed since the decision, so commit without a recheck. By the time a task starts, the state
             # may have changed, and the hold would need a costly recheck.
             self._commit(root)
-            binding = _Binding(held[0], asyncio.create_task(self._all(held), name=f"bind {root.title}"))
+            binding = _Binding(held, asyncio.create_task(self._all(held), name=name))
         else:
-            binding = _Binding(held[0], asyncio.create_task(self._checked(root, held), name=f"bind {root.title}"))
+            binding = _Binding(held, asyncio.create_task(self._checked(root, held), name=name))
         self._bindings.append(binding)
         binding.task.add_done_callback(lambda _: self._bindings.remove(binding))
         return binding
 
     def _commit(self, root: Group) -> None:
         self._reservations.commit(root.uid, self._reader.clock.monotonic() + TURN_SECONDS)
+
+    async def _pre_bound(self, root: Group, held: Sequence[Reservation]) -> BindGroupResult | PlacementError:
+        """Run PreBind for all members, then bind those for which it succeeded."""
+        failed: dict[Reservation, PlacementError] = {}
+
+        async def pre_bind(member: Reservation) -> None:
+            if error := await self._pre_binder.run(member):
+                failed[member] = error
+                self._leave_out(root, member)
+
+        try:
+            await self._holds.confirm(root, held, "bind")
+        except PlacementError as error:
+            return error
+        # Repeat, because a claim that was ready may have changed while others were still waiting.
+        while waiting := [each for each in held if each not in failed and self._pre_binder.is_needed(each)]:
+            await asyncio.gather(*map(pre_bind, waiting))
+        ready = [each for each in held if each not in failed]
+        if failed and not (ready and self._reservations.get(ready[0].id)):
+            return next(iter(failed.values()))
+        result = await self._checked(root, ready)
+        if isinstance(result, PlacementError):
+            return result
+        left_out = [_member(each.item, _failure(error)) for each, error in failed.items()]
+        return BindGroupResult([*result.members, *left_out])
+
+    def _leave_out(self, root: Group, member: Reservation) -> None:
+        """Drop a member whose PreBind has failed, and the whole hold if a group then stays below its minimum."""
+        if self._reservations.get(member.id) is None:
+            return
+        self._reservations.exclude(member, End.PRE_BIND_FAILED)
+        state = self._reader.state
+        for group in (root, state.groups.named(POD_GROUP, member.item.namespace, member.item.group or "")):
+            if group is None or not headcount(state, group).enough_soon:
+                self._reservations.drop_group(root.uid, End.PRE_BIND_FAILED)
 
     async def _checked(self, root: Group, held: Sequence[Reservation]) -> BindGroupResult | PlacementError:
         try:
@@ -117,7 +172,7 @@ class GroupBinder:
         try:
             bound = await self._binder.bind(BindRequest(held.id, held.owner, attempt_id), with_group=True)
         except PlacementError as error:
-            return _member(held.item, Failure(error.reason, error.message, error.metadata))
+            return _member(held.item, _failure(error))
         return _member(held.item, bound)
 
     async def _already_bound(self, root: Group, request: BindGroupRequest) -> BindGroupResult:
@@ -134,6 +189,10 @@ class GroupBinder:
             elif written is not None:
                 members.append(await self._one(written))
         return BindGroupResult(members)
+
+
+def _failure(error: PlacementError) -> Failure:
+    return Failure(error.reason, error.message, error.metadata)
 
 
 def _member(item: Item, result: BindResult | Failure) -> MemberBound:

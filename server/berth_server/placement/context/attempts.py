@@ -42,6 +42,10 @@ class Attempt:
     lease: float = 0.0
     parts: "dict[str, Attempt]" = field(default_factory=dict)
     """For a group tree: a child attempt for each reserved member, by UID, with the result of that member's bind."""
+    is_retained: bool = False
+    """Whether a bind continues in the background. Until it ends, the attempt has no lease and Done is deferred."""
+    is_done: bool = False
+    """Whether the driver has called Done, or has gone, while the attempt was retained."""
 
 
 class Attempts:
@@ -97,9 +101,33 @@ class Attempts:
     def extend(self, attempt_id: str, now: float) -> None:
         """Renew the lease because the attempt made progress. The id of a child attempt renews its parent."""
         attempt = self._attempts.get(attempt_id.partition("/")[0])
-        if attempt is not None:
+        if attempt is not None and not attempt.is_retained:
             attempt.lease_until = now + attempt.lease
             self._leases.push(attempt.id, attempt.lease_until)
+
+    def retain(self, attempt_id: str) -> None:
+        """Keep an attempt, if there is one, until `release`."""
+        if attempt := self._attempts.get(attempt_id):
+            attempt.is_retained = True
+            self._leases.discard(attempt_id)
+
+    def defer_end(self, attempt_id: str) -> bool:
+        """Return whether the attempt is retained. If so, note that its driver has finished with it."""
+        attempt = self._attempts.get(attempt_id)
+        if attempt is None or not attempt.is_retained:
+            return False
+        attempt.is_done = True
+        return True
+
+    def release(self, attempt_id: str) -> bool:
+        """Undo `retain`. Return True if the caller must end the attempt; otherwise the driver gets a new lease."""
+        attempt = self._attempts.get(attempt_id)
+        if attempt is None:
+            return False
+        attempt.is_retained = False
+        self.extend(attempt_id, self._clock.monotonic())
+        self._schedule_wakeup(attempt.lease_until)
+        return attempt.is_done
 
     def end(self, attempt_id: str) -> Attempt:
         """Remove and return the attempt, with its children. Raises PlacementError ATTEMPT_OVER."""

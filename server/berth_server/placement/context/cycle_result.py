@@ -5,7 +5,7 @@ result to decide how to requeue the key, which is the queue entry of the item or
 """
 
 from enum import Enum, auto
-from typing import Generic, TypeVar
+from typing import Final, Generic, TypeVar
 
 from msgspec import Struct
 
@@ -34,9 +34,15 @@ class CycleStatus(Enum):
     RETRY_DELAY = auto()
     REFUSED = auto()
     """The API server refused the assignment, for a reason other than a conflict."""
+    PRE_BIND_FAILED = auto()
+    """A claim could not be written, or did not become ready."""
     SELECTION_ERROR = auto()
     """A plugin failed."""
     ERROR = auto()
+
+
+FAILED_BINDS: Final = (CycleStatus.PRE_BIND_FAILED, CycleStatus.REFUSED, CycleStatus.ERROR, CycleStatus.CONFLICT)
+"""The ways in which a bind fails, worst first."""
 
 
 class CycleResult(Struct, Generic[T_co], frozen=True):

@@ -35,6 +35,7 @@ def reservation_info(clock: Clock, reservation: Reservation) -> results.Reservat
         owner=reservation.owner,
         created_at=instant(reservation.created_at),
         decision_id=reservation.decision_id,
+        waiting_for=reservation.waiting_for,
     )
 
 

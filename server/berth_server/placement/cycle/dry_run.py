@@ -36,7 +36,7 @@ def dry_run(
     group = item.group or ""
     if trial is not None and row >= 0 and held is None:
         # A reserved item already uses capacity, so it is not placed again.
-        trial.place(item, cycle.view.columns.uids[row])
+        trial.place(item, cycle.view.columns.uids[row], cycle.reserve(row))
     result: results.PlanOutcome = (
         results.Unschedulable(reservation, group)
         if row < 0

@@ -90,6 +90,7 @@ class Reserver:
             error = conflict(item, cycle.view.columns.names[row], rejection_at(cycle, row, code))
             return CycleResult(CycleStatus.CONFLICT, error)
         check_quota(self._reader, self._reservations, (item,), request.owner)
+        assumed = cycle.reserve(row)
         recorded = decision_results.of_cycle(cycle, row, diagnosis or EMPTY_DIAGNOSIS)
         basis = Basis.CALLER if diagnosis is None else Basis.SNAPSHOT
         decision_id = self._decisions.record(item, recorded, request.owner, cycle.profile.name, basis)
@@ -101,6 +102,7 @@ class Reserver:
             held_until=clock.monotonic() + request.hold,
             wall=clock.wall(),
             profile=cycle.profile.name,
+            assumed=assumed,
         )
         reservation.decision_id = decision_id
         return CycleResult(CycleStatus.RESERVED, reservation)

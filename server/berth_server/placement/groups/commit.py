@@ -140,9 +140,6 @@ class GroupCommitter:
         assignments = []
         for _, each in members:
             part_id = "" if attempt is None else self._attempts.part(attempt, each.item.uid).id
-            assignments.append(
-                MemberAssignment(
-                    self._reader.state.items[each.item.uid], self._reader.state.candidates[each.candidate], part_id
-                )
-            )
+            item, candidate = self._reader.state.items[each.item.uid], self._reader.state.candidates[each.candidate]
+            assignments.append(MemberAssignment(item, candidate, part_id, each.assumed))
         return assignments

@@ -50,10 +50,10 @@ class GroupHolds:
         """
         hold = self._reservations.of_group(root.uid)
         some = hold or filter(None, map(self._reservations.of_item, members_below(self._reader.state, root)))
-        first = next((each for each in some if each.state is State.HELD), None)
+        first = next((each for each in some if each.state.is_unsent), None)
         if first is not None and owner not in (None, first.owner):
             raise reserved_by_other(root)
-        if first is not None and not hold:
+        if first is not None and (not hold or first.state is State.PRE_BINDING):
             message = f"{root.title} is being bound: call BindGroup to wait for the result."
             raise PlacementError(Reason.BIND_IN_PROGRESS, message, metadata=about(root))
         return hold
@@ -68,7 +68,7 @@ class GroupHolds:
     async def confirm(self, root: Group, held: Sequence[Reservation], stage: str) -> None:
         """Check that a hold is still valid, yielding to the event loop at intervals.
 
-        If this returns, every reservation in the hold is HELD. If the hold is not valid, release all of it, count a
+        If this returns, no bind of the hold has been sent. If the hold is not valid, release all of it, count a
         conflict in the metric for `stage`, and raise PlacementError RESERVATION_CONFLICT.
         """
         if held[0].checked_generation == self._reader.state.generation:

@@ -14,7 +14,7 @@ from berth_server.objects.item import Item
 from berth_server.observability.metrics import Metrics
 from berth_server.placement.context.attempts import Attempt, Attempts
 from berth_server.placement.context.breaker import CircuitBreaker
-from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
+from berth_server.placement.context.cycle_result import FAILED_BINDS, CycleResult, CycleStatus
 from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.notifier import Notifier
 from berth_server.placement.context.reader import Reader
@@ -68,7 +68,7 @@ class EventHandlers:
 
     def _is_requeued_by(self, attempt: Attempt, item: Item) -> bool:
         """Whether Done will requeue the item. That needs a failed attempt whose key is still the item's key."""
-        has_failed = attempt.result.status in {CycleStatus.CONFLICT, CycleStatus.ERROR, CycleStatus.REFUSED}
+        has_failed = attempt.result.status in FAILED_BINDS
         return has_failed and self._queue.key_of(attempt.number) == self._groups.key_of(item)
 
     def updated(self, change: Update) -> None:

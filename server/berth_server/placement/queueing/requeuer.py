@@ -14,7 +14,7 @@ from berth_server.objects.item import Stage
 from berth_server.placement.context.api_client import ApiClient
 from berth_server.placement.context.attempts import Attempt
 from berth_server.placement.context.breaker import CircuitBreaker
-from berth_server.placement.context.cycle_result import CycleStatus
+from berth_server.placement.context.cycle_result import FAILED_BINDS, CycleStatus
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.queueing.group_keys import GroupKeys
@@ -94,8 +94,7 @@ class Requeuer:
             self._queue.rekey(key, self._reader.clock.monotonic())
         if not attempt.is_group or attempt.result.status is not CycleStatus.RESERVED:
             return attempt.result.status, [attempt]
-        failures = () if key is None else (CycleStatus.REFUSED, CycleStatus.ERROR, CycleStatus.CONFLICT)
-        for status in (CycleStatus.RESERVED, *failures):
+        for status in (CycleStatus.RESERVED, *(() if key is None else FAILED_BINDS)):
             if members := [part for part in attempt.parts.values() if part.result.status is status]:
                 return status, members
         return CycleStatus.SETTLED if key is None else CycleStatus.BOUND, [attempt]
@@ -133,6 +132,8 @@ class Requeuer:
                 alone = all(self._breaker.is_alone(each.uid) for each in having)
                 message = f"the API server refuses {what}: {result.reasons[0]}"
                 return Error(message, not_before, refused=True, alone=alone, size=size)
+            case CycleStatus.PRE_BIND_FAILED:
+                return Error(result.message, refused=True, size=size)
             case CycleStatus.SELECTION_ERROR | CycleStatus.ERROR | CycleStatus.NOTHING:
                 return Error(result.message, not_before, size=size)
 

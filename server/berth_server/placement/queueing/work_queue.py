@@ -93,6 +93,8 @@ class WorkQueue:
 
     async def done(self, attempt_id: str) -> None:
         """See ports.Service."""
+        if self._attempts.defer_end(attempt_id):
+            return
         try:
             await self._requeuer.end(self._attempts.end(attempt_id))
         finally:
@@ -102,7 +104,8 @@ class WorkQueue:
     def abandon(self, attempt_ids: Sequence[str]) -> None:
         """See ports.Service."""
         for attempt in filter(None, map(self._attempts.find, attempt_ids)):
-            self._requeuer.lose(self._attempts.end(attempt.id))
+            if not self._attempts.defer_end(attempt.id):
+                self._requeuer.lose(self._attempts.end(attempt.id))
         self.notifier.notify()
 
     # --- time -----------------------------------------------------------------------------------------------------

@@ -20,6 +20,7 @@ _MIN_INT32: Final = -(2**31)
 _MAX_INT32: Final = 2**31 - 1
 _STATE: Final = {
     results.ReservationState.HELD: pb.RESERVATION_STATE_HELD,
+    results.ReservationState.PRE_BINDING: pb.RESERVATION_STATE_PRE_BINDING,
     results.ReservationState.BINDING: pb.RESERVATION_STATE_BINDING,
     results.ReservationState.UNCONFIRMED: pb.RESERVATION_STATE_UNCONFIRMED,
     results.ReservationState.BOUND: pb.RESERVATION_STATE_BOUND,
@@ -141,6 +142,7 @@ def put_reservation(into: pb.Reservation, reservation: results.ReservationInfo) 
         put_instant(into.held_until, reservation.held_until)
     into.owner = reservation.owner
     into.decision_id = reservation.decision_id
+    into.waiting_for = reservation.waiting_for
     put_instant(into.created_at, reservation.created_at)
 
 

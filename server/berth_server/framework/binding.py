@@ -1,0 +1,76 @@
+"""The Reserve and PreBind extension points, for plugins that choose volumes or devices for an item's claims.
+
+Reserve runs in the same atomic step as the reservation of capacity, and its assumptions end with that reservation.
+PreBind then brings the cluster in line with the assumptions. Neither does I/O: PreBind returns its writes as values.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Protocol, runtime_checkable
+
+from berth_server.framework.contracts import Filter, Prepared
+from berth_server.objects.assumptions import Assumptions
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.item import Item
+from berth_server.objects.writes import ObjectWrite, StatusPatch
+from berth_server.state.view import View
+
+
+@dataclass(frozen=True, slots=True)
+class Send:
+    """Writes to send in order. PreBind is called again once the view shows their results, or shows a conflict.
+
+    A later write to the same object gets the UID and version that the earlier one returned. A StatusPatch changes the
+    item itself.
+    """
+
+    writes: Sequence[ObjectWrite | StatusPatch]
+
+
+@dataclass(frozen=True, slots=True)
+class Wait:
+    """Another component has to act. PreBind is called again when one of `uids` changes, and every second."""
+
+    message: str
+    """What the item waits for, as a noun phrase: `PersistentVolumeClaim data to be provisioned`."""
+    uids: Sequence[str] = ()
+    """The UIDs of related objects."""
+
+
+@dataclass(frozen=True, slots=True)
+class Fail:
+    """The assumptions cannot come true. The reservation ends, and the item is retried after its backoff."""
+
+    message: str
+
+
+PreBindStep = Send | Wait | Fail | None
+"""None means that the item may be bound."""
+
+
+@runtime_checkable
+class Reserve(Filter, Protocol):
+    """A filter that also chooses what the item's claims get, and has those choices written before the bind.
+
+    It must not be ROW_LOCAL, because one item's assumptions affect other candidates.
+    """
+
+    def reserve(self, prepared: Prepared, view: View, row: int) -> Assumptions:
+        """Return the assumptions for a feasible row. Equal inputs must give equal results.
+
+        If `view.assumed` has an assumption for one of the item's claims, return that one too, so that it lasts as long
+        as this reservation. Without any assumption, PreBind is skipped.
+        """
+        ...
+
+    def pre_bind(self, item: Item, candidate: Candidate, assumed: Assumptions, view: View, wall: int) -> PreBindStep:
+        """Compare this plugin's assumptions with the view, and return the next step. `wall` is in microseconds.
+
+        The result must depend only on the arguments, because the call is repeated, and because another item that shares
+        a claim may have sent the writes. No write is sent to an object until the view shows the previous one.
+        """
+        ...
+
+    def roll_back(self, item: Item, assumed: Assumptions, view: View) -> Sequence[ObjectWrite]:
+        """Return the writes that clean up after PreBind if the item was not bound. They are tried once."""
+        ...

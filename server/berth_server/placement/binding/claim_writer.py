@@ -1,0 +1,191 @@
+"""Sends the writes of PreBind plugins, and keeps their assumptions until the view shows the outcome.
+
+A reservation may end while its claim is being written, or before the watch shows that write. The volume or device would
+then look free. So a batch of writes holds the assumptions itself, for as long as it is open:
+
+- After a success, until the view has the written version.
+- After an unknown outcome, until the view has any later version than the one that the write required. Only that version
+  shows whether the write was applied. To produce one, the write is sent again, with backoff and without a time limit.
+- After a conflict or a refusal, nothing was written.
+
+Each object is in at most one open batch.
+"""
+
+import asyncio
+import contextlib
+import secrets
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+
+from berth_server.api.ports import ConflictError, KubeError, NotFoundError, OutcomeUnknownError
+from berth_server.objects.assumptions import Assumptions
+from berth_server.objects.item import Item
+from berth_server.objects.writes import ObjectWrite, StatusPatch
+from berth_server.observability.logging import Log
+from berth_server.placement.binding.changes import Changes
+from berth_server.placement.context.api_client import ApiClient
+from berth_server.placement.context.ingest import Ingest
+from berth_server.queue.backoff import Jitter, backoff
+
+MAX_WRITES_IN_FLIGHT: Final = 64
+POLL_SECONDS: Final = 1.0
+_Target = tuple[str, str, str]
+
+
+@dataclass(frozen=True, slots=True)
+class ItemStatusWrite(ObjectWrite):
+    """A patch of the item's own status. It takes its turn with the item's other writes."""
+
+    item: Item
+    patch: StatusPatch
+
+    @staticmethod
+    def of(item: Item, patch: StatusPatch) -> "ItemStatusWrite":
+        """Return the write for the item's current version."""
+        return ItemStatusWrite(item.kind, item.namespace, item.name, item.uid, item.version, item, patch)
+
+
+@dataclass(frozen=True, slots=True)
+class Refusal:
+    """A write that definitely failed, for a reason other than a conflict."""
+
+    write: ObjectWrite
+    error: Exception
+
+
+Batch = asyncio.Task[Refusal | None]
+"""An open batch. It is done when the view shows its outcome."""
+
+
+class ClaimWriter:
+    """Writes claims, volumes and other related objects. Not thread-safe."""
+
+    def __init__(self, ingest: Ingest, api: ApiClient, changes: Changes, log: Log, jitter: Jitter) -> None:
+        self._ingest = ingest
+        self._api = api
+        self._changes = changes
+        self._log = log
+        self._jitter = jitter
+        self._slots = asyncio.Semaphore(MAX_WRITES_IN_FLIGHT)
+        self._open: dict[_Target, Batch] = {}
+        self._requests: set[asyncio.Future[None]] = set()
+        self._rewinds = 0
+        self.unsettled: set[_Target] = set()
+        """The objects with a write that is in flight or has an unknown outcome. `stop` does not clear it."""
+
+    def send(self, writes: Sequence[ObjectWrite], assumed: Assumptions = ()) -> Batch:
+        """Start sending writes in order, up to the first that fails. `writes` must not be empty.
+
+        If one of the objects is in an open batch, nothing is sent and that batch is returned. The caller decides again
+        when the batch is done.
+        """
+        targets = list(dict.fromkeys(map(_target, writes)))
+        if earlier := next(filter(None, map(self._open.get, targets)), None):
+            return earlier
+        holder = f"write:{secrets.token_hex(8)}"
+        self._ingest.state.assume(holder, assumed)
+        batch = asyncio.create_task(self._run(writes, targets, holder), name=f"write {writes[0].title}")
+        self._open.update(dict.fromkeys(targets, batch))
+        return batch
+
+    def rewound(self) -> None:
+        """Stop waiting for written versions, because the store was restored from a backup."""
+        self._rewinds += 1
+
+    async def drain(self) -> None:
+        """Wait until no request is in flight."""
+        while self._requests:
+            await asyncio.wait(list(self._requests))
+
+    async def stop(self) -> None:
+        """Abandon the open batches."""
+        batches = set(self._open.values())
+        for batch in batches:
+            batch.cancel()
+        await asyncio.gather(*batches, return_exceptions=True)
+
+    async def _run(self, writes: Sequence[ObjectWrite], targets: Sequence[_Target], holder: str) -> Refusal | None:
+        written: dict[_Target, ObjectWrite] = {}
+        rewinds = self._rewinds
+        refusal = await self._send_all(writes, written)
+        for result in written.values():
+            while rewinds == self._rewinds and not self._shows(result):
+                await self._changes.wait([result.uid], POLL_SECONDS)
+        for target in targets:
+            del self._open[target]
+        self._ingest.state.assume(holder, ())
+        self._ingest.flush_events()
+        return refusal
+
+    async def _send_all(self, writes: Sequence[ObjectWrite], written: dict[_Target, ObjectWrite]) -> Refusal | None:
+        """Send the writes, and put the resulting UID and version of each object into `written`."""
+        for write in writes:
+            earlier = written.get(_target(write), write)
+            chained = replace(write, uid=earlier.uid, version=earlier.version)
+            self.unsettled.add(_target(write))
+            try:
+                written[_target(write)] = await self._settled(chained)
+            except KubeError as error:
+                self.unsettled.remove(_target(write))
+                if not isinstance(error, ConflictError | NotFoundError):
+                    return Refusal(write, error)
+                if not self._has_moved(chained):
+                    await self._changes.wait([chained.uid], POLL_SECONDS)
+                return None
+            self.unsettled.remove(_target(write))
+        return None
+
+    async def _settled(self, write: ObjectWrite) -> ObjectWrite:
+        """Send a write until its outcome is known. Raises ConflictError if only the view knows the outcome."""
+        try:
+            return await self._once(write)
+        except OutcomeUnknownError as error:
+            self._log.warning("outcome of a write is unknown; retrying", object=write.title, reason=str(error))
+        failures, rewinds = 0, self._rewinds
+        while rewinds == self._rewinds and not self._has_moved(write):
+            # A failure of this copy does not show whether the first one was applied.
+            with contextlib.suppress(KubeError):
+                return await self._once(write)
+            failures += 1
+            if not self._has_moved(write):
+                await self._changes.wait([write.uid], backoff(failures, self._jitter))
+        raise ConflictError(f"{write.title} has changed")
+
+    async def _once(self, write: ObjectWrite) -> ObjectWrite:
+        request = asyncio.get_running_loop().create_future()
+        self._requests.add(request)
+        try:
+            async with self._slots:
+                if isinstance(write, ItemStatusWrite):
+                    return replace(write, version=await self._api.write(write.item, write.patch))
+                self._api.budget.record_write(self._api.clock.monotonic())
+                result = await self._api.store.apply(write)
+            return replace(write, uid=result.uid, version=result.version)
+        except KubeError:
+            raise
+        except Exception as bug:  # the write may have been sent
+            raise OutcomeUnknownError(repr(bug)) from bug
+        finally:
+            self._requests.remove(request)
+            request.set_result(None)
+
+    def _shows(self, result: ObjectWrite) -> bool:
+        """Whether the view has reached the result of a write. A deletion has no resulting version."""
+        view = self._ingest.views[result.kind]
+        _, version = view.held.get((result.namespace, result.name), ("", 0))
+        return max(version, view.version) >= result.version or view.absent is not None
+
+    def _has_moved(self, write: ObjectWrite) -> bool:
+        """Whether the view shows that the object no longer meets the write's precondition."""
+        view = self._ingest.views[write.kind]
+        held = view.held.get((write.namespace, write.name))
+        if not write.uid:
+            return held is not None
+        if held is None or held[0] != write.uid:
+            return self._shows(write)
+        return held[1] > write.version
+
+
+def _target(write: ObjectWrite) -> _Target:
+    return write.kind, write.namespace, write.name

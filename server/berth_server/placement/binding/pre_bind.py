@@ -1,0 +1,190 @@
+"""PreBind: has the claims of a reserved item written, and waits until they are ready.
+
+The plugins are asked for their next step until none has one left. Each reservation waits in its own task, so it delays
+neither the driver nor other binds. Nothing is persisted: after a failover, the new leader finds what was written in the
+claims and volumes, and that constrains its decision.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from dataclasses import dataclass, field
+from typing import Any, Final, TypeVar
+
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.ports import RefusedError
+from berth_server.framework.binding import Fail, PreBindStep, Reserve, Send, Wait
+from berth_server.framework.contracts import PluginError
+from berth_server.framework.cycle_state import guarded
+from berth_server.objects.assumptions import Assumptions
+from berth_server.objects.item import Item
+from berth_server.objects.writes import ObjectWrite, PatchObject
+from berth_server.placement.binding.changes import Changes
+from berth_server.placement.binding.claim_writer import POLL_SECONDS, Batch, ClaimWriter, ItemStatusWrite, Refusal
+from berth_server.placement.context.attempts import Attempts
+from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.telemetry import Telemetry
+from berth_server.state.reservations import End, Reservation, Reservations, State
+
+T = TypeVar("T")
+TIMEOUT_SECONDS: Final = 600.0
+"""How long an item waits for its claims. This is also kube-scheduler's default."""
+_FORBIDDEN: Final = 403
+
+
+@dataclass(eq=False)
+class PreBinder:
+    """Runs the PreBind plugins of reservations. Not thread-safe."""
+
+    _reader: Reader
+    _reservations: Reservations
+    _attempts: Attempts
+    _writer: ClaimWriter
+    _changes: Changes
+    _telemetry: Telemetry
+    _done: Callable[[str], Awaitable[None]]
+    """Ends an attempt, as Done does."""
+    _tasks: set[asyncio.Task[Any]] = field(default_factory=set)
+
+    def is_needed(self, reservation: Reservation) -> bool:
+        """Whether a plugin still has a step to take before the item may be bound."""
+        assumed = self._reader.state.assumed.of_holder(reservation.item.uid)
+        return bool(assumed) and any(step is not None for step in self._steps(reservation, assumed))
+
+    def in_background(self, work: Coroutine[Any, Any, T], attempt_id: str, name: str) -> asyncio.Task[T]:
+        """Run a bind in its own task. The attempt lasts until the task ends, even if its driver calls Done earlier."""
+
+        async def run() -> T:
+            result = await work
+            if self._attempts.release(attempt_id):
+                await self._done(attempt_id)
+            return result
+
+        self._attempts.retain(attempt_id)
+        task = asyncio.create_task(run(), name=name)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        task.add_done_callback(lambda _: work.close())  # in case the task was cancelled before it started
+        return task
+
+    async def stop(self) -> None:
+        """Cancel the binds that wait for claims."""
+        tasks = list(self._tasks)
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+        await self._writer.stop()
+
+    async def run(self, reservation: Reservation) -> PlacementError | None:
+        """Wait until the claims of a PRE_BINDING reservation are ready, or return why the item cannot be bound.
+
+        A failure is recorded on the attempt. The caller must then drop the reservation, unless it has already ended.
+        """
+        began = self._reader.clock.monotonic()
+        failure = await self._until_ready(reservation)
+        self._telemetry.metrics.cycle_duration["pre_bind"].observe(self._reader.clock.monotonic() - began)
+        item = reservation.item
+        if not self._is_open(reservation):
+            message = f"the reservation of {item.title} ended while it waited for its claims: plan again."
+            return PlacementError(Reason.UNKNOWN_RESERVATION, message, metadata={"reservation_id": reservation.id})
+        if failure is None:
+            return None
+        self._telemetry.log.warning("PreBind failed", run_uid=item.uid, namespace=item.namespace, reason=failure)
+        message = f"{item.title} was not assigned: {failure}."
+        error = PlacementError(Reason.BIND_REFUSED, message, metadata={"reason": "PreBindFailed"})
+        self._attempts.record(reservation.attempt_id, CycleResult(CycleStatus.PRE_BIND_FAILED, error, message=failure))
+        return error
+
+    def ended(self, reservation: Reservation, end: End) -> None:
+        """Wake the task of a reservation that has ended. If PreBind ran in vain, let the plugins clean up."""
+        if not reservation.pre_bound:
+            return
+        self._changes.notify(reservation.id)
+        if end is End.HANDED_OVER:
+            return
+        item = self._reader.state.items.get(reservation.item.uid, reservation.item)
+        if item.assigned:
+            return  # another scheduler has bound it, and it may be using the claims
+        try:
+            for plugin, own in self._plugins(reservation, reservation.pre_bound):
+                for write in guarded(plugin.NAME, plugin.roll_back, item, own, self._reader.state.view(item)):
+                    _ = self._writer.send([write])
+        except PluginError:
+            self._telemetry.log.exception("internal error during a rollback", run_uid=item.uid)
+
+    async def _until_ready(self, reservation: Reservation) -> str | None:
+        """Return None when all plugins are done or the reservation has ended, otherwise the failure."""
+        clock, last = self._reader.clock, None
+        while self._is_open(reservation):
+            steps = [step for step in self._steps(reservation, reservation.pre_bound) if step is not None]
+            if not steps:
+                reservation.waiting_for = ""
+                return None
+            if failed := next((step for step in steps if isinstance(step, Fail)), None):
+                return failed.message
+            waits = [step for step in steps if isinstance(step, Wait)]
+            writes = self._writes(reservation, [step for step in steps if isinstance(step, Send)])
+            reservation.waiting_for = f"the write of {writes[0].title}" if writes else waits[0].message
+            if clock.monotonic() >= reservation.held_until:
+                return f"timed out after {TIMEOUT_SECONDS:.0f} s waiting for {reservation.waiting_for}"
+            # If the same writes come twice in a row, they had no effect on the view, so pause before the next try.
+            if writes and writes != last:
+                last = writes
+                if refusal := await self._outcome(reservation, self._writer.send(writes, reservation.pre_bound)):
+                    return self._refused(refusal)
+            else:
+                last = None
+                await self._changes.wait([reservation.id, *(uid for step in waits for uid in step.uids)], POLL_SECONDS)
+        return None
+
+    async def _outcome(self, reservation: Reservation, batch: Batch) -> Refusal | None:
+        """Wait for a batch, at most until the reservation ends or times out. The batch continues in any case."""
+        batch.add_done_callback(lambda _: self._changes.notify(reservation.id))
+        while not batch.done():
+            left = reservation.held_until - self._reader.clock.monotonic()
+            if left <= 0 or not self._is_open(reservation):
+                return None
+            await self._changes.wait([reservation.id], left)
+        return batch.result()
+
+    def _steps(self, reservation: Reservation, assumed: Assumptions) -> Iterator[PreBindStep]:
+        item = self._item(reservation)
+        view, wall = self._reader.state.view(item), self._reader.clock.wall()
+        for plugin, own in self._plugins(reservation, assumed):
+            try:
+                yield guarded(plugin.NAME, plugin.pre_bind, item, reservation.candidate, own, view, wall)
+            except PluginError as error:
+                self._telemetry.log.exception("internal error during PreBind", run_uid=item.uid)
+                yield Fail(f"plugin {error.plugin} failed with an internal error")
+
+    def _plugins(self, reservation: Reservation, assumed: Assumptions) -> Iterator[tuple[Reserve, Assumptions]]:
+        for plugin in self._reader.engine(reservation.profile, reservation.item.kind).profile.reservers:
+            if own := tuple(each for each in assumed if each.plugin == plugin.NAME):
+                yield plugin, own
+
+    def _writes(self, reservation: Reservation, sends: list[Send]) -> list[ObjectWrite]:
+        return [
+            write if isinstance(write, ObjectWrite) else ItemStatusWrite.of(self._item(reservation), write)
+            for send in sends
+            for write in send.writes
+        ]
+
+    def _refused(self, refusal: Refusal) -> str:
+        write, error = refusal.write, refusal.error
+        if isinstance(error, RefusedError) and error.code == _FORBIDDEN and not isinstance(write, ItemStatusWrite):
+            resource = self._reader.kinds.followed[write.kind].api.resource
+            part = f"/{write.subresource}" if isinstance(write, PatchObject) and write.subresource else ""
+            return f"Berth may not write {write.title}: it needs the right to {write.verb} {resource}{part} ({error})"
+        return f"cannot write {write.title}: {error}"
+
+    def _item(self, reservation: Reservation) -> Item:
+        return self._reader.state.items.get(reservation.item.uid, reservation.item)
+
+    def _is_open(self, reservation: Reservation) -> bool:
+        return self._reservations.get(reservation.id) is not None and reservation.state is State.PRE_BINDING
+
+
+def waiting_for_claims(title: str) -> PlacementError:
+    """Return the answer to a driver whose bind continues in the background."""
+    message = f"{title} waits for its claims, and is bound when they are ready: call Done."
+    return PlacementError(Reason.BIND_IN_PROGRESS, message, metadata={"state": State.PRE_BINDING.value})

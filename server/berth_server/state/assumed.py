@@ -1,0 +1,57 @@
+"""Stores assumptions: the volumes and devices that reservations hold, and that writes in flight may have taken."""
+
+from collections.abc import Hashable, Mapping
+from types import MappingProxyType
+from typing import Final, Generic, TypeVar
+
+from berth_server.objects.assumptions import Assumption, Assumptions, ClaimKey
+
+H = TypeVar("H", bound=Hashable)
+_NONE: Final[Mapping[ClaimKey, Assumption]] = MappingProxyType({})
+
+
+class Assumed(Generic[H]):
+    """Assumptions by holder. An assumption lasts until its last holder has released it."""
+
+    __slots__ = ("_by_plugin", "_holders", "by_holder")
+
+    def __init__(self) -> None:
+        self.by_holder: dict[H, Assumptions] = {}
+        self._by_plugin: dict[str, dict[ClaimKey, Assumption]] = {}
+        self._holders: dict[tuple[str, ClaimKey], dict[H, Assumption]] = {}
+
+    def set(self, holder: H, assumed: Assumptions) -> None:
+        """Replace a holder's assumptions. An empty tuple releases them."""
+        for each in self.by_holder.pop(holder, ()):
+            self._holders.get((each.plugin, each.claim), {}).pop(holder, None)
+            self._elect(each)
+        if assumed:
+            self.by_holder[holder] = assumed
+        for each in assumed:
+            self._holders.setdefault((each.plugin, each.claim), {})[holder] = each
+            self._elect(each)
+
+    def of_holder(self, holder: H) -> Assumptions:
+        """Return a holder's assumptions."""
+        return self.by_holder.get(holder, ())
+
+    def of_plugin(self, plugin: str, besides: H) -> Mapping[ClaimKey, Assumption]:
+        """Return a plugin's assumptions by claim, except those that only `besides` holds."""
+        every = self._by_plugin.get(plugin, _NONE)
+        own = [each.claim for each in self.of_holder(besides) if each.plugin == plugin]
+        if not own:
+            return every
+        others = dict(every)
+        for claim in own:
+            if len(self._holders[plugin, claim]) == 1:
+                others.pop(claim, None)
+        return others
+
+    def _elect(self, changed: Assumption) -> None:
+        """Show the assumption of the claim's oldest holder, if it has any."""
+        claims = self._by_plugin.setdefault(changed.plugin, {})
+        if holders := self._holders.get((changed.plugin, changed.claim)):
+            claims[changed.claim] = next(iter(holders.values()))
+        else:
+            self._holders.pop((changed.plugin, changed.claim), None)
+            claims.pop(changed.claim, None)
