@@ -16,23 +16,23 @@ class EmbeddedError(Exception):
 
 
 @asynccontextmanager
-async def serving(cluster: str, *, driver: bool = False) -> AsyncIterator[str]:
+async def serving(cluster: str, *more: str, driver: bool = False) -> AsyncIterator[str]:
     """Serve a cluster loaded from files until the block ends, and yield the server's address.
 
     `cluster` is a file, a folder, or `-` for standard input. With `driver`, the server places all schedulable items
-    before the block begins. Raises EmbeddedError.
+    before the block begins. `more` sources are merged with it. Raises EmbeddedError.
     """
-    async with running(cluster, driver=driver) as served:
+    async with running(cluster, *more, driver=driver) as served:
         yield served.target
 
 
 @asynccontextmanager
-async def running(cluster: str, *, driver: bool) -> AsyncIterator[Any]:
+async def running(cluster: str, *more: str, driver: bool) -> AsyncIterator[Any]:
     """Like `serving`, but yield the server's `EmbeddedCluster`, which `berth.testing` uses to change objects."""
     server = _server_module("server")
     async with AsyncExitStack() as stack:
         try:
-            served = await stack.enter_async_context(server.serving(cluster, driver=driver))
+            served = await stack.enter_async_context(server.serving(cluster, *more, driver=driver))
         except server.StartError as error:
             raise EmbeddedError(str(error)) from None
         yield served

@@ -7,6 +7,7 @@
 It runs the async client on an event loop in a background thread.
 """
 
+import os
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from functools import wraps
 from types import TracebackType
@@ -16,7 +17,7 @@ import grpc
 
 from berth.channel import DEFAULT_TARGET
 from berth.client import Client
-from berth.client.transport import DEFAULT_DEADLINE
+from berth.client.transport import DEFAULT_DEADLINE, check_process
 from berth.loop_thread import LoopThread
 from berth.v1 import history_pb2 as history_pb
 from berth.v1 import queue_service_pb2 as queue_pb
@@ -53,9 +54,10 @@ class SyncClient:
         self.target = target
         self._client = Client(target, deadline=deadline, credentials=credentials, options=options)
         self._loop: LoopThread | None = None
+        self._pid = os.getpid()
 
     def __enter__(self) -> Self:
-        self._loop = LoopThread("berth client")
+        self._loop, self._pid = LoopThread("berth client"), os.getpid()
         self.ask(Client.__aenter__)
         return self
 
@@ -67,7 +69,7 @@ class SyncClient:
     def close(self) -> None:
         """Close the connection; calls in progress in other threads end with BerthError. Closing twice does nothing."""
         loop, self._loop = self._loop, None
-        if loop is None:
+        if loop is None or self._pid != os.getpid():
             return
         loop.run(self._client.close())
         loop.close()
@@ -78,6 +80,7 @@ class SyncClient:
         """Run `question(async_client, *args, **kwargs)` and return its result, as in `client.ask(ready, "train-7")`."""
         if self._loop is None:
             raise RuntimeError("the client is not open: use it inside `with`")
+        check_process(self._pid)
         return self._loop.run(question(self._client, *args, **kwargs))
 
     def each(

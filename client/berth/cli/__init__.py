@@ -5,6 +5,8 @@ and the linter fast.
 """
 
 try:
+    import click
+
     from berth.cli.lazy import LazyGroup
 except ModuleNotFoundError:
     # pip installs the `berth` script even without the `cli` extra.
@@ -56,3 +58,4 @@ main = LazyGroup(
     epilog=_EXAMPLES,
     context_settings={"help_option_names": ["-h", "--help"]},
 )
+click.version_option(package_name="berth-scheduler")(main)

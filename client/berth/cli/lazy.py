@@ -9,6 +9,7 @@ import click
 
 from berth.cli.failures import CommandLineError
 
+_GLOBAL: Final = ("-n", "--namespace", "-s", "--server", "--cluster", "--kubeconfig", "--context", "--timeout")
 _YOUNG: Final = 100_000
 """The allocation threshold of the garbage collector. It is high enough that imports trigger no collection."""
 
@@ -30,6 +31,13 @@ class LazyGroup(click.Group):
             return super().__call__(*arguments, **named)
         finally:
             gc.freeze()
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Move the connection options that precede the verb behind it, where they are declared."""
+        end = 0
+        while end < len(args) and args[end].partition("=")[0] in _GLOBAL:
+            end += 1 if "=" in args[end] else 2
+        return super().parse_args(ctx, [args[end], *args[:end], *args[end + 1 :]] if end < len(args) else args)
 
     def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002 - click's signature
         """Return the command names in declaration order."""

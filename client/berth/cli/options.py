@@ -2,12 +2,14 @@
 
 import os
 from collections.abc import Callable
+from dataclasses import replace
 from functools import wraps
 from typing import Any, Final, TypeVar
 
 import click
 
 from berth.cli.durations import seconds_of
+from berth.cli.session import KUBERNETES
 from berth.cli.target import Target
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -77,10 +79,10 @@ def reads(command: F) -> F:
 def _with_session(command: F, *, is_read: bool) -> F:
     @click.option(
         "--cluster",
-        default="",
+        multiple=True,
         hidden=not is_read,
         metavar="kubernetes|FILE|DIR|-",
-        help="Read your cluster, manifests or a dump directly, instead of calling a server.",
+        help="Read your cluster, manifests or a dump directly, instead of calling a server. Repeat it to merge files.",
     )
     @click.option(
         "--kubeconfig",
@@ -98,8 +100,16 @@ def _with_session(command: F, *, is_read: bool) -> F:
     )
     @wraps(command)
     def wrapped(
-        cluster: str, kubeconfig: str, server: str | None, context: str | None, timeout: float, **kwargs: Any
+        cluster: tuple[str, ...],
+        kubeconfig: str,
+        server: str | None,
+        context: str | None,
+        timeout: float,
+        **kwargs: Any,
     ) -> Any:
+        cluster = tuple(dict.fromkeys(filter(None, cluster)))
+        if KUBERNETES in cluster and len(cluster) > 1:
+            raise click.UsageError(f"--cluster {KUBERNETES} cannot be merged with files")
         invoked = click.get_current_context()
         if not is_read and (cluster or kubeconfig):
             flag = "--cluster" if cluster else "--kubeconfig"
@@ -108,11 +118,10 @@ def _with_session(command: F, *, is_read: bool) -> F:
         # about the server itself.
         is_plugin = (invoked.find_root().info_name or "").startswith(_PLUGIN)
         may_fall_back = is_read and is_plugin and "namespace" in kwargs
-        target = Target(cluster, kubeconfig, server, context, kwargs.pop("namespace", None))
+        target = Target(cluster[0] if cluster else "", kubeconfig, server, context, kwargs.pop("namespace", None))
         everywhere = kwargs.get("everywhere", False)
-        return command(
-            target.session(os.environ, timeout, may_fall_back=may_fall_back, everywhere=everywhere), **kwargs
-        )
+        session = target.session(os.environ, timeout, may_fall_back=may_fall_back, everywhere=everywhere)
+        return command(replace(session, more=cluster[1:]), **kwargs)
 
     return wrapped  # type: ignore[return-value]  # click's decorators keep no signature
 

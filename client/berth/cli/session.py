@@ -59,12 +59,14 @@ class Session:
         timeout: The timeout of each call, in seconds.
         cluster: The value of --cluster: a path, or `kubernetes`. Empty if a server is called.
         kubernetes: The real cluster to read, if `cluster` is `kubernetes`.
+        more: The further values of a repeated --cluster.
     """
 
     settings: Settings
     timeout: float
     cluster: str = ""
     kubernetes: Kubernetes | None = None
+    more: tuple[str, ...] = ()
 
     def about(self, *subjects: str) -> Self:
         """Return a session that knows what the command will query, and so which permissions a direct read needs.
@@ -144,7 +146,7 @@ class Session:
             if self.kubernetes is not None:
                 target = await self._snapshot(self.kubernetes, stack, progress)
             elif self.cluster:
-                target, credentials = await stack.enter_async_context(serving(self.cluster)), None
+                target, credentials = await stack.enter_async_context(serving(self.cluster, *self.more)), None
             client = Client(target, deadline=self.timeout, credentials=credentials)
             return await ask(await stack.enter_async_context(client))
 

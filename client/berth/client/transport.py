@@ -1,6 +1,7 @@
 """Sends the client's requests: manages the channel, applies the deadline, and follows one redirect to the leader."""
 
 import asyncio
+import os
 import time
 from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -53,9 +54,10 @@ class Transport:
         self._connection: Connection | None = None
         self._leader: tuple[str, Connection] | None = None
         self._closing: set[asyncio.Task[None]] = set()
+        self._pid = os.getpid()
 
     async def __aenter__(self) -> Self:
-        self._connection = self._connect(self.target)
+        self._connection, self._pid = self._connect(self.target), os.getpid()
         return self
 
     async def __aexit__(
@@ -110,6 +112,7 @@ class Transport:
     def _opened(self) -> "Connection":
         if self._connection is None:
             raise RuntimeError("the client is not open: use it inside `async with`")
+        check_process(self._pid)
         return self._connection
 
     @contextmanager
@@ -160,6 +163,12 @@ class Connection:
 
 _Method = Callable[[Connection], "grpc.aio.UnaryUnaryMultiCallable[Request, Response]"]
 _Stream = Callable[[Connection], "grpc.aio.UnaryStreamMultiCallable[Request, Response]"]
+
+
+def check_process(pid: int) -> None:
+    """Raise RuntimeError in a forked child, where a call on the parent's connection would hang."""
+    if pid != os.getpid():
+        raise RuntimeError("the client was opened before fork(): start processes with spawn, and open a client in each")
 
 
 def _leader_named_by(error: BerthError) -> str:

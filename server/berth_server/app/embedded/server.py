@@ -14,12 +14,16 @@ from typing import Any, Final
 
 from berth_server.app.embedded.cluster import EmbeddedCluster
 from berth_server.app.embedded.dumps import is_dump, restored_parts
-from berth_server.app.wiring import Parts, StartError, build_parts
+from berth_server.app.wiring import Cluster, Parts, StartError, build_parts, groups_of, kinds_of
 from berth_server.config.addresses import UnixAddress
 from berth_server.config.file import Config
 from berth_server.config.settings import KUBERNETES, Settings
 from berth_server.driver.loop import Driver
+from berth_server.framework.kinds import Kinds
 from berth_server.kube.memory.documents import ManifestError
+from berth_server.kube.memory.manifests import load_cluster
+from berth_server.kube.memory.store import EmbeddedStore
+from berth_server.kube.scheme import Scheme
 from berth_server.rpc.deadlines import Deadlines
 from berth_server.rpc.server import RpcServer, build_server
 
@@ -46,13 +50,13 @@ class StdlibLog:
 
 
 @asynccontextmanager
-async def serving(cluster: str, *, driver: bool = False) -> AsyncIterator[EmbeddedCluster]:
-    """Serve a cluster from files (a path, or `-` for standard input) until the block ends.
+async def serving(cluster: str, *more: str, driver: bool = False) -> AsyncIterator[EmbeddedCluster]:
+    """Serve a cluster from files (a path, or `-` for standard input, and `more`) until the block ends.
 
     With `driver`, the scheduling loop runs too: every Pod and Run that fits is placed before the block starts, and
     scheduling continues inside the block. Raises StartError if the files cannot be read.
     """
-    parts = _build(cluster, driver=driver)
+    parts = _merged(cluster, more) if more else _build(cluster, driver=driver)
     tasks: list[asyncio.Task[None]] = []
     placing = Driver(parts.service, StdlibLog()) if driver else None
     driving = None
@@ -110,3 +114,19 @@ def _build(cluster: str, *, driver: bool) -> Parts:
         return build_parts(Settings(cluster=cluster, metrics_listen=None, driver="off"), Config(), StdlibLog())
     except ManifestError as error:
         raise StartError(str(error)) from None
+
+
+def _merged(cluster: str, more: tuple[str, ...]) -> Parts:
+    for source in (cluster, *more):
+        if source == KUBERNETES or is_dump(source):
+            raise StartError(f"{source}: only manifests can be merged; give --cluster once")
+    settings, config = Settings(cluster=cluster, metrics_listen=None, driver="off"), Config()
+    kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
+    scheme = Scheme(kinds.followed, kinds.decoder)
+    try:
+        loaded = load_cluster(cluster, scheme, *more)
+    except ManifestError as error:
+        raise StartError(str(error)) from None
+    store = EmbeddedStore(scheme)
+    store.load(loaded.objects)
+    return build_parts(settings, config, StdlibLog(), cluster=Cluster(store, ", ".join((cluster, *more)), loaded.as_of))

@@ -44,9 +44,9 @@ class LoadedCluster:
 
 
 def load_cluster(
-    source: str, scheme: Scheme, *, as_of: str = "", now: datetime | None = None, stdin: BinaryIO | None = None
+    source: str, scheme: Scheme, *more: str, as_of: str = "", now: datetime | None = None, stdin: BinaryIO | None = None
 ) -> LoadedCluster:
-    """Load a file, a folder (recursively, in path order) or stdin (`-`). Raises ManifestError.
+    """Load a file, a folder (recursively, in path order) or stdin (`-`), and `more` of them. Raises ManifestError.
 
     `as_of` sets the cluster's current time: an RFC 3339 time or "now". If it is empty, the first of these that exists
     is used: the newest heartbeat, the newest creationTimestamp, `now`. `now` defaults to the system time, and `stdin`
@@ -54,7 +54,7 @@ def load_cluster(
     """
     now = now or datetime.now(UTC)
     given = _given(as_of, now) if as_of else None
-    documents = read_documents(source, stdin or sys.stdin.buffer)
+    documents = (each for one in (source, *more) for each in read_documents(one, stdin or sys.stdin.buffer))
     found = [one for document in documents for one in unpack(document, scheme)]
     if not found:
         raise ManifestError(f"{'stdin' if source == '-' else source}: there is no Kubernetes object in it")

@@ -85,6 +85,10 @@ def _found(where: str, kind: str, value: JSON, scheme: Scheme) -> Found:
         raise ManifestError(f"{where}: {kind}: metadata.name is missing")
     _text(value, "apiVersion", f"{where}: {_title(kind, '', name)}")
     kind = scheme.store_name(value)
+    if kind not in scheme.followed:
+        for known in scheme.followed.values():
+            if kind.strip().lower() in (known.kind.lower(), known.api.plural):
+                raise ManifestError(f"{where}: {_title(kind, '', name)}: kind must be written {known.kind}")
     namespace = _namespace(where, scheme.api(kind), name, metadata)
     title = _title(kind, namespace, name)
     _text(metadata, "uid", f"{where}: {title}: metadata")
