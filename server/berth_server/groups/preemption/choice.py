@@ -1,0 +1,193 @@
+"""Chooses the victims and the placement of one preemptor: the cheaper of Berth's search and kube-scheduler's answer."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from berth_server.groups.algorithm.context import PlacementContext, chunks
+from berth_server.groups.algorithm.feasibility import is_unresolvable
+from berth_server.groups.model.outcome import Placed
+from berth_server.groups.model.tree import Leaf, Tree, leaves
+from berth_server.groups.preemption import upstream
+from berth_server.groups.preemption.cost import Cost, Solution, cost_of
+from berth_server.groups.preemption.index import Occupants, occupants
+from berth_server.groups.preemption.problem import Problem, resources_of
+from berth_server.groups.preemption.scenario import Scenario, needed
+from berth_server.groups.preemption.search import Search
+from berth_server.groups.preemption.steps import LayoutChangedError
+from berth_server.groups.preemption.units import Unit, Units
+from berth_server.objects.item import Item
+
+MAX_SAMPLE: Final = 100
+"""On how many candidates kube-scheduler's answer for an item without a group is computed."""
+
+
+class ClusterChangedError(Exception):
+    """The cluster changed during the choice, so that its result is not valid. Try again."""
+
+
+@dataclass(frozen=True, slots=True)
+class Choice:
+    """A preemption that the filters have confirmed: without `victims` and `awaited`, the members fit as `placed`."""
+
+    placed: tuple[Placed, ...]
+    victims: tuple[Unit, ...]
+    awaited: tuple[Item, ...]
+    """The items that are terminating already, and whose capacity the placement needs."""
+    cost: Cost
+
+
+async def choose(context: PlacementContext, units: Units, tree: Tree, *, alone: bool = False) -> Choice | None:
+    """Return the cheapest preemption that was found, or None. The context's trial is left as it was.
+
+    With `alone`, the tree is a leaf that wraps one item without a group. Every member needs a UID. Raises
+    ClusterChangedError, PinnedError and PluginError.
+    """
+    members = [item for leaf in leaves(tree) for item in leaf.pending]
+    if not members or is_unresolvable(tree):
+        return None
+    trial, mark = context.trial, context.trial.mark()
+    try:
+        indexes = await _indexes(context, units, members)
+        leaving = _leaving(units, indexes)
+        for some in chunks([*members, *leaving]):
+            await context.pause()
+            for item in some:
+                trial.remove(item.uid)
+        scenario = Scenario(context, units)
+        best = await _Chooser(scenario, tree, members, indexes, alone=alone).best()
+        return None if best is None else await _confirmed(scenario, best, leaving)
+    except LayoutChangedError:
+        raise ClusterChangedError from None
+    finally:
+        await _undo(context, mark)
+
+
+class _Chooser:
+    def __init__(
+        self, scenario: Scenario, tree: Tree, members: list[Item], indexes: list[Occupants], *, alone: bool
+    ) -> None:
+        self._scenario = scenario
+        self._tree = tree
+        self._members = members
+        self._indexes = indexes
+        self._alone = alone
+
+    async def best(self) -> Solution | None:
+        if len(self._indexes) != 1:
+            # The search works on one pool. Members of several pools get kube-scheduler's answer.
+            return self._allowed(await upstream.for_tree(self._scenario, self._tree))
+        required = list(_required(self._tree))
+        if len(required) == len(self._members):
+            return await self._for_all()
+        # kube-scheduler places every member that fits the emptied cluster, so compare on the same members.
+        theirs = await upstream.for_tree(self._scenario, self._tree)
+        best = None
+        if theirs is not None:
+            problem = await self._problem(each.item for each in theirs.placed)
+            best = await self._polished(problem, await self._search(problem, self._allowed(theirs)))
+        if best is None and (fewest := required or self._members[:1]):
+            problem = await self._problem(fewest)
+            best = await self._polished(problem, await self._search(problem))
+        return best
+
+    async def _for_all(self) -> Solution | None:
+        problem = await self._problem(self._members)
+        search = await self._search(problem)
+        if search.exact:
+            return search.best
+        if self._alone:
+            theirs = await upstream.for_item(
+                self._scenario, self._members[0], _sample(problem, search.best), simple=problem.simple
+            )
+        else:
+            theirs = await upstream.for_tree(self._scenario, self._tree)
+        found = [each for each in (search.best, self._allowed(theirs)) if each is not None]
+        search.best = min(found, key=lambda each: each.cost, default=None)
+        return await self._polished(problem, search)
+
+    async def _problem(self, members: Iterable[Item]) -> Problem:
+        return await Problem.prepare(self._scenario, self._tree, {each.uid for each in members}, self._indexes[0])
+
+    async def _search(self, problem: Problem, best: Solution | None = None) -> Search:
+        search = Search(problem, best)
+        await search.run()
+        return search
+
+    async def _polished(self, problem: Problem, search: Search) -> Solution | None:
+        """Look for another placement that needs only some of the victims of a result that may not be optimal."""
+        best = search.best
+        if search.exact or best is None or not best.victims:
+            return best
+        again = Search(problem, best, frozenset(best.victims))
+        await again.run()
+        return again.best
+
+    def _allowed(self, found: Solution | None) -> Solution | None:
+        return None if found and found.cost.violations and self._scenario.units.rules.hard_budgets else found
+
+
+def _required(tree: Tree) -> Iterator[Item]:
+    """Yield the first members with which a tree reaches its minimum."""
+    if isinstance(tree, Leaf):
+        yield from tree.pending[: max(tree.needed, 0)]
+        return
+    needs = [list(_required(child)) for child in tree.children if not is_unresolvable(child)]
+    for members in sorted(needs, key=bool)[: tree.minimum]:
+        yield from members
+
+
+def _sample(problem: Problem, best: Solution | None) -> list[str]:
+    """Return the most promising candidates on which one item could cost less than `best`."""
+    clean = best is not None and not best.cost.violations
+    problem.admit(best.cost.priority if best is not None and clean else problem.levels[-1], None)
+    rows, _ = problem.ranked(problem.members[0])
+    return [problem.room.columns.uids[row] for row in rows[:MAX_SAMPLE].tolist()]
+
+
+async def _indexes(context: PlacementContext, units: Units, members: Sequence[Item]) -> list[Occupants]:
+    found = []
+    for item in {each.pool: each for each in members}.values():
+        view = units.state.view(item)
+        found.append(await occupants(units.state, view.pool, resources_of(members, view), context.pause))
+    return found
+
+
+def _leaving(units: Units, indexes: Iterable[Occupants]) -> list[Item]:
+    """Return the items of lower priority whose capacity becomes free without a further eviction."""
+    state, rules = units.state, units.rules
+    uids = {item.uid for index in indexes for items in index.terminating.values() for item in items}
+    items = filter(None, map(state.items.get, sorted({*uids, *rules.evicting} - rules.stuck)))
+    return [item for item in items if state.groups.priority_of(item) < units.priority]
+
+
+async def _confirmed(scenario: Scenario, best: Solution, leaving: Sequence[Item]) -> Choice:
+    """Check a solution against the current state, drop what it does not need, and find the items to wait for."""
+    units, placed, trial = scenario.units, best.placed, scenario.context.trial
+    if not await scenario.holds(best.victims, placed):
+        raise ClusterChangedError
+    victims = await scenario.spare(units.reprieve_order(best.victims), placed, simple=False)
+
+    async def can_stay(some: Sequence[str], _: object) -> bool:
+        await scenario.show(victims)
+        mark = trial.mark()
+        for uid in some:
+            trial.restore(uid)
+        if await scenario.holds(victims, placed):
+            return True
+        await scenario.show(victims)
+        trial.undo(mark)
+        return False
+
+    used = {each.candidate for each in placed}
+    near = {item.uid: item for item in leaving}
+    order = sorted(near, key=lambda uid: not used.isdisjoint(units.state.occupancy.where(uid)))
+    awaited = tuple(near[uid] for uid in await needed(order, can_stay))
+    return Choice(placed, tuple(victims), awaited, cost_of(units, victims))
+
+
+async def _undo(context: PlacementContext, mark: int) -> None:
+    trial = context.trial
+    while trial.mark() > mark:
+        trial.undo(max(trial.mark() - 512, mark))
+        await context.pause()

@@ -1,0 +1,62 @@
+"""What the choice of victims needs to know about Pods: their disruption budgets, and which Pods block others."""
+
+from typing import Any, ClassVar, Final
+
+import msgspec
+
+from berth_server.kinds.pod.candidate import NODES
+from berth_server.kinds.pod.spec import needs_of
+from berth_server.objects.budget import BUDGET, Budget
+from berth_server.objects.faults import Faults
+from berth_server.objects.item import Item
+from berth_server.objects.related import Related
+from berth_server.objects.resources import Resource
+from berth_server.objects.selectors import NOTHING, compile_selector
+
+UNRESOLVABLE: Final = frozenset({"PodAffinity", "ClaimNotFound", "VolumeNodeAffinity", "VolumeZone"})
+"""The rejection reasons that no eviction removes, although the removal of a Pod is among their queueing hints."""
+
+
+class BudgetSpec(msgspec.Struct, frozen=True):
+    """The fields that Berth reads from the `spec` of a PodDisruptionBudget."""
+
+    selector: Any = None
+
+
+class BudgetStatus(msgspec.Struct, frozen=True, rename="camel"):
+    """The fields that Berth reads from the `status` of a PodDisruptionBudget."""
+
+    disruptions_allowed: int | None = None
+    disrupted_pods: dict[str, Any] | None = None
+
+
+class PodDisruptionBudget(Resource, frozen=True, rename="camel"):
+    """A limit on the voluntary disruptions of the Pods that it selects."""
+
+    kind: ClassVar[str] = BUDGET
+    spec: BudgetSpec | None = None
+    status: BudgetStatus | None = None
+
+
+def budget_of(resource: PodDisruptionBudget) -> Related:
+    """Translate a budget. An empty selector selects every Pod, and a missing or invalid one selects none."""
+    metadata, status, faults = resource.metadata, resource.status or BudgetStatus(), Faults()
+    raw = None if resource.spec is None else resource.spec.selector
+    selector = None if raw is None else compile_selector(raw, "spec.selector", faults)
+    value = Budget(
+        NOTHING if selector is None or faults.first() else selector,
+        status.disruptions_allowed or 0,
+        frozenset(status.disrupted_pods or ()),
+    )
+    return Related(NODES, BUDGET, metadata.namespace, metadata.name, metadata.uid, metadata.version, value)
+
+
+def blocking_keys(placed: Item, pending: Item) -> list[str]:
+    """Return the topology keys of the anti-affinity terms and spread constraints by which one Pod may block another.
+
+    Namespaces are ignored, so the result can have too many keys. The filters decide.
+    """
+    own = needs_of(pending)
+    keys = [term.topology_key for term in needs_of(placed).affinities.repelled if term.selector.matches(pending.labels)]
+    keys += [term.topology_key for term in own.affinities.repelled if term.selector.matches(placed.labels)]
+    return keys + [spread.topology_key for spread in own.spreads if spread.selector.matches(placed.labels)]
