@@ -31,6 +31,8 @@
   limit: {at_least: 0.2, of: "Pod decision, cold, 5,000 Nodes"}
 - name: Pod decision, preferred anti-affinity, 5,000 Nodes
   limit: {at_least: 0.2, of: "Pod decision, cold, 5,000 Nodes"}
+- name: Pod decision, default spreading, 5,000 Nodes, 2,000 Services
+  limit: {at_least: 0.333, of: "Pod decision and reservation, class seen, 5,000 Nodes"}
 - name: gang of 1,000, 50 racks that all take it
   goal: "<= 10 ms"
   limit: {at_least: 0.002, of: yardstick}

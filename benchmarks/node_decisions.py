@@ -15,9 +15,10 @@ from berth_server.kinds.pod.candidate import NODES
 from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
+from berth_server.objects.related import Related
 from berth_server.state.cluster import ClusterState
 
-T = TypeVar("T", Item, Candidate)
+T = TypeVar("T", Item, Candidate, Related)
 SIZE: Final = 5_000
 PODS_PER_NODE: Final = 6
 APP: Final = {"matchLabels": {"app": "app-0"}}
@@ -39,6 +40,8 @@ def node_decisions() -> Iterator[Figure]:
     yield _figure("Pod decision and reservation, class seen, 5,000 Nodes", _reserved(state))
     yield _figure("Pod decision, spread over zones, 5,000 Nodes", _reserved(state, topologySpreadConstraints=SPREAD))
     yield _figure("Pod decision, preferred anti-affinity, 5,000 Nodes", _reserved(state, affinity=AWAY))
+    add_services(state)
+    yield _figure("Pod decision, default spreading, 5,000 Nodes, 2,000 Services", _reserved(state))
 
 
 def _figure(name: str, work: Callable[[], object]) -> Figure:
@@ -63,6 +66,15 @@ def node_state() -> ClusterState:
         state.put_item(_seen_as(Item, "Pod", running))
     state.take_events()
     return state
+
+
+def add_services(state: ClusterState) -> None:
+    """Add 2,000 Services to the namespace of the Pod that is asked about. One of them selects that Pod."""
+    for number in range(2_000):
+        metadata = {"name": f"app-{number}", "namespace": "team-0", "uid": f"service-{number}", "resourceVersion": "1"}
+        raw = {"metadata": metadata, "spec": {"selector": {"app": f"app-{number}"}}}
+        state.put_related(_seen_as(Related, "Service", raw))
+    state.take_events()
 
 
 def _seen_as(what: type[T], resource: str, raw: Json) -> T:

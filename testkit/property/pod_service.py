@@ -71,7 +71,7 @@ def objects_of(world: World) -> Iterator[Json]:
     """Yield all objects of a world as an API server returns them."""
     for title, labels in world.namespaces.items():
         yield {"kind": "Namespace", "metadata": {"name": title, "uid": title, "labels": labels}}
-    for every in (world.nodes, world.volumes, world.claims, world.csi_nodes, world.pods):
+    for every in (world.nodes, world.volumes, world.claims, world.csi_nodes, world.services, world.pods):
         yield from every
 
 

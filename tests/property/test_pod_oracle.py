@@ -7,7 +7,7 @@ import pytest
 from berth_server.kinds.pod.plugins import PLUGINS
 from testkit.oracle.pods.random_pods import pod
 from testkit.oracle.pods.rules import WEIGHTS, judge
-from testkit.oracle.pods.worlds import nominate, world
+from testkit.oracle.pods.worlds import add_services, nominate, world
 from testkit.property.pod_service import PodService, objects_of
 from testkit.sampling import sampled
 from tests.conftest import base_seed
@@ -25,6 +25,7 @@ async def test_the_service_agrees_with_the_oracle(chunk: int) -> None:
         there, service = world(rng), PodService()
         if rng.random() < 0.3:
             nominate(rng, there)
+        add_services(rng, there)
         shapes = [pod(rng, name, there.claims) for name in ("shape-1", "shape-2")]
         for turn in range(4):
             shape = shapes[turn == 1]

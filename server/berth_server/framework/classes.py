@@ -94,6 +94,8 @@ class ClassCache:
         if known.cycle_state.beside is not None:
             # The other scores may depend on where other items are, so the cycle prepares them afresh.
             return cycle.best(known.codes, known.measures), known.counts
+        if known.scored is not None and known.scored.uncached:
+            return _best_with_uncached(cycle, known.codes, known.scored), known.counts
         cycle.cycle_state = known.cycle_state
         if known.scored is not None:
             return known.scored.best(), known.counts
@@ -143,6 +145,19 @@ class ClassCache:
 
     def __len__(self) -> int:
         return len(self._classes)
+
+
+def _best_with_uncached(cycle: Cycle, codes: Codes, totals: Scored) -> int:
+    """Add the scores that cannot be cached to the cached totals. Return the best feasible row, or -1."""
+    rows = (codes == 0).nonzero()[0]
+    if not len(rows):
+        return -1
+    total = totals.total[rows]
+    for plugin, weight in totals.uncached:
+        prepared = guarded(plugin.NAME, plugin.prepare, cycle.item, cycle.view)
+        if prepared is not None:
+            total += cycle._scores(plugin, prepared, rows) * weight  # noqa: SLF001 -- the cycle checks the range
+    return int(rows[total.argmax()])
 
 
 def _key(speaking: Sequence[Plugin], item: Item) -> list[Hashable]:

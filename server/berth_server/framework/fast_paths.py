@@ -61,6 +61,15 @@ class Fixed(Filter, Protocol):
 
 
 @runtime_checkable
+class Skippable(Filter, Protocol):
+    """A Filter that is also a Score, and for some items only scores."""
+
+    def can_reject(self, prepared: Prepared) -> bool:
+        """Whether the filter must run. The result must be the same for all items with one class key."""
+        ...
+
+
+@runtime_checkable
 class Alike(Filter, Protocol):
     """A Filter that can report which parts of an item matter in the current view.
 

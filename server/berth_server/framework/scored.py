@@ -1,4 +1,4 @@
-"""The cached total scores of one class (items with equal scheduling inputs) whose scores are all IncrementalScores.
+"""The cached total scores of one class (items with equal scheduling inputs) for its IncrementalScores.
 
 A row is one candidate, and a key is a row's unnormalized score from one plugin. This module also uses these terms:
 
@@ -18,7 +18,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.framework.by_row import FEW, RowChain, RowScores, row_chain, row_scores
-from berth_server.framework.contracts import Codes, Prepared
+from berth_server.framework.contracts import Codes, Prepared, Score
 from berth_server.framework.cycle_state import CycleState, SpeakingFilter, guarded
 from berth_server.framework.fast_paths import IncrementalScore
 from berth_server.framework.profile import Profile
@@ -68,6 +68,8 @@ class Scored:
     """True if a moving score is scaled by its ends."""
     by_row: tuple[RowChain, RowScores] | None
     """The moving filters and scores, if all of them can evaluate single rows."""
+    uncached: list[tuple[Score, int]]
+    """The scores that are not incremental, with their weights. `total` omits them."""
 
     def best(self) -> int:
         """Return the row with the highest total, or -1 if no row is feasible. Ties are broken by candidate name."""
@@ -158,16 +160,18 @@ class Scored:
 
 
 def scored(profile: Profile, cycle_state: CycleState, view: View) -> tuple[Scored, Codes] | None:
-    """Filter and score all rows. Return None if a filter is not row-local or a score is not incremental."""
+    """Filter and score all rows. Return None if a filter is not row-local."""
     scores: list[SpeakingScore] = []
+    uncached: list[tuple[Score, int]] = []
     if not cycle_state.row_local:
         return None
-    for plugin, (_, weight, prepared) in zip(profile.patched, cycle_state.scores, strict=True):
+    for plugin, (score, weight, prepared) in zip(profile.patched, cycle_state.scores, strict=True):
         if prepared is None:
             continue
         if plugin is None:
-            return None
-        scores.append((plugin, weight, prepared))
+            uncached.append((score, weight))
+        else:
+            scores.append((plugin, weight, prepared))
     chain = Chain(
         [each for each in cycle_state.filters if each[0].NAME in profile.fixed],
         [each for each in cycle_state.filters if each[0].NAME not in profile.fixed],
@@ -192,6 +196,7 @@ def scored(profile: Profile, cycle_state: CycleState, view: View) -> tuple[Score
         is_scaled=any(plugin.SCALED for plugin, _, _ in scores),
         moves_ends=any(plugin.SCALED for plugin, _, _ in moving),
         by_row=None if by_row is None or by_score is None else (by_row, by_score),
+        uncached=uncached,
     )
     result.scale(codes)
     return result, codes

@@ -72,28 +72,43 @@ def balance(world: World, pod: Json, node: Json) -> int:
     return 50 + (50 + even(after) - even(before)) // 2
 
 
+def default_constraints(world: World, pod: Json) -> list[Json]:
+    """Return the built-in constraints of a Pod that Services select."""
+    merged: dict[str, str] = {}
+    for service in world.services:
+        selector = service["spec"].get("selector", {})
+        if service["metadata"]["namespace"] == pod["metadata"]["namespace"] and selector.items() <= labels(pod).items():
+            merged |= selector
+    skews = {HOST: 3, "topology.kubernetes.io/zone": 5} if merged else {}
+    return [{"topologyKey": key, "maxSkew": skews[key], "labelSelector": {"matchLabels": merged}} for key in skews]
+
+
 def spread_scores(world: World, pod: Json, feasible: list[Json]) -> list[int]:
     """Score the ScheduleAnyway topology spread constraints."""
     soft = constraints(pod, "ScheduleAnyway")
+    keys = [one["topologyKey"] for one in soft]
+    if not pod["spec"].get("topologySpreadConstraints"):
+        soft = default_constraints(world, pod)
     if not soft:
         return [0] * len(feasible)
-    keys = [one["topologyKey"] for one in soft]
     known = [node for node in feasible if all(key in labels(node) for key in keys)]
     raw: dict[str, int] = {}
     for node in known:
         total = 0.0
         for one in soft:
             key = one["topologyKey"]
+            if key not in labels(node):
+                continue
             if key == HOST:
                 size, count = len(known), counted(pod, one, world.on(node))
             else:
-                size = len({labels(each)[key] for each in known})
+                size = len({labels(each).get(key, "") for each in known})
                 count = sum(
                     counted(pod, one, world.on(each))
                     for each in world.nodes
                     if all(other in labels(each) for other in keys)
                     and included(pod, one, each)
-                    and labels(each)[key] == labels(node)[key]
+                    and labels(each).get(key, "") == labels(node)[key]
                 )
             total += count * math.log(size + 2) + (one["maxSkew"] - 1)
         raw[name(node)] = math.floor(total + 0.5)

@@ -19,6 +19,7 @@ class World:
     claims: list[Json] = field(default_factory=list)
     volumes: list[Json] = field(default_factory=list)
     csi_nodes: list[Json] = field(default_factory=list)
+    services: list[Json] = field(default_factory=list)
 
     def on(self, node: Json) -> list[Json]:
         """Return the Pods on a Node that have not succeeded or failed."""

@@ -36,6 +36,16 @@ def nominate(rng: Random, there: World) -> None:
         there.pods.append(coming | {"status": {"phase": "Pending", "nominatedNodeName": where}})
 
 
+def add_services(rng: Random, there: World) -> None:
+    """Add Services, so that Pods without spread constraints are spread by default."""
+    for number in range(rng.randint(2, 8)):
+        metadata = {"name": f"s{number}", "namespace": rng.choice("abc"), "uid": f"service-{number}"}
+        selector = {key: rng.choice("uv") for key in ("app", "tier") if rng.random() < 0.5}
+        there.services.append(
+            {"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": {"selector": selector}}
+        )
+
+
 def _node(rng: Random, number: int, *, is_roomy: bool) -> Json:
     labels = {HOST: f"n{number}", ZONE: rng.choice("12"), DISK: rng.choice(("ssd", "7", "9"))}
     for key in list(labels):

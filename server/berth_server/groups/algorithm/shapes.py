@@ -1,7 +1,7 @@
 """Classifies the members of a PodGroup into shapes: sets of members that no plugin can distinguish.
 
 A row is one candidate (a Node or Runtime Pod) in the members' pool. Shapes can be used only if a row's filter results
-and scores are independent of all other rows. One plugin call can then evaluate many rows in many topology domains.
+are independent of all other rows. One plugin call can then evaluate many rows in many topology domains.
 
 The shapes of a group share a snapshot of the pool, so they stay valid while other tasks run. This module changes
 neither the cluster state nor the tentative placements.
@@ -47,10 +47,17 @@ class Shape:
 
     @property
     def is_row_local(self) -> bool:
-        """Whether feasibility and score of a row depend on that row alone."""
+        """Whether the members that fit on a row can be counted from that row alone.
+
+        A score that compares rows, such as default topology spreading, does not change that count.
+        """
         cycle_state = self.cycle.cycle_state
-        if not cycle_state.row_local:
-            return False
+        return cycle_state.row_local and (self._is_comparable or cycle_state.leader is None)
+
+    @cached_property
+    def _is_comparable(self) -> bool:
+        """Whether the score of a row depends on that row alone."""
+        cycle_state = self.cycle.cycle_state
         if cycle_state.leading is not None:
             return isinstance(cycle_state.leading[0], Comparable)
         speaking = sum(prepared is not None for _, _, prepared in cycle_state.scores)
@@ -84,12 +91,14 @@ class Shape:
         PluginError.
         """
         cycle_state, view = self.cycle.cycle_state, self.cycle.view
+        if not self._is_comparable:
+            raise IncomparableError
         if cycle_state.leading is None:
             # Scores often tie. Including the row in the key breaks ties, so BatchPlacer sorts fewer offers.
             keys = (rows - self._total(rows) * len(view.columns))[np.newaxis]
         else:
             plugin, prepared = cycle_state.leading
-            # `is_row_local` has checked the type, and isinstance with a Protocol is slow.
+            # `_is_comparable` has checked the type, and isinstance with a Protocol is slow.
             parts = guarded(plugin.NAME, cast("Comparable", plugin).comparables, prepared, view, rows)
             if parts is None:
                 raise IncomparableError

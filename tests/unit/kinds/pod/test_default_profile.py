@@ -4,11 +4,15 @@ from collections import Counter
 from dataclasses import replace
 
 import msgspec
+import numpy as np
 import pytest
 
 from berth_server.config.file import PluginConfig
 from berth_server.framework.engine import Engine
 from berth_server.framework.profile import ProfileError, build
+from berth_server.groups.algorithm.context import PlacementContext
+from berth_server.groups.algorithm.counting import room
+from berth_server.groups.algorithm.shapes import IncomparableError, Shapes
 from berth_server.kinds.pod.default_spread import spread_caveats
 from berth_server.kinds.pod.features import required_features
 from berth_server.kinds.pod.item import item_of
@@ -17,6 +21,8 @@ from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.kinds.pod.workloads import ReplicaSet, ReplicationController, Service, StatefulSet
 from berth_server.objects.item import Stage
 from berth_server.objects.related import FORBIDDEN, Related
+from berth_server.state.trial import Trial
+from testkit.property.group_worlds import PODS
 from tests.unit.kinds.pod.nodes_builders import node, pod, reasons, state_of
 
 ZONE = "topology.kubernetes.io/zone"
@@ -97,6 +103,16 @@ def test_a_profile_replaces_the_defaults(constraints, want):
 def test_bad_default_constraints_are_named(bad):
     with pytest.raises(ProfileError, match=r"^p\.arguments\.defaultConstraints"):
         profile(defaultConstraints=bad)
+
+
+def test_members_of_a_service_are_counted_at_once_and_placed_one_by_one():
+    state = state_of(node("a", room={"cpu": "500m"}), node("b", room={"cpu": "250m"}), selecting(Service, WEB))
+    members = [replace(replica(name), labels=WEB | {"index": name}) for name in "0123"]
+    shapes = Shapes(PlacementContext(state, {"Pod": Engine(profile())}, PODS, Trial(state)), members[0])
+    assert shapes.extend(members)
+    assert room(shapes, slice(None)).tolist() == [2, 1]
+    with pytest.raises(IncomparableError):
+        shapes.distinct[0].keys(np.arange(2))
 
 
 @pytest.mark.parametrize("kind", ["Service", "ReplicaSet"])

@@ -8,9 +8,10 @@ import math
 from collections import Counter
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import ClassVar
+from typing import Any, ClassVar
 
 import numpy as np
+from numpy.typing import NDArray
 
 from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError, Codes
 from berth_server.kinds.pod.default_spread import SYSTEM_DEFAULTS, default_selector
@@ -43,6 +44,16 @@ class _Spreading:
     """Whether a Node that lacks a topology key scores 0. The built-in defaults skip only the missing key."""
     counts: tuple[Int64s, ...]
     """For each ScheduleAnyway constraint, the number of matching Pods on each row."""
+
+
+@dataclass(frozen=True, slots=True)
+class _ScoredDomains:
+    """The domains of a topology key. As in kube-scheduler, a missing label counts as the empty value."""
+
+    codes: Rows
+    size: int
+    present: Mask | None
+    """The Nodes that have the label, or None if all have it."""
 
 
 class PodTopologySpread(Flat):
@@ -84,6 +95,10 @@ class PodTopologySpread(Flat):
         own = (needs.spreads, needs.preferred_spreads, item.namespace, frozenset(item.labels.items()))
         return own, needs.selector, needs.nodes, needs.tolerations
 
+    def can_reject(self, prepared: _Spreading) -> bool:
+        """See Skippable."""
+        return bool(prepared.needs.spreads)
+
     def filter(self, prepared: _Spreading, view: View, rows: Rows | slice) -> Codes:
         """See Filter."""
         del view
@@ -97,29 +112,40 @@ class PodTopologySpread(Flat):
         spreads = prepared.soft
         if not spreads:
             return np.full(len(rows), _IGNORED, np.int64)
-        whole = _labelled(spreads if prepared.needs_every_key else (), view)
-        known = whole[rows]
-        sums = np.zeros(len(rows), np.float64)
+        keys = tuple(spread.topology_key for spread in spreads)
+        labelled = view.facet(("labelled", keys), lambda _: _labelled(spreads, view))
+        is_partial = prepared.needs_every_key and not labelled.all()
+        known = rows[labelled[rows]] if is_partial else rows
+        sums = np.zeros(len(known), np.float64)
         for spread, counts in zip(spreads, prepared.counts, strict=True):
+            domains = _scored_domains(view, spread.topology_key)
             if spread.topology_key == HOSTNAME:
-                here, domains = counts[rows], int(known.sum())
+                penalties = counts.take(known) * math.log(len(known) + 2)
+                penalties += spread.max_skew - 1
             else:
-                here, domains = _of_domains(
-                    spread, counts, whole & _included(spread, prepared.needs, view), view, rows, known
-                )
-            present = view.domains(spread.topology_key).present[rows]
-            sums += (here * math.log(domains + 2) + (spread.max_skew - 1)) * present
-        return np.where(known, np.floor(sums + 0.5), _IGNORED).astype(np.int64)
+                counted = _included(spread, prepared.needs, view)
+                penalties = _by_domain(spread, domains, counts, counted & labelled if is_partial else counted, known)
+            if domains.present is not None:
+                penalties *= domains.present[known]
+            sums += penalties
+        sums += 0.5
+        if not is_partial:
+            return sums.astype(np.int64)
+        found = np.full(len(rows), _IGNORED, np.int64)
+        found[labelled[rows]] = sums
+        return found
 
     def normalize(self, keys: Int64s) -> Int64s:
         """Scale the sums so that the smallest scores 100. A Node that lacks a topology key scores 0."""
-        known = keys != _IGNORED
-        if not known.any():
-            return np.zeros(len(keys), np.int64)
-        low, high = int(keys[known].min()), int(keys[known].max())
-        if not high:
-            return np.where(known, MAX_NODE_SCORE, 0).astype(np.int64)
-        return np.where(known, MAX_NODE_SCORE * (high + low - keys) // high, 0)
+        low, high = keys.item(keys.argmin()), keys.item(keys.argmax())
+        if low == _IGNORED:
+            known, found = keys != _IGNORED, np.zeros(len(keys), np.int64)
+            if high != _IGNORED:
+                found[known] = self.normalize(keys[known])
+            return found
+        if low == high:
+            return np.full(len(keys), MAX_NODE_SCORE, np.int64)
+        return (high + low - keys) * MAX_NODE_SCORE // high
 
     def raw(self, prepared: _Spreading, view: View, row: int) -> int:
         """Return the matching Pods in the Node's domains, summed over the preferred constraints."""
@@ -184,17 +210,25 @@ def _included(spread: Spread, needs: PodNeeds, view: View) -> Mask:
     return mask
 
 
-def _of_domains(
-    spread: Spread, counts: Int64s, counted: Mask, view: View, rows: Rows, known: Mask
-) -> tuple[Int64s, int]:
-    """Return the matching Pods in each row's domain, and the number of domains among the `known` ones of `rows`."""
-    domains = view.domains(spread.topology_key)
-    # As in kube-scheduler, the Nodes without the label are in the domain of the empty value.
-    codes = np.where(domains.present, domains.codes, domains.values.get("", len(domains.values))).astype(np.intp)
-    occupied = np.flatnonzero((counts != 0) & counted)
-    sums = np.bincount(codes[occupied], counts[occupied], len(domains.values) + 1).astype(np.int64)
-    here = codes[rows]
-    return sums[here], int(np.count_nonzero(np.bincount(here[known])))
+def _scored_domains(view: View, key: str) -> _ScoredDomains:
+    def compute(_candidates: object) -> _ScoredDomains:
+        domains = view.domains(key)
+        present, size = domains.present, len(domains.values)
+        codes = np.where(present, domains.codes, domains.values.get("", size)).astype(np.intp)
+        return _ScoredDomains(codes, size + 1, None if present.all() else present)
+
+    return view.facet(("scored domains", key), compute)
+
+
+def _by_domain(
+    spread: Spread, domains: _ScoredDomains, counts: Int64s, counted: Mask, rows: Rows
+) -> NDArray[np.floating[Any]]:
+    """Return the penalty of each row's domain, from the Pods on the `counted` Nodes."""
+    occupied = ((counts != 0) & counted).nonzero()[0]
+    sums = np.bincount(domains.codes[occupied], counts[occupied], domains.size)
+    here = domains.codes.take(rows)
+    weight = math.log(np.count_nonzero(np.bincount(here)) + 2)
+    return (sums * weight + (spread.max_skew - 1)).take(here)
 
 
 def _configured(raw: object) -> tuple[Spread, ...]:
