@@ -30,6 +30,7 @@ VERBS = {
     "replay": ("berth.cli.dumps:replay", "Replay the decisions in a dump, and show any differences."),
     "doctor": ("berth.cli.doctor:doctor", "Check the connection, the server and your rights."),
     "workload": ("berth.cli.workload:workload", "Check manifests of Pod groups, without a server."),
+    "demo": ("berth.cli.demo:demo", "Serve an example cluster to try the other commands on."),
     "completion": ("berth.cli.completion:completion", "Print a shell completion script."),
     "version": ("berth.cli.version:version", "Print the version of this program and of the server."),
 }

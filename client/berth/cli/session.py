@@ -170,6 +170,8 @@ class Session:
     async def explain(self, client: "Client", item: "pb.Item", **options: Any) -> "ExplainResponse":
         """Call Explain. With `--cluster kubernetes`, omit the queue position, because the real queue is unknown."""
         answer = await client.explain(item, **options)
+        if self.cluster and self.kubernetes is None:
+            await _note_missing_claims(client, answer)
         if self.kubernetes is not None:
             answer.ClearField("queue")
             if answer.reason == "PendingEvaluation":
@@ -183,6 +185,21 @@ class Session:
         from berth.items import pod, run  # noqa: PLC0415 - imports protobuf
 
         return (pod if kind == "Pod" else run)(name, namespace=self.settings.namespace, uid=uid)
+
+
+async def _note_missing_claims(client: "Client", answer: "ExplainResponse") -> None:
+    """If a claim is not found in files that contain no claims at all, blame the files."""
+    missing = [
+        each for each in (*answer.plan.diagnosis.reasons, *answer.nearest.reasons) if each.reason == "ClaimNotFound"
+    ]
+    if not missing or any(
+        each.objects for each in (await client.server_info()).views if each.kind == "PersistentVolumeClaim"
+    ):
+        return
+    for each in missing:
+        each.nearest_miss = "the dump contains no claims"
+    answer.ClearField("would_fit_if")
+    answer.notes.append("The dump contains no claims, so the claim may exist: add `pvc,pv` to the kubectl get command.")
 
 
 async def now(client: "Client") -> datetime:

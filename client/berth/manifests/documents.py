@@ -60,6 +60,8 @@ def documents(source: str, data: bytes | str, *, json_only: bool = False) -> Ite
         encoding = "UTF-8" if error.encoding == "utf-8" else "UTF-16"
         yield Fault(shown(source), 0, f"byte {error.start} is not {encoding}")
         return
+    if "\r" in text:  # YAML also ends a line at a lone CR, so the search for separators must too
+        text = re.sub(r"\r(?!\n)", "\n", text)
     number = 0
     for line, chunk in _chunks(text):
         if isinstance(chunk, UnreadableError):
