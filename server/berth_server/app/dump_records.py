@@ -17,7 +17,7 @@ from berth_server.inspection.replay.dump import Header
 from berth_server.inspection.replay.registry import Record, Registry
 from berth_server.kinds.pod.candidate import NodeFacts, Unavailable
 from berth_server.kinds.pod.item import Routing
-from berth_server.kinds.pod.related import VolumeFacts
+from berth_server.kinds.pod.related import RestrictedClaim, VolumeFacts
 from berth_server.kinds.pod.requests import Asked
 from berth_server.kinds.pod.selection import NodeOperator, NodeRequirement, NodeTerm
 from berth_server.kinds.pod.spec import ClaimUse, HostPort, PodNeeds
@@ -79,6 +79,7 @@ RECORDS: Final = Registry(
     Record("HostPort", HostPort),
     Record("VolumeClaimRef", ClaimUse),
     Record("PersistentVolume", VolumeFacts),
+    Record("RestrictedClaim", RestrictedClaim),
     Record("Toleration", Toleration),
     Record("Taint", Taint),
     Record("NodeStatus", NodeFacts),

@@ -219,6 +219,13 @@ class PersistentVolumeClaimSpec(msgspec.Struct, frozen=True, rename="camel"):
     """The fields that Berth reads from the `spec` of a PersistentVolumeClaim."""
 
     volume_name: str | None = None
+    access_modes: list[str] | None = None
+
+
+class PersistentVolumeClaimStatus(msgspec.Struct, frozen=True):
+    """The fields that Berth reads from the `status` of a PersistentVolumeClaim."""
+
+    phase: str | None = None
 
 
 class PersistentVolumeClaim(Resource, frozen=True, rename="camel"):
@@ -226,6 +233,7 @@ class PersistentVolumeClaim(Resource, frozen=True, rename="camel"):
 
     kind: ClassVar[str] = "PersistentVolumeClaim"
     spec: PersistentVolumeClaimSpec | None = None
+    status: PersistentVolumeClaimStatus | None = None
 
 
 class CSIVolumeSource(msgspec.Struct, frozen=True, rename="camel"):

@@ -44,12 +44,23 @@ class VolumeFacts:
     handle: str = field(metadata=PSEUDONYM)
 
 
+@dataclass(frozen=True, slots=True)
+class RestrictedClaim:
+    """A PersistentVolumeClaim that not every Pod may use."""
+
+    volume: str
+    is_lost: bool = False
+    is_deleting: bool = False
+    is_once_pod: bool = False
+    """Whether it has the access mode ReadWriteOncePod."""
+
+
 def related_of(resource: Resource) -> Related | None:
     """Translate a related resource, or return None if the resource is of another type.
 
     The stored value depends on the type:
     - Namespace: its labels.
-    - PersistentVolumeClaim: the name of its volume, or "" if it is unbound.
+    - PersistentVolumeClaim: the name of its volume, or "" if it is unbound; or a RestrictedClaim.
     - PersistentVolume: a VolumeFacts.
     - Service or controller: its Selector. One without a selector is ignored.
     - CSINode: the attach limit of each driver.
@@ -60,7 +71,7 @@ def related_of(resource: Resource) -> Related | None:
         case Namespace():
             value = metadata.labels or {}
         case PersistentVolumeClaim():
-            value = (resource.spec.volume_name or "") if resource.spec is not None else ""
+            value = _claim(resource)
         case PersistentVolume():
             value = _volume(resource)
         case CSINode():
@@ -80,9 +91,16 @@ def namespace_labels(view: View, namespace: str) -> Mapping[str, str]:
 
 def volume_of(view: View, claim: ClaimUse) -> VolumeFacts | None:
     """Return a claim's volume, or None if the claim is unknown or unbound, or its volume is unknown."""
-    name: str | None = view.related(CLAIM, claim.namespace, claim.name)
+    value = view.related(CLAIM, claim.namespace, claim.name)
+    name: str | None = value.volume if isinstance(value, RestrictedClaim) else value
     found: VolumeFacts | None = view.related(VOLUME, "", name) if name else None
     return found
+
+
+def restrictions_of(view: View, claim: ClaimUse) -> RestrictedClaim | None:
+    """Return a claim's restrictions, or None if it has none or is unknown."""
+    value = view.related(CLAIM, claim.namespace, claim.name)
+    return value if isinstance(value, RestrictedClaim) else None
 
 
 def is_missing(view: View, claim: ClaimUse) -> bool:
@@ -94,6 +112,17 @@ def attach_limits(view: View, node: str) -> Mapping[str, int]:
     """Return the maximum number of volumes that a Node can attach, by CSI driver."""
     found: Mapping[str, int] | None = view.related(CSI_NODE, "", node)
     return found or {}
+
+
+def _claim(claim: PersistentVolumeClaim) -> str | RestrictedClaim:
+    spec = claim.spec
+    found = RestrictedClaim(
+        (spec.volume_name or "") if spec is not None else "",
+        is_lost=claim.status is not None and claim.status.phase == "Lost",
+        is_deleting=claim.metadata.deletion_timestamp is not None,
+        is_once_pod=spec is not None and "ReadWriteOncePod" in (spec.access_modes or ()),
+    )
+    return found.volume if found == RestrictedClaim(found.volume) else found
 
 
 def _volume(volume: PersistentVolume) -> VolumeFacts:

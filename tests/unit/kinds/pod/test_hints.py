@@ -6,7 +6,8 @@ from typing import Any, Final
 import pytest
 
 from berth_server.kinds.pod.plugins import PLUGINS
-from testkit.builders import Json
+from berth_server.kube.memory.mergepatch import merge_patch
+from testkit.builders import Json, ago
 from testkit.harness import Harness
 from testkit.pods import claim_json, named, node_json, node_of, pod_json, stage
 
@@ -33,6 +34,11 @@ def thing(kind: str, name: str, *, group: str = "v1", labels: Mapping[str, str] 
 def volume(**spec: Any) -> Json:
     """Build the volume of the claim `data`."""
     return thing("PersistentVolume", "v1", **spec)
+
+
+async def claim_recreated(harness: Harness) -> None:
+    await harness.delete("PersistentVolumeClaim", "data")
+    harness.put(claim_json("data", "v1"))
 
 
 def zoned(zone: str) -> Json:
@@ -124,6 +130,29 @@ CASES: Final = [
         changed("CSINode", "n1", csi_node(1)),
     ),
     ("ClaimNotFound", [node_json(), volume()], {"volumes": CLAIM}, made(claim_json("data", "v1"))),
+    (
+        "ClaimLost",
+        [node_json(), volume(), claim_json("data", "v1") | {"status": {"phase": "Lost"}}],
+        {"volumes": CLAIM},
+        lambda harness: harness.set_status("PersistentVolumeClaim", "data", phase="Bound"),
+    ),
+    (
+        "ClaimDeleting",
+        [node_json(), volume(), merge_patch(claim_json("data", "v1"), {"metadata": {"deletionTimestamp": ago(1)}})],
+        {"volumes": CLAIM},
+        claim_recreated,
+    ),
+    (
+        "ClaimInUse",
+        [
+            node_json(),
+            volume(),
+            merge_patch(claim_json("data", "v1"), {"spec": {"accessModes": ["ReadWriteOncePod"]}}),
+            pod_json("user", on="n1", volumes=CLAIM),
+        ],
+        {"volumes": CLAIM},
+        lambda harness: harness.delete("Pod", "user"),
+    ),
     (
         "VolumeNodeAffinity",
         [ZONED, claim_json("data", "v1"), volume(nodeAffinity=zoned("b"))],

@@ -13,13 +13,13 @@ from berth_server.framework.contracts import Codes
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import VOLUMES
 from berth_server.kinds.pod.plugins.nodes import Mask, any_term
-from berth_server.kinds.pod.related import VolumeFacts, attach_limits, is_missing, volume_of
+from berth_server.kinds.pod.related import VolumeFacts, attach_limits, is_missing, restrictions_of, volume_of
 from berth_server.kinds.pod.spec import ClaimUse, needs_of
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
 from berth_server.state.view import Rows, View
 
-_LIMIT, _MISSING, _AFFINITY, _ZONE = 1, 2, 3, 4
+_LIMIT, _MISSING, _AFFINITY, _ZONE, _LOST, _DELETING, _IN_USE = range(1, 8)
 _GA_LABELS: Final = {
     "failure-domain.beta.kubernetes.io/zone": "topology.kubernetes.io/zone",
     "failure-domain.beta.kubernetes.io/region": "topology.kubernetes.io/region",
@@ -31,12 +31,26 @@ class NodeVolumes(Flat):
 
     NAME: ClassVar[str] = "NodeVolumes"
     ROW_LOCAL: ClassVar[bool] = False
-    REASONS: ClassVar[tuple[str, ...]] = ("TooManyVolumes", "ClaimNotFound", "VolumeNodeAffinity", "VolumeZone")
+    REASONS: ClassVar[tuple[str, ...]] = (
+        "TooManyVolumes",
+        "ClaimNotFound",
+        "VolumeNodeAffinity",
+        "VolumeZone",
+        "ClaimLost",
+        "ClaimDeleting",
+        "ClaimInUse",
+    )
     MESSAGES: ClassVar[tuple[str, ...]] = (
         "node(s) exceed max volume count",
         "persistentvolumeclaim not found",
         "node(s) didn't match PersistentVolume's node affinity",
         "node(s) had no available volume zone",
+        "persistentvolumeclaim bound to non-existent persistentvolume",
+        "persistentvolumeclaim is being deleted",
+        (
+            "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode"
+            " already in-use by another pod"
+        ),
     )
     HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, VOLUMES)
 
@@ -46,8 +60,8 @@ class NodeVolumes(Flat):
         if not claims:
             return None
         codes = np.zeros(len(view.columns), np.uint8)
-        if any(is_missing(view, claim) for claim in claims):
-            codes[:] = _MISSING
+        if refusals := [code for claim in claims if (code := _refusal(view, claim))]:
+            codes[:] = min(refusals)
             return codes
         volumes = [volume for volume in (volume_of(view, claim) for claim in claims) if volume is not None]
         for volume in volumes:
@@ -66,6 +80,18 @@ class NodeVolumes(Flat):
         """See Filter."""
         del view
         return prepared[rows]
+
+
+def _refusal(view: View, claim: ClaimUse) -> int:
+    """Return the code with which a claim rejects every Node, or 0. A reserved Pod also counts as a user."""
+    found = restrictions_of(view, claim)
+    if found is None:
+        return _MISSING if is_missing(view, claim) else 0
+    if found.is_lost:
+        return _LOST
+    if found.is_deleting:
+        return _DELETING
+    return _IN_USE if found.is_once_pod and view.terms(lambda term: term == claim, claim) else 0
 
 
 def _zoned(view: View, volume: VolumeFacts) -> Mask:
