@@ -13,7 +13,7 @@ from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import build
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.evaluation import evaluate
-from berth_server.groups.model.outcome import Outcome
+from berth_server.groups.model.outcome import Outcome, Search
 from berth_server.groups.model.tree import Composite, Leaf, Tree
 from berth_server.kinds.pod.kind import PodKind
 from berth_server.objects.candidate import Candidate
@@ -28,9 +28,10 @@ PODS: Final = Kinds([PodKind(SCHEDULING)])
 KEYS: Final = ("zone", "rack", "row")
 
 
-def evaluated(state: ClusterState, tree: Tree) -> Outcome:
-    """Evaluate a tree of Runs against the current state."""
-    return at_once(evaluate(PlacementContext(state, {"Run": Engine(DEFAULT_PROFILE)}, KINDS, Trial(state)), tree))
+def evaluated(state: ClusterState, tree: Tree, *, search: bool = False) -> Outcome:
+    """Evaluate a tree of Runs against the current state. Without `search`, make only the first attempt."""
+    context = PlacementContext(state, {"Run": Engine(DEFAULT_PROFILE)}, KINDS, Trial(state))
+    return at_once(evaluate(context, tree, search=search))
 
 
 def at_once(evaluation: Coroutine[Any, Any, Outcome]) -> Outcome:
@@ -45,6 +46,11 @@ def at_once(evaluation: Coroutine[Any, Any, Outcome]) -> Outcome:
 
 async def no_shapes(*_: object) -> None:
     """Stub for `shapes_of` that makes an evaluation try every member in every domain."""
+
+
+async def no_search(*_: object) -> Search:
+    """Stub for `search_for` that limits an evaluation to its first attempt, which is kube-scheduler's."""
+    return Search.NOT_NEEDED
 
 
 def where(outcome: Outcome) -> dict[str, str]:
@@ -133,7 +139,7 @@ class World:
 def engines_evaluated(state: ClusterState, tree: Tree, strategy: str) -> Outcome:
     """Evaluate a tree of Pods with a scoring strategy, and record the rejection codes of members that do not fit."""
     context = PlacementContext(state, {"Pod": _engine(strategy)}, PODS, Trial(state))
-    return at_once(evaluate(context, tree, lambda _cycle, _rows, codes, _first: codes.tolist()))
+    return at_once(evaluate(context, tree, lambda _cycle, _rows, codes, _first: codes.tolist(), search=False))
 
 
 @cache

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from berth_server.groups.algorithm import evaluation
 from testkit.cluster.api import JSON, Api, admin
 from testkit.cluster.binaries import Binaries
 from testkit.cluster.gates import workload_flags
@@ -21,6 +22,7 @@ from testkit.cluster.kruntimes import in_parallel
 from testkit.cluster.kube_scheduler import scheduling
 from testkit.cluster.processes import running
 from testkit.needs import skip
+from testkit.property.group_worlds import no_search
 from tests.conftest import base_seed
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(900)]
@@ -36,11 +38,13 @@ VERSIONS = {"Node": "v1", "Pod": "v1", "PodGroup": GROUPS, "CompositePodGroup": 
 
 @pytest.mark.parametrize("first", range(0, WORLDS, A_CLUSTER))
 async def test_groups_agree_with_kube_scheduler(
-    first: int, binaries: Binaries, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    first: int, binaries: Binaries, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Every PodGroup has the same number of members on every Node, and every group the same status and reason."""
     if binaries.scheduler is None:
         skip("there is no kube-scheduler beside the API server: unset KUBEBUILDER_ASSETS and run make apiserver")
+    # The search places groups that kube-scheduler refuses, and has its own test against brute force.
+    monkeypatch.setattr(evaluation, "search_for", no_search)
     versions, gates = workload_flags()
     flags = (versions, gates, "--disable-admission-plugins=TaintNodesByCondition")
     seed = base_seed() if "BERTH_GROUP_WORLDS" in os.environ else 1000

@@ -15,6 +15,8 @@ MOST_DOMAINS: Final = 5
 """The number of topology domains that `why` shows. `describe` shows all."""
 _NO_DOMAIN: Final = "no feasible placements found"
 """The server's message for a group without any topology domain. It is copied from kube-scheduler."""
+_SEARCH_ENDINGS: Final = ("fits either", "so one may exist")
+"""How the server's message ends if it searched for another placement: with a proof, or without."""
 
 
 def is_blocked(plan: pb.PlanGroupResponse) -> bool:
@@ -120,10 +122,25 @@ def _misses(root: pb.GroupResult, most: int | None) -> Iterator[str]:
             yield f"  and {len(ranked) - most} more"
     else:
         yield f"The group does not fit: {nearest.message}"
+    if "; " in root.message and root.message.endswith(_SEARCH_ENDINGS):
+        yield f"  {root.message.rpartition('; ')[2]}"
+    if obstacle := _other_obstacle(root):
+        yield f"  {obstacle}"
+        return
     # Suggest no fix for a CompositePodGroup: even if the failing child fitted, the next child might not.
     if root.kind == "PodGroup":
         place = f" in {_domain(root, nearest.domain)}" if nearest.domain else ""
         yield from remedies([f"capacity for {counted(nearest.members, 'more member')}{place}"])
+
+
+def _other_obstacle(root: pb.GroupResult) -> str:
+    """Describe the first member that does not fit, if no candidate in any domain rejected a member for capacity."""
+    refused = [member for member in root.members if member.HasField("diagnosis")]
+    diagnoses = [member.diagnosis for member in refused] + [domain.diagnosis for domain in root.domains]
+    reasons = [reason for each in diagnoses for reason in each.reasons]
+    if not refused or not reasons or any(reason.lacks for reason in reasons):
+        return ""
+    return f"{refused[0].kind.lower()}/{refused[0].item.name}: {refused[0].message}"
 
 
 def _obstacle(plan: pb.PlanGroupResponse) -> Iterator[str]:

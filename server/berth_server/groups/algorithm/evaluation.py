@@ -4,8 +4,8 @@ A leaf is a PodGroup, and a place is a domain in which a group is tried. The tri
 of the cluster state.
 
 A child is tried within its parent's domain and sees the placements of its earlier siblings. All tentative placements
-are undone, so the decision exists only in the returned Outcome. The search is greedy at every level. It is exact if all
-members and all children are required.
+are undone, so the decision exists only in the returned Outcome. This first attempt is greedy at every level. If it
+fails, the `search` module tries other orders and candidates.
 """
 
 from collections.abc import Mapping, Sequence
@@ -16,26 +16,33 @@ from berth_server.framework.contracts import PluginError
 from berth_server.groups.algorithm.context import CHUNK, PinnedError, PlacementContext, chunks
 from berth_server.groups.algorithm.counting import CountingEvaluator
 from berth_server.groups.algorithm.domain_evaluator import DomainEvaluator, MixedEvaluator, Subject
-from berth_server.groups.algorithm.feasibility import Prospect, is_unresolvable, prospect
+from berth_server.groups.algorithm.feasibility import Prospect, is_finished, is_unresolvable, prospect
 from berth_server.groups.algorithm.filling import Explain, fill, unexplained
 from berth_server.groups.algorithm.scores import Load, best_of, load_of, scores
+from berth_server.groups.algorithm.search import search as search_for
 from berth_server.groups.algorithm.shapes import IncomparableError, shapes_of
 from berth_server.groups.algorithm.shortfall import failed, leaf_outcome, short
 from berth_server.groups.model.outcome import NOBODY, Outcome, Placed, Region, Tried, Verdict
-from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves, seats
+from berth_server.groups.model.tree import Composite, Leaf, Tree, seats
 
 NOWHERE: Final = "no feasible placements found"
 
 
-async def evaluate(context: PlacementContext, root: Tree, explain: Explain = unexplained) -> Outcome:
+async def evaluate(
+    context: PlacementContext, root: Tree, explain: Explain = unexplained, *, search: bool = True
+) -> Outcome:
     """Evaluate a whole tree, and leave the trial unchanged.
 
     The evaluation yields to the event loop only when the context pauses, and then continues with the current state.
-    `explain` is called for members that do not fit in a domain. Identical members may share one call.
+    `explain` is called for members that do not fit in a domain. Identical members may share one call. Without
+    `search`, only the first attempt is made.
     """
     mark = context.trial.mark()
     try:
         outcome = await _Evaluation(context, explain).root(root)
+        if search and outcome.verdict is Verdict.UNSCHEDULABLE:
+            found = await search_for(context, root)
+            outcome = found if isinstance(found, Outcome) else replace(outcome, search=found)
     except (PinnedError, PluginError) as error:
         return Outcome(root, Verdict.ERROR, message=str(error))
     finally:
@@ -70,7 +77,7 @@ class _Evaluation:
         """Evaluate one group within a region. With `keep`, its placements stay in the trial."""
         await self._context.pause()
         places = self._context.placements(group, region)
-        if not places and _is_finished(group):
+        if not places and is_finished(group):
             return await self._within(group, region)
         if not places:
             return failed(group, NOWHERE)
@@ -170,12 +177,6 @@ class _Evaluation:
             return _short_of_groups(group, region, children, left)
         placed: tuple[Placed, ...] = tuple(each for child in children for each in child.placed)
         return Outcome(group, Verdict.FITS, region, found=len(placed), placed=placed, children=tuple(children))
-
-
-def _is_finished(group: Tree) -> bool:
-    """Whether a group has only succeeded members, and so needs no domain."""
-    below = list(leaves(group))
-    return any(leaf.succeeded for leaf in below) and not any(leaf.pending or leaf.seats for leaf in below)
 
 
 def _tried(outcomes: list[Outcome], points: Mapping[int, int]) -> tuple[Tried, ...]:

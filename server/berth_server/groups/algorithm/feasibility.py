@@ -5,7 +5,7 @@ See KEP-4671 and KEP-6089.
 
 from enum import Enum, auto
 
-from berth_server.groups.model.tree import Leaf, Tree
+from berth_server.groups.model.tree import Leaf, Tree, leaves
 
 
 class Prospect(Enum):
@@ -23,6 +23,12 @@ def prospect(minimum: int, scheduled: int, remaining: int) -> Prospect:
     if scheduled + remaining < minimum:
         return Prospect.HOPELESS
     return Prospect.OPEN if scheduled < minimum else Prospect.ENOUGH
+
+
+def is_finished(group: Tree) -> bool:
+    """Whether a group has only succeeded members, and so needs no domain."""
+    below = list(leaves(group))
+    return any(leaf.succeeded for leaf in below) and not any(leaf.pending or leaf.seats for leaf in below)
 
 
 def is_unresolvable(tree: Tree) -> bool:

@@ -28,6 +28,14 @@ class Verdict(Enum):
     ERROR = "SchedulerError"
 
 
+class Search(Enum):
+    """How the search for another placement ended without one. The value extends the message of the answer."""
+
+    NOT_NEEDED = ""
+    PROVEN = "no other placement of its members fits either"
+    OUT_OF_STEPS = "the search for another placement ran out of steps, so one may exist"
+
+
 @dataclass(frozen=True, slots=True)
 class Placed:
     """A member and the UID of the candidate chosen for it, with the volumes and devices that it gets there."""
@@ -86,6 +94,8 @@ class Outcome:
     """For a composite, the outcomes of the children that were tried in `region`."""
     tried: tuple[Tried, ...] = field(default=(), repr=False)
     """All domains that were tried, in name order. Empty if the group has no topology key."""
+    search: Search = Search.NOT_NEEDED
+    """Set on a root that does not fit."""
 
     @property
     def fits(self) -> bool:

@@ -101,7 +101,9 @@ class GroupCommitter:
             self._reader.clock.wall(),
             profile,
         )
-        *first, last = chunks([(leaf.region, each) for leaf in placed_leaves(outcome) for each in leaf.placed])
+        # Keep the order of the decision, in which a member follows its affinity target even across PodGroups.
+        regions = {each.item.uid: leaf.region for leaf in placed_leaves(outcome) for each in leaf.placed}
+        *first, last = chunks([(regions[each.item.uid], each) for each in outcome.placed])
 
         def moved() -> bool:
             """Whether the state has changed since the evaluation started, apart from these reservations."""

@@ -41,6 +41,7 @@ _OUTCOME: Final = {
     Verdict.ERROR: GroupOutcome.SCHEDULER_ERROR,
 }
 _NOT_TRIED: Final = "not tried: the group can no longer reach its minimum"
+_SURPLUS: Final = "it is tried after its group's minimum is placed"
 _WOULD_FIT: Final = "it would fit, but not its whole group"
 
 
@@ -48,7 +49,7 @@ def verdict_of(outcome: Outcome) -> tuple[GroupOutcome, str]:
     """Return the API outcome and message for one group."""
     if outcome.message == NOBODY and not any(leaf.pending for leaf in leaves(outcome.group)):
         return GroupOutcome.SCHEDULED, ""
-    return _OUTCOME[outcome.verdict], outcome.message
+    return _OUTCOME[outcome.verdict], "; ".join(filter(None, (outcome.message, outcome.search.value)))
 
 
 class GroupDescriber:
@@ -120,6 +121,7 @@ class GroupDescriber:
         placed = {} if outcome is None else {each.item.uid: each.candidate for each in outcome.placed}
         refused = {} if outcome is None else {each.item.uid: each.why for each in outcome.refused}
         tried = 0 if outcome is None else outcome.found + len(outcome.refused)
+        fits = outcome is not None and outcome.fits
         views: dict[PoolKey, View] = {}
         for number, item in enumerate(leaf.pending):
             if item.uid in placed:
@@ -132,7 +134,7 @@ class GroupDescriber:
                 diagnosis: Diagnosis = refused[item.uid].diagnosis
                 yield _member(item, message=diagnosis.message, diagnosis=diagnosis)
             else:
-                yield _member(item, message=_WOULD_FIT if number < tried else _NOT_TRIED)
+                yield _member(item, message=_SURPLUS if fits else _WOULD_FIT if number < tried else _NOT_TRIED)
 
     def _why_aside(self, item: Item) -> str:
         if item.holds_capacity and is_leaving(self._state, item):

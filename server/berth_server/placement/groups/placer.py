@@ -211,7 +211,7 @@ class GroupPlacer:
             status, reasons, message = (
                 CycleStatus.UNSCHEDULABLE,
                 rejections.reasons(ready),
-                rejections.with_first_rejection(message),
+                rejections.with_first_rejection(message, ready),
             )
         elif outcome.verdict is Verdict.UNRESOLVABLE:
             # Only a change of the members can help, and every such change reactivates the tree in the queue.

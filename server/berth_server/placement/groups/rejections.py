@@ -3,7 +3,7 @@
 Each reason has queueing hints, which define the cluster events that make the queue retry the group.
 """
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
@@ -12,10 +12,14 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.algorithm.filling import Explain
 from berth_server.groups.model.assembly import ReadyTree
+from berth_server.groups.model.tree import leaves
 from berth_server.objects.changes import ChangeKind
 from berth_server.placement.cycle.diagnosis import summarize
 from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
 from berth_server.state.view import Rows
+
+if TYPE_CHECKING:
+    from berth_server.objects.item import Item
 
 TOPOLOGY: Final = "TopologyConstraint"
 """An extra reason for every unschedulable group with a topology key, because a label change may make it fit."""
@@ -39,6 +43,7 @@ class Rejections:
         self._reasons: dict[str, None] = {}
         self._seen: set[tuple[str, int]] = set()
         self._first = ""
+        self._at_fault: Item | None = None
 
     def __call__(self, cycle: Cycle, rows: Rows, codes: Codes, first: bool) -> object:  # noqa: FBT001 -- see Explain
         """See Explain."""
@@ -47,6 +52,7 @@ class Rejections:
                 self._seen.add((cycle.item.kind, code))
                 self._reasons[cycle.profile.reasons[code - 1][1]] = None
         if not self._first:
+            self._at_fault = cycle.item
             self._first = summarize(cycle, np.bincount(codes).tolist(), self._kinds.of(cycle.item)).message
         return None if self._explain is None else self._explain(cycle, rows, codes, first)
 
@@ -57,6 +63,13 @@ class Rejections:
             found.append(TOPOLOGY)
         return tuple(found) or tuple(sorted({kind.MESSAGES.none for kind in self._kinds}))
 
-    def with_first_rejection(self, message: str) -> str:
-        """Return the group's message, followed by the diagnosis of the first member that did not fit."""
-        return f"{message}; {self._first}" if self._first else message
+    def with_first_rejection(self, message: str, ready: ReadyTree) -> str:
+        """Return the group's message, followed by the diagnosis of the first member that did not fit.
+
+        All members get this message, so it names that member unless they are all alike.
+        """
+        item = self._at_fault
+        if item is None:
+            return message
+        alike = all(each.spec == item.spec for leaf in leaves(ready.tree) for each in leaf.pending)
+        return f"{message}; {self._first}" if alike else f"{message}; {item.title} does not fit: {self._first}"

@@ -29,6 +29,8 @@ def signature(reader: Reader, top: Group, waiting: Sequence[Item]) -> Signature:
     # An item's signature omits labels that no placed item selects. But a member may select the labels of other members,
     # and then all labels must be compared.
     selects = any(item.terms or not reader.kind(item).is_independent(item) for item in waiting)
+    if any(item.spec != waiting[0].spec for item in waiting):
+        return None  # the tree's message names one of its members, so other trees cannot share it
     found = _of(reader, top, labelled=selects)
     return None if None in found else (top.priority, *found)
 

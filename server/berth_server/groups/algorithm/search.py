@@ -1,0 +1,213 @@
+"""Searches for a placement of a tree's minimum after the first attempt, in kube-scheduler's order, has failed.
+
+A layout selects the children that make up each minimum, and a domain for each selected group. For each layout, a
+depth-first search places one member at a time: the most constrained first, then the largest. A member whose affinity
+target is not placed yet has no feasible candidate, so it follows its target. Surplus members are left to the tree's
+next attempt.
+
+The budget counts steps, not time, so that a replay reaches the same result.
+"""
+
+from collections.abc import Hashable, Iterator, Sequence
+from dataclasses import dataclass, field
+from itertools import combinations
+from typing import Final
+
+import numpy as np
+
+from berth_server.framework.cycle import Cycle
+from berth_server.groups.algorithm.context import PinnedError, PlacementContext
+from berth_server.groups.algorithm.feasibility import is_finished, is_unresolvable
+from berth_server.groups.algorithm.shortfall import failed
+from berth_server.groups.model.outcome import Outcome, Placed, Region, Search, Verdict
+from berth_server.groups.model.tree import Leaf, Tree, leaves
+from berth_server.objects.item import Item
+from berth_server.state.view import Rows
+
+STEPS: Final = 1000
+"""The budget, apart from two steps for each member. A step is one layout, or one member's pass through the filters."""
+
+
+class _OutOfStepsError(Exception):
+    """The budget is used up."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Layout:
+    group: Tree
+    region: Region
+    children: "tuple[_Layout, ...]" = ()
+
+    def leaves(self) -> Iterator[tuple[Leaf, Region]]:
+        if isinstance(self.group, Leaf):
+            yield self.group, self.region
+        for child in self.children:
+            yield from child.leaves()
+
+
+@dataclass(eq=False, slots=True)
+class _Class:
+    """Interchangeable members of one leaf. `on` has the candidates of those that are placed."""
+
+    leaf: Leaf
+    region: Region
+    members: Sequence[Item]
+    on: list[str] = field(default_factory=list)
+
+
+_Move = tuple[_Class, str]
+"""A class, and the UID of the candidate for its next member."""
+
+
+async def search(context: PlacementContext, root: Tree) -> Outcome | Search:
+    """Return a placement of the tree's minimum, or why there is none. The caller undoes the trial.
+
+    Raises PluginError.
+    """
+    searcher = _Searcher(context, root)
+    if searcher.is_trivial:
+        return Search.NOT_NEEDED
+    try:
+        for layout in searcher.layouts(root, ()):
+            if placed := await searcher.place(layout):
+                return _outcome(layout, placed)
+    except _OutOfStepsError:
+        return Search.OUT_OF_STEPS
+    return Search.PROVEN
+
+
+class _Searcher:
+    def __init__(self, context: PlacementContext, root: Tree) -> None:
+        self._context = context
+        members = [item for leaf in leaves(root) for item in leaf.pending]
+        self._steps = STEPS + 2 * len(members)
+        self._is_monotone = all(context.kinds.of(item).is_independent(item) for item in members)
+        """Whether placing a member can only take candidates away from the others, so that order does not matter."""
+        self._labels_matter = (
+            not self._is_monotone
+            or any(item.terms for item in members)
+            or any(context.trial.view(item).bears_anywhere for item in {each.pool: each for each in members}.values())
+        )
+        self._alike = {leaf.name: self._classify(leaf.pending) for leaf in leaves(root)}
+        one_class = isinstance(root, Leaf) and len(self._alike[root.name]) == 1
+        self.is_trivial = not members or (one_class and self._is_monotone and len(members[0].terms) <= 1)
+        """Whether the first attempt was exact: no order or choice of candidates fits more of such members."""
+
+    def _classify(self, members: Sequence[Item]) -> list[list[Item]]:
+        found: dict[Hashable, list[list[Item]]] = {}
+        for item in members:
+            labels = frozenset(item.labels.items()) if self._labels_matter else None
+            known = found.setdefault((item.pool, item.requests, item.nominated, labels), [])
+            # Only the latest classes are compared, so that members that all differ take linear time.
+            alike = next((each for each in known[-8:] if each[0].spec == item.spec), None)
+            if alike is None:
+                known.append([item])
+            else:
+                alike.append(item)
+        return [each for known in found.values() for each in known]
+
+    def _step(self) -> None:
+        self._steps -= 1
+        if self._steps < 0:
+            raise _OutOfStepsError
+
+    def layouts(self, group: Tree, region: Region) -> Iterator[_Layout]:
+        """Yield the layouts of a group within a region, oldest children and first domains first."""
+        try:
+            places = [region] if is_finished(group) else self._context.placements(group, region)
+        except PinnedError:
+            return
+        for place in () if is_unresolvable(group) else places:
+            if isinstance(group, Leaf):
+                self._step()
+                yield _Layout(group, place)
+                continue
+            for chosen in combinations(group.children, group.minimum):
+                self._step()
+                yield from (_Layout(group, place, children) for children in self._product(chosen, place))
+
+    def _product(self, groups: Sequence[Tree], region: Region) -> Iterator[tuple[_Layout, ...]]:
+        if len(groups) == 1:
+            yield from ((layout,) for layout in self.layouts(groups[0], region))
+            return
+        half = len(groups) // 2
+        for first in self._product(groups[:half], region):
+            yield from (first + second for second in self._product(groups[half:], region))
+
+    async def place(self, layout: _Layout) -> list[Placed]:
+        """Return the placements that complete a layout, in order, or none if there are none."""
+        classes = [_Class(leaf, at, each) for leaf, at in layout.leaves() for each in self._alike[leaf.name]]
+        needed = {leaf.name: max(leaf.needed, 0) for leaf, _ in layout.leaves()}
+        trial, seen = self._context.trial, set[Hashable]()
+        path: list[tuple[_Class, Placed, int]] = []
+        stack = [await self._moves(classes, needed)]
+        while stack and any(needed.values()):
+            move = next(stack[-1], None)
+            if move is None:
+                stack.pop()
+                if path:
+                    last, _, mark = path.pop()
+                    last.on.pop()
+                    needed[last.leaf.name] += 1
+                    trial.undo(mark)
+                continue
+            chosen, candidate = move
+            item = chosen.members[len(chosen.on)]
+            chosen.on.append(candidate)
+            state = tuple(tuple(sorted(each.on)) for each in classes)
+            if state in seen:
+                chosen.on.pop()
+                continue
+            seen.add(state)
+            needed[chosen.leaf.name] -= 1
+            mark = trial.mark()
+            path.append((chosen, self._take(item, candidate), mark))
+            stack.append(await self._moves(classes, needed))
+        return [placed for _, placed, _ in path]
+
+    def _take(self, item: Item, candidate: str) -> Placed:
+        self._context.trial.place(item, candidate)
+        return Placed(item, candidate)
+
+    async def _moves(self, classes: Sequence[_Class], needed: dict[str, int]) -> Iterator[_Move]:
+        """Return the next moves, best first. Return none if counting shows that a leaf cannot reach its minimum."""
+        options: list[tuple[tuple[int, int], _Class, list[str]]] = []
+        slack = {name: -count for name, count in needed.items()}
+        for each in classes:
+            left = len(each.members) - len(each.on)
+            if not left or not needed[each.leaf.name]:
+                continue
+            self._step()
+            await self._context.pause()
+            cycle = self._context.cycle(each.members[len(each.on)])
+            rows = self._context.rows(cycle.view, each.region)
+            feasible = rows[cycle.filter(rows) == 0]
+            slack[each.leaf.name] += min(left, _room(cycle, feasible if self._is_monotone else rows, left))
+            if len(feasible):
+                uids, size = cycle.view.columns.uids, sum(amount for _, amount in cycle.item.requests)
+                best_first = [uids[row] for row in feasible[cycle.score(feasible).order()].tolist()]
+                options.append(((len(feasible), -size), each, best_first))
+        if min(slack.values(), default=0) < 0:
+            return iter(())
+        options.sort(key=lambda option: option[0])
+        # If order does not matter, it suffices to branch on one class whose leaf has no member to spare.
+        required = [option for option in options if self._is_monotone and not slack[option[1].leaf.name]]
+        return ((each, uid) for _, each, uids in required[:1] or options for uid in uids)
+
+
+def _room(cycle: Cycle, rows: Rows, most: int) -> int:
+    """Return an upper bound on the copies of the cycle's item that the free capacity of `rows` can take."""
+    free, copies = cycle.view.free(), np.full(len(rows), most, np.int64)
+    for resource, amount in cycle.item.requests:
+        if (index := cycle.view.columns.resources.get(resource)) is not None:
+            np.minimum(copies, np.maximum(free[index, rows], 0) // amount, out=copies)
+    return int(copies.sum())
+
+
+def _outcome(layout: _Layout, placed: Sequence[Placed]) -> Outcome:
+    ours = {id(item) for leaf, _ in layout.leaves() for item in leaf.pending}
+    placed = tuple(each for each in placed if id(each.item) in ours)
+    chosen = {id(child.group): _outcome(child, placed) for child in layout.children}
+    below = () if isinstance(layout.group, Leaf) else layout.group.children
+    children = tuple(chosen.get(id(child)) or failed(child, "left out to fit its parent's minimum") for child in below)
+    return Outcome(layout.group, Verdict.FITS, layout.region, found=len(placed), placed=placed, children=children)
