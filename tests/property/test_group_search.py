@@ -130,5 +130,5 @@ def test_why_suggests_no_capacity_if_a_selector_is_the_obstacle():
         for name in "ab":
             cluster.create(member_pod(name, nodeSelector={"disk": "ssd"}))
         text = "\n".join(paragraph(cluster.client.plan_group(berth.pod_group("g", namespace="ns"))))
-    assert "pod/a: 0/1 nodes are available: 1 node(s) didn't match Pod's node affinity/selector" in text
+    assert "pod/a: 0/1 nodes: 1 node(s) didn't match Pod's node affinity/selector" in text
     assert "capacity" not in text

@@ -166,8 +166,12 @@ class _Searcher:
         return [placed for _, placed, _ in path]
 
     def _take(self, item: Item, candidate: str) -> Placed:
-        self._context.trial.place(item, candidate)
-        return Placed(item, candidate)
+        cycle = self._context.cycle(item)
+        row = cycle.view.columns.row_of_uid.get(candidate)
+        # If the candidate changed during a pause, the commit rejects the decision.
+        assumed = () if row is None or cycle.filter_one(row) else cycle.reserve(row)
+        self._context.trial.place(item, candidate, assumed)
+        return Placed(item, candidate, assumed)
 
     async def _moves(self, classes: Sequence[_Class], needed: dict[str, int]) -> Iterator[_Move]:
         """Return the next moves, best first. Return none if counting shows that a leaf cannot reach its minimum."""

@@ -62,7 +62,7 @@ def rack(name: str, *cpus: int) -> list[Json]:
             [
                 *(composite("c", 2, key="zone"), pod_group("d", 1, parent="c"), *pods(1, group="d")),
                 *(pod_group("g", 4, parent="c", key=RACK), *pods(2, 2, 2, 2)),
-                *(*rack("a1", 5), *rack("b1", 2), *rack("b2", 8)),
+                *(*rack("a1", 5), *rack("b1", 0), *rack("b2", 8)),
             ],
             "zone b, g: rack b2 lacks 1 member: cpu 7 of 8 free",
             id="the nearest rack of the nearest zone, beside a sibling",
