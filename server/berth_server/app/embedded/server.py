@@ -61,7 +61,7 @@ async def serving(cluster: str, *more: str, driver: bool = False) -> AsyncIterat
     placing = Driver(parts.service, StdlibLog()) if driver else None
     driving = None
     try:
-        async with listening(parts) as server:
+        async with listening(parts, grace=0.0 if driver else 1.0) as server:
             tasks += [asyncio.create_task(begin(), name=name) for name, begin in parts.background.items()]
             served = EmbeddedCluster(str(server.addresses[0]), parts.service, driver=driver)
             if placing is not None:
