@@ -1,0 +1,31 @@
+"""The exact amounts of device capacities and counters, and the names of attributes and capacities."""
+
+from fractions import Fraction
+from math import ceil
+
+from berth_server.kinds.pod.devices.objects import Quantity
+from berth_server.objects import quantity
+from berth_server.objects.faults import shown
+
+Amount = int | Fraction
+
+
+def amount_of(raw: Quantity) -> Amount:
+    """Parse a quantity. Raises ValueError if it is malformed or negative."""
+    found = quantity.parse_quantity(raw if isinstance(raw, str) else repr(raw))
+    if found is None or found < 0:
+        raise ValueError(f"{shown(raw)} is not a quantity of 0 or more, such as 500m or 2Gi")
+    return found
+
+
+def format_amount(amount: Amount) -> str:
+    """Format an amount as a quantity, rounded up to 10^-9 as Kubernetes does."""
+    if amount.denominator == 1:
+        return quantity.amount(int(amount))
+    milli = amount * 1000
+    return f"{milli}m" if milli.denominator == 1 else f"{ceil(amount * 10**9)}n"
+
+
+def qualified(name: str, driver: str) -> str:
+    """Return the full name of an attribute or capacity. A name without a domain is in the driver's domain."""
+    return name if "/" in name else f"{driver}/{name}"

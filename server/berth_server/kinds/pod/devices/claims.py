@@ -1,0 +1,201 @@
+"""Parses ResourceClaims, their templates and DeviceClasses into the form that the allocator reads."""
+
+from dataclasses import dataclass, field
+from functools import lru_cache
+from typing import Final
+
+import msgspec
+
+from berth_server.kinds.pod.devices.amounts import Amount, amount_of
+from berth_server.kinds.pod.devices.objects import (
+    Allocation,
+    Consumer,
+    DeviceClaim,
+    DeviceRequest,
+    DeviceSelector,
+    DeviceTaint,
+    DeviceToleration,
+    ExactRequest,
+    StoredClaim,
+    StoredClass,
+)
+from berth_server.objects.related import Related
+
+ClaimKey = tuple[str, str]
+"""(namespace, name)."""
+MAX_DEVICES: Final = 32
+"""The most devices that one claim can be allocated."""
+MAX_CONSUMERS: Final = 256
+_ALL: Final = "All"
+_claims: Final = msgspec.json.Decoder(StoredClaim)
+_classes: Final = msgspec.json.Decoder(StoredClass)
+_requests: Final = msgspec.json.Decoder(DeviceClaim)
+_allocations: Final = msgspec.json.Decoder(Allocation)
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Option:
+    """One way to satisfy a request: the request itself, or an entry of its prioritized list."""
+
+    name: str
+    """`request`, or `request/subrequest`."""
+    device_class: str
+    selectors: tuple[str, ...]
+    count: int
+    """The number of devices, or 0 for all that match."""
+    admin: bool
+    tolerations: tuple[DeviceToleration, ...]
+    capacity: tuple[tuple[str, Amount], ...]
+
+    def is_in(self, names: list[str] | None) -> bool:
+        """Whether a list of request names covers this option. An empty list covers all."""
+        return not names or self.name in names or self.name.partition("/")[0] in names
+
+    def tolerates(self, taint: DeviceTaint) -> bool:
+        """Whether a toleration matches the taint."""
+        return any(
+            each.effect in ("", taint.effect)
+            and each.key in ("", taint.key)
+            and (each.operator == "Exists" or (each.operator in ("", "Equal") and each.value == taint.value))
+            for each in self.tolerations
+        )
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Requests:
+    """The requests and constraints of a claim. Claims with equal specs usually share one object."""
+
+    spec: DeviceClaim
+    options: tuple[tuple[Option, ...], ...] = ()
+    """For each request, its options in order of preference."""
+    error: str = ""
+    """Why the spec is invalid, or empty."""
+    alpha: bool = False
+    """Whether the spec uses a field or value that Berth does not know."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Claim:
+    """A ResourceClaim as last observed, or one that does not exist yet and so has no UID."""
+
+    namespace: str
+    name: str
+    requests: Requests
+    uid: str = ""
+    version: int = 0
+    stored: StoredClaim = field(default=StoredClaim(DeviceClaim()))
+    config: str = ""
+
+    @property
+    def key(self) -> ClaimKey:
+        """The claim's key in the index."""
+        return self.namespace, self.name
+
+    @property
+    def title(self) -> str:
+        """The name for messages: `claim data/gpu`."""
+        return f"claim {self.namespace}/{self.name}"
+
+    @property
+    def allocation(self) -> Allocation | None:
+        """The allocation that the API server has stored, if any."""
+        return self.stored.status.allocation
+
+    @property
+    def consumers(self) -> list[Consumer]:
+        """`status.reservedFor`."""
+        return self.stored.status.reserved_for or []
+
+
+@dataclass(frozen=True, slots=True)
+class Class:
+    """A DeviceClass."""
+
+    name: str
+    selectors: tuple[str, ...]
+    extended_resource: str
+    created: str
+    config: str
+    alpha: bool
+
+
+def claim_of(related: Related) -> Claim:
+    """Parse a stored ResourceClaim or ResourceClaimTemplate."""
+    stored = _claims.decode(related.value.json)
+    requests = requests_of(stored.devices)
+    return Claim(related.namespace, related.name, requests, related.uid, related.version, stored, related.value.config)
+
+
+def class_of(related: Related) -> Class:
+    """Parse a stored DeviceClass."""
+    stored = _classes.decode(related.value.json)
+    spec = stored.spec
+    alpha = bool(spec.alpha_request) or _has_unknown(spec.selectors)
+    resource = spec.extended_resource_name or ""
+    return Class(related.name, _expressions(spec.selectors), resource, stored.created, related.value.config, alpha)
+
+
+def requests_of(spec: DeviceClaim) -> Requests:
+    """Parse the requests of a claim. Never raises."""
+    return _parse(msgspec.json.encode(spec))
+
+
+@lru_cache(maxsize=1024)
+def allocation_of(text: str) -> Allocation:
+    """Decode an allocation that Berth has encoded."""
+    return _allocations.decode(text)
+
+
+@lru_cache(maxsize=1024)
+def _parse(data: bytes) -> Requests:
+    spec = _requests.decode(data)
+    requests = spec.requests or ()
+    alpha = any(not (each.match_attribute or each.distinct_attribute) for each in spec.constraints or ()) or any(
+        raw.alpha_attributes or raw.allocation_mode not in ("", "ExactCount", _ALL) or _has_unknown(raw.selectors)
+        for request in requests
+        for _, raw in _alternatives(request)
+    )
+    try:
+        return Requests(spec, tuple(map(_options, requests)), alpha=alpha)
+    except ValueError as error:
+        return Requests(spec, error=str(error))
+
+
+def _alternatives(request: DeviceRequest) -> list[tuple[str, ExactRequest]]:
+    if request.exactly is not None:
+        return [(request.name, request.exactly)]
+    return [(f"{request.name}/{each.name}", each) for each in request.first_available or ()]
+
+
+def _options(request: DeviceRequest) -> tuple[Option, ...]:
+    options = tuple(_option(name, raw) for name, raw in _alternatives(request))
+    if not options:
+        raise ValueError(f"request {request.name}: set either exactly or firstAvailable")
+    return options
+
+
+def _option(name: str, raw: ExactRequest) -> Option:
+    if raw.count < 0:
+        raise ValueError(f"request {name}: count must be at least 1")
+    try:
+        wanted = raw.capacity.requests if raw.capacity is not None else None
+        capacity = tuple((each, amount_of(amount)) for each, amount in (wanted or {}).items())
+    except ValueError as error:
+        raise ValueError(f"request {name}: capacity: {error}") from None
+    return Option(
+        name,
+        raw.device_class_name,
+        _expressions(raw.selectors),
+        0 if raw.allocation_mode == _ALL else raw.count or 1,
+        bool(raw.admin_access),
+        tuple(raw.tolerations or ()),
+        capacity,
+    )
+
+
+def _expressions(selectors: list[DeviceSelector] | None) -> tuple[str, ...]:
+    return tuple(each.cel.expression for each in selectors or () if each.cel is not None)
+
+
+def _has_unknown(selectors: list[DeviceSelector] | None) -> bool:
+    return any(each.cel is None for each in selectors or ())

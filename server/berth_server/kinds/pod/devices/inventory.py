@@ -1,0 +1,224 @@
+"""Builds a driver's pool of devices from its ResourceSlices and the DeviceTaintRules."""
+
+from collections.abc import Hashable, Iterable, Mapping
+from dataclasses import dataclass, field
+from functools import lru_cache
+from typing import Final
+
+from berth_server.kinds.pod.devices.amounts import Amount, amount_of, qualified
+from berth_server.kinds.pod.devices.objects import (
+    Attribute,
+    CounterSet,
+    DeviceSpec,
+    DeviceTaint,
+    Reach,
+    RequestPolicy,
+    RuleSpec,
+    SliceSpec,
+    ValidRange,
+    Value,
+)
+from berth_server.kinds.pod.devices.semver import Version, parse_version
+
+PoolId = tuple[str, str]
+"""(driver, pool)."""
+DeviceId = tuple[str, str, str]
+"""(driver, pool, device)."""
+Counters = dict[tuple[str, str], Amount]
+"""Amounts by (counter set, counter)."""
+AttributeValue = int | bool | str | Version
+INCOMPLETE: Final = "being updated"
+_BLOCKING: Final = ("NoSchedule", "NoExecute")
+
+
+@dataclass(frozen=True, slots=True)
+class Capacity:
+    """One capacity of a device, with the policy for shares of it."""
+
+    name: str
+    """The name as the slice spells it."""
+    total: Amount
+    default: Amount
+    values: tuple[Amount, ...] = ()
+    minimum: Amount = 0
+    maximum: Amount | None = None
+    step: Amount = 0
+
+    def share(self, requested: Amount | None) -> Amount | None:
+        """Return what a request consumes, or None if the policy allows no such amount."""
+        if requested is None or requested == self.default:
+            return self.default
+        if self.values:
+            return next((each for each in self.values if each >= requested), None)
+        rounded = max(requested, self.minimum)
+        if self.step:
+            rounded += (self.minimum - rounded) % self.step
+        return rounded if self.maximum is None or rounded <= self.maximum else None
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Properties:
+    """What a selector can read of a device. Devices with equal properties usually share one object."""
+
+    driver: str
+    shareable: bool
+    attributes: tuple[tuple[str, type, AttributeValue], ...]
+    """Each attribute's full name, type and value. The type keeps 1 and true apart."""
+    capacity: tuple[tuple[str, Amount], ...]
+    verdicts: dict[str, bool | str] = field(default_factory=dict)
+    """The cached result, or the error message, of each selector."""
+
+    def attribute(self, name: str) -> Hashable:
+        """Return a value that is equal for equal attributes, or None if the device lacks the attribute."""
+        return next((each for each in self.attributes if each[0] == name), None)
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Device:
+    """One device of a pool."""
+
+    id: DeviceId
+    spec: DeviceSpec
+    reach: Reach
+    properties: Properties
+    capacity: Mapping[str, Capacity]
+    """By full name."""
+    counters: Counters
+    taints: tuple[DeviceTaint, ...]
+    """The taints that prevent allocation, from the slice and from rules."""
+    alpha: bool
+    """Whether the device uses an alpha field. Berth does not allocate such a device."""
+
+    @property
+    def title(self) -> str:
+        """The name for messages: `driver/pool/device`."""
+        return "/".join(self.id)
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class DevicePool:
+    """The newest generation of a pool."""
+
+    id: PoolId
+    parts: tuple[tuple[Reach, tuple[Device, ...]], ...]
+    """The devices in search order, grouped by the Nodes that they reach. A pool with a problem has no devices."""
+    counters: Counters = field(default_factory=dict)
+    problem: str = ""
+    """INCOMPLETE, or why the pool is invalid, or empty."""
+
+    def devices(self) -> Iterable[Device]:
+        """Return all devices of the pool, on any Node."""
+        return (device for _, devices in self.parts for device in devices)
+
+
+def build_pool(pool: PoolId, slices: Mapping[str, SliceSpec], rules: Iterable[RuleSpec]) -> DevicePool:
+    """Build a pool from its slices, by name. There must be at least one."""
+    newest = max(each.pool.generation for each in slices.values())
+    current = [each for _, each in sorted(slices.items()) if each.pool.generation == newest]
+    parts: list[tuple[Reach, list[DeviceSpec], SliceSpec]] = []
+    for each in current:
+        if each.per_device_node_selection:
+            parts.extend((device, [device], each) for device in each.devices or ())
+        else:
+            parts.append((each, each.devices or [], each))
+    unusable = tuple((reach, ()) for reach, _, _ in parts)
+    if len(current) != current[0].pool.resource_slice_count:
+        return DevicePool(pool, unusable, problem=INCOMPLETE)
+    sets = [counters for each in current for counters in each.shared_counters or ()]
+    try:
+        built = DevicePool(
+            pool,
+            tuple(
+                (reach, tuple(_device(spec, reach, owner, rules, sets) for spec in specs))
+                for reach, specs, owner in parts
+            ),
+            _counters(sets),
+        )
+        _validate(built, sets)
+    except ValueError as error:
+        return DevicePool(pool, unusable, problem=f"invalid: {error}")
+    return built
+
+
+def _validate(pool: DevicePool, sets: list[CounterSet]) -> None:
+    for what, names in (
+        ("device", [each.id[2] for each in pool.devices()]),
+        ("counter set", [each.name for each in sets]),
+    ):
+        if len(set(names)) < len(names):
+            raise ValueError(f"two of its {what}s are named {next(each for each in names if names.count(each) > 1)}")
+    for device in pool.devices():
+        for counter in device.counters.keys() - pool.counters.keys():
+            raise ValueError(f"device {device.id[2]} consumes the unknown counter {'/'.join(counter)}")
+
+
+def _device(
+    spec: DeviceSpec, reach: Reach, owner: SliceSpec, rules: Iterable[RuleSpec], sets: list[CounterSet]
+) -> Device:
+    driver = owner.driver
+    identity = (driver, owner.pool.name, spec.name)
+    values = {qualified(name, driver): _attribute(each) for name, each in (spec.attributes or {}).items()}
+    attributes = tuple((name, type(value), value) for name, value in values.items() if value is not None)
+    capacity = {qualified(name, driver): _capacity(name, each) for name, each in (spec.capacity or {}).items()}
+    totals = tuple((name, each.total) for name, each in capacity.items())
+    taints = (*(spec.taints or ()), *(rule.taint for rule in rules if _selects(rule, identity)))
+    consumed = spec.consumes_counters or []
+    alpha = (
+        len(attributes) < len(values)
+        or any((owner.alpha_skipped, spec.alpha_resources, spec.alpha_mappings))
+        or any(map(_is_alpha, consumed and (*consumed, *sets)))
+    )
+    return Device(
+        identity,
+        spec,
+        reach,
+        _properties(driver, bool(spec.allow_multiple_allocations), attributes, totals),
+        capacity,
+        _counters(consumed),
+        tuple(each for each in taints if each.effect in _BLOCKING),
+        alpha,
+    )
+
+
+_properties: Final = lru_cache(maxsize=4096)(Properties)
+
+
+def _attribute(raw: Attribute) -> AttributeValue | None:
+    if raw.version is not None:
+        return parse_version(raw.version)
+    return next((each for each in (raw.string, raw.integer, raw.boolean) if each is not None), None)
+
+
+def _capacity(name: str, raw: Value) -> Capacity:
+    total, policy = amount_of(raw.value), raw.request_policy or RequestPolicy()
+    bounds = policy.valid_range or ValidRange()
+    return Capacity(
+        name,
+        total,
+        total if policy.default is None else amount_of(policy.default),
+        tuple(sorted(map(amount_of, policy.valid_values or ()))),
+        amount_of(bounds.min or 0),
+        None if bounds.max is None else amount_of(bounds.max),
+        amount_of(bounds.step or 0),
+    )
+
+
+def _counters(sets: Iterable[CounterSet]) -> Counters:
+    return {
+        (each.name or each.counter_set, name): amount_of(counter.value)
+        for each in sets
+        for name, counter in (each.counters or {}).items()
+    }
+
+
+def _is_alpha(counters: CounterSet) -> bool:
+    values = (counters.counters or {}).values()
+    return bool(counters.alpha_groups) or any(each.alpha_policy or each.alpha_source for each in values)
+
+
+def _selects(rule: RuleSpec, device: DeviceId) -> bool:
+    selector = rule.device_selector
+    return selector is not None and all(
+        wanted in (None, actual)
+        for wanted, actual in zip((selector.driver, selector.pool, selector.device), device, strict=True)
+    )

@@ -1,0 +1,409 @@
+"""The resources of resource.k8s.io/v1 as msgspec structs, and their translation to related objects.
+
+The state stores the fields declared here as JSON, so dumps use Kubernetes' own field names. A field named `alpha_*` is
+only detected, never evaluated.
+"""
+
+from dataclasses import dataclass, field
+from typing import Any, ClassVar, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from berth_server.kinds.pod.candidate import NODES
+from berth_server.objects.related import Related
+from berth_server.objects.resources import ObjectMeta, Resource
+from berth_server.objects.sensitive import OMITTED
+
+Quantity = str | int | float
+EXTENDED_ANNOTATION: Final = "resource.kubernetes.io/extended-resource-claim"
+
+
+class _Fields(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
+    """The options that all structs of this module share."""
+
+
+def _alpha(name: str) -> Any:
+    return msgspec.field(default=None, name=name)
+
+
+class Attribute(_Fields, frozen=True):
+    """The value of a device attribute. If no field is set, it has an alpha type, such as a list."""
+
+    integer: int | None = msgspec.field(default=None, name="int")
+    boolean: bool | None = msgspec.field(default=None, name="bool")
+    string: str | None = None
+    version: str | None = None
+
+
+class ValidRange(_Fields, frozen=True):
+    """The amounts that a share may have: `min` plus a multiple of `step`, up to `max`."""
+
+    min: Quantity | None = None
+    max: Quantity | None = None
+    step: Quantity | None = None
+
+
+class RequestPolicy(_Fields, frozen=True):
+    """How a request for a share of a capacity is rounded."""
+
+    default: Quantity | None = None
+    valid_values: list[Quantity] | None = None
+    valid_range: ValidRange | None = None
+
+
+class Value(_Fields, frozen=True):
+    """A capacity of a device, a shared counter, or a device's use of a counter."""
+
+    value: Quantity = 0
+    request_policy: RequestPolicy | None = None
+    alpha_policy: Any = _alpha("consumptionPolicy")
+    alpha_source: Any = _alpha("valueFrom")
+
+
+class CounterSet(_Fields, frozen=True):
+    """A set of counters (`name`), or a device's use of such a set (`counter_set`)."""
+
+    name: str = ""
+    counter_set: str = ""
+    counters: dict[str, Value] | None = None
+    alpha_groups: Any = _alpha("compatibilityGroups")
+
+
+class DeviceTaint(_Fields, frozen=True):
+    """A taint of a device."""
+
+    key: str = ""
+    value: str = ""
+    effect: str = ""
+
+
+class Reach(_Fields, frozen=True):
+    """The Nodes that can use a slice or a device. At most one field is set."""
+
+    node_name: str | None = None
+    node_selector: Any = None
+    all_nodes: bool | None = None
+
+
+class DeviceSpec(Reach, frozen=True):
+    """One device of a ResourceSlice."""
+
+    name: str = ""
+    attributes: dict[str, Attribute] | None = None
+    capacity: dict[str, Value] | None = None
+    consumes_counters: list[CounterSet] | None = None
+    taints: list[DeviceTaint] | None = None
+    binds_to_node: bool | None = None
+    binding_conditions: list[str] | None = None
+    binding_failure_conditions: list[str] | None = None
+    allow_multiple_allocations: bool | None = None
+    alpha_resources: Any = _alpha("nodeAllocatableResources")
+    alpha_mappings: Any = _alpha("nodeAllocatableResourceMappings")
+
+
+class PoolSpec(_Fields, frozen=True):
+    """The pool that a slice belongs to."""
+
+    name: str = ""
+    generation: int = 0
+    resource_slice_count: int = 0
+
+
+class SliceSpec(Reach, frozen=True):
+    """`spec` of a ResourceSlice."""
+
+    driver: str = ""
+    pool: PoolSpec = PoolSpec()
+    per_device_node_selection: bool | None = None
+    devices: list[DeviceSpec] | None = None
+    shared_counters: list[CounterSet] | None = None
+    alpha_skipped: Any = _alpha("skipNodeOperations")
+
+
+class Expression(_Fields, frozen=True):
+    """A CEL expression."""
+
+    expression: str = ""
+
+
+class DeviceSelector(_Fields, frozen=True):
+    """A selector of a class or a request."""
+
+    cel: Expression | None = None
+
+
+class ClassSpec(_Fields, frozen=True):
+    """`spec` of a DeviceClass."""
+
+    selectors: list[DeviceSelector] | None = None
+    config: list[dict[str, Any]] | None = None
+    extended_resource_name: str | None = None
+    alpha_request: Any = _alpha("extendedResourceRequest")
+
+
+class RuleSelector(_Fields, frozen=True):
+    """The devices that a DeviceTaintRule taints. A field that is not set matches every device."""
+
+    driver: str | None = None
+    pool: str | None = None
+    device: str | None = None
+
+
+class RuleSpec(_Fields, frozen=True):
+    """`spec` of a DeviceTaintRule. Without a selector it taints no device."""
+
+    device_selector: RuleSelector | None = None
+    taint: DeviceTaint = DeviceTaint()
+
+
+class DeviceToleration(_Fields, frozen=True):
+    """A toleration of a request."""
+
+    key: str = ""
+    operator: str = ""
+    value: str = ""
+    effect: str = ""
+    toleration_seconds: int | None = None
+
+
+class CapacityRequests(_Fields, frozen=True):
+    """The capacity that a request needs on each device."""
+
+    requests: dict[str, Quantity] | None = None
+
+
+class ExactRequest(_Fields, frozen=True):
+    """`exactly` of a request, or an entry of `firstAvailable`, which also has a name."""
+
+    name: str = ""
+    device_class_name: str = ""
+    selectors: list[DeviceSelector] | None = None
+    allocation_mode: str = ""
+    count: int = 0
+    admin_access: bool | None = None
+    tolerations: list[DeviceToleration] | None = None
+    capacity: CapacityRequests | None = None
+    alpha_attributes: Any = _alpha("derivedAttributes")
+
+
+class DeviceRequest(_Fields, frozen=True):
+    """One request of a claim."""
+
+    name: str = ""
+    exactly: ExactRequest | None = None
+    first_available: list[ExactRequest] | None = None
+
+
+class DeviceConstraint(_Fields, frozen=True):
+    """A constraint on the devices of some requests, or of all if `requests` is empty."""
+
+    requests: list[str] | None = None
+    match_attribute: str | None = None
+    distinct_attribute: str | None = None
+
+
+class DeviceClaim(_Fields, frozen=True):
+    """`spec.devices` of a ResourceClaim."""
+
+    requests: list[DeviceRequest] | None = None
+    constraints: list[DeviceConstraint] | None = None
+    config: list[dict[str, Any]] | None = None
+
+
+class ClaimSpec(_Fields, frozen=True):
+    """`spec` of a ResourceClaim."""
+
+    devices: DeviceClaim = DeviceClaim()
+
+
+class TemplateSpec(_Fields, frozen=True):
+    """`spec` of a ResourceClaimTemplate."""
+
+    spec: ClaimSpec = ClaimSpec()
+
+
+class Result(_Fields, frozen=True):
+    """One allocated device."""
+
+    request: str = ""
+    driver: str = ""
+    pool: str = ""
+    device: str = ""
+    admin_access: bool | None = None
+    tolerations: list[DeviceToleration] | None = None
+    binding_conditions: list[str] | None = None
+    binding_failure_conditions: list[str] | None = None
+    share_id: str | None = msgspec.field(default=None, name="shareID")
+    consumed_capacity: dict[str, Quantity] | None = None
+
+
+class Results(_Fields, frozen=True):
+    """`devices` of an allocation, without its configuration."""
+
+    results: list[Result] | None = None
+
+
+class Allocation(_Fields, frozen=True):
+    """`status.allocation` of a ResourceClaim."""
+
+    devices: Results = Results()
+    node_selector: Any = None
+    allocation_timestamp: str | None = None
+
+    @property
+    def results(self) -> list[Result]:
+        """The allocated devices."""
+        return self.devices.results or []
+
+
+class Consumer(_Fields, frozen=True):
+    """An entry of `status.reservedFor`: a Pod or a PodGroup."""
+
+    api_group: str = ""
+    resource: str = ""
+    name: str = ""
+    uid: str = ""
+
+
+class DeviceCondition(_Fields, frozen=True):
+    """A condition that a driver reports for an allocated device."""
+
+    type: str = ""
+    status: str = ""
+
+
+class DeviceStatus(_Fields, frozen=True):
+    """An entry of `status.devices`."""
+
+    driver: str = ""
+    pool: str = ""
+    device: str = ""
+    share_id: str | None = msgspec.field(default=None, name="shareID")
+    conditions: list[DeviceCondition] | None = None
+
+
+class ClaimStatus(_Fields, frozen=True):
+    """`status` of a ResourceClaim."""
+
+    allocation: Allocation | None = None
+    reserved_for: list[Consumer] | None = None
+    devices: list[DeviceStatus] | None = None
+
+
+class Owner(_Fields, frozen=True):
+    """An entry of `metadata.ownerReferences`."""
+
+    uid: str = ""
+    controller: bool | None = None
+
+
+class ClaimMeta(ObjectMeta, frozen=True, rename="camel"):
+    """`metadata` of a ResourceClaim."""
+
+    owner_references: list[Owner] | None = None
+    finalizers: list[str] | None = None
+
+
+class ResourceSlice(Resource, frozen=True):
+    """Some of the devices or counters of a driver's pool."""
+
+    kind: ClassVar[str] = "ResourceSlice"
+    spec: SliceSpec = SliceSpec()
+
+
+class DeviceClass(Resource, frozen=True):
+    """Selectors and configuration that requests refer to by name."""
+
+    kind: ClassVar[str] = "DeviceClass"
+    spec: ClassSpec = ClassSpec()
+
+
+class DeviceTaintRule(Resource, frozen=True):
+    """A taint that an administrator puts on devices."""
+
+    kind: ClassVar[str] = "DeviceTaintRule"
+    spec: RuleSpec = RuleSpec()
+
+
+class ResourceClaimTemplate(Resource, frozen=True):
+    """The spec from which the controller manager creates a claim for a Pod or a PodGroup."""
+
+    kind: ClassVar[str] = "ResourceClaimTemplate"
+    spec: TemplateSpec = TemplateSpec()
+
+
+class ResourceClaim(Resource, frozen=True):
+    """A request for devices, and its allocation."""
+
+    kind: ClassVar[str] = "ResourceClaim"
+    metadata: ClaimMeta
+    spec: ClaimSpec = ClaimSpec()
+    status: ClaimStatus | None = None
+
+
+class StoredClass(_Fields, frozen=True):
+    """What the state keeps of a DeviceClass."""
+
+    spec: ClassSpec
+    created: str = ""
+
+
+class StoredClaim(_Fields, frozen=True):
+    """What the state keeps of a ResourceClaim or a ResourceClaimTemplate."""
+
+    devices: DeviceClaim
+    status: ClaimStatus = ClaimStatus()
+    controller: str = ""
+    """The UID of the controlling owner."""
+    finalizers: list[str] | None = None
+    deleting: bool = False
+    extended: bool = False
+    """Whether a scheduler created the claim for the extended resources of its owner."""
+
+
+@dataclass(frozen=True, slots=True)
+class DeviceObject:
+    """The value of a related object of this API group."""
+
+    json: str
+    """A SliceSpec, RuleSpec, StoredClass or StoredClaim."""
+    config: str = field(default="", metadata=OMITTED)
+    """The driver configuration of a class or claim, as a JSON list. It is opaque and may hold secrets."""
+
+
+def related_of(resource: Resource) -> Related | None:
+    """Translate a resource of resource.k8s.io, or return None if the resource is of another type."""
+    metadata, config = resource.metadata, None
+    stored: _Fields
+    match resource:
+        case ResourceClaim():
+            config, stored = resource.spec.devices.config, _stored_claim(resource)
+        case ResourceSlice() | DeviceTaintRule():
+            stored = resource.spec
+        case DeviceClass():
+            config = resource.spec.config
+            stored = StoredClass(replace(resource.spec, config=None), metadata.creation_timestamp or "")
+        case ResourceClaimTemplate():
+            stored = StoredClaim(replace(resource.spec.spec.devices, config=None))
+        case _:
+            return None
+    value = DeviceObject(to_json(stored), to_json(config) if config else "")
+    return Related(NODES, resource.kind, metadata.namespace, metadata.name, metadata.uid, metadata.version, value)
+
+
+def to_json(value: object) -> str:
+    """Encode a value as compact JSON."""
+    return msgspec.json.encode(value).decode()
+
+
+def _stored_claim(claim: ResourceClaim) -> StoredClaim:
+    metadata = claim.metadata
+    return StoredClaim(
+        replace(claim.spec.devices, config=None),
+        claim.status or ClaimStatus(),
+        next((each.uid for each in metadata.owner_references or () if each.controller), ""),
+        metadata.finalizers,
+        metadata.deletion_timestamp is not None,
+        (metadata.annotations or {}).get(EXTENDED_ANNOTATION) == "true",
+    )

@@ -1,0 +1,38 @@
+"""Parses semantic versions (semver.org 2.0.0), the values of version attributes."""
+
+import re
+from typing import Final, NamedTuple
+
+_NUMBER: Final = r"(?:0|[1-9][0-9]{0,18})"
+_PART: Final = rf"(?:{_NUMBER}|[0-9]*[A-Za-z-][0-9A-Za-z-]*)"
+_VERSION: Final = re.compile(
+    rf"({_NUMBER})\.({_NUMBER})\.({_NUMBER})(?:-({_PART}(?:\.{_PART})*))?(?:\+[0-9A-Za-z-]+(?:\.[0-9A-Za-z-]+)*)?"
+)
+_LOOSE: Final = re.compile(r"v?([0-9]+)(?:\.([0-9]+)(?:\.([0-9]+)([-+].*)?)?)?")
+
+
+class Version(NamedTuple):
+    """A version without its build metadata. Versions compare by precedence."""
+
+    major: int
+    minor: int
+    patch: int
+    released: bool
+    prerelease: tuple[tuple[bool, int, str], ...]
+    """For each identifier: whether it is text, its number, and its text."""
+
+    def __str__(self) -> str:
+        parts = ".".join(text or str(number) for _, number, text in self.prerelease)
+        return f"{self.major}.{self.minor}.{self.patch}{'-' if parts else ''}{parts}"
+
+
+def parse_version(text: str, *, normalize: bool = False) -> Version:
+    """Parse a version, or raise ValueError. `normalize` accepts a leading v, leading zeros and missing numbers."""
+    if normalize and (loose := _LOOSE.fullmatch(text)):
+        text = ".".join((each or "").lstrip("0") or "0" for each in loose.groups()[:3]) + (loose[4] or "")
+    found = _VERSION.fullmatch(text)
+    if found is None:
+        raise ValueError(f"{text!r} is not a semantic version, such as 1.2.3")
+    parts = found[4].split(".") if found[4] else ()
+    prerelease = tuple((False, int(each), "") if each.isdigit() else (True, 0, each) for each in parts)
+    return Version(int(found[1]), int(found[2]), int(found[3]), not prerelease, prerelease)
