@@ -132,7 +132,7 @@ def test_the_wheel_explains_a_pod_and_writes_nothing(bare_cluster_of, release, i
     )
     assert "kruntimes" not in ask("top", narrow).stderr
     no_runs = "error: this cluster has no Runs: it does not serve runs.kruntimes.io; for a Pod, write pod/NAME\n"
-    assert ask("why web", narrow).stderr == no_runs
+    assert ask("why run/web", narrow).stderr == no_runs
     assert "does not serve podgroups.scheduling.k8s.io" in ask("why group/g", narrow).stderr
 
 
@@ -205,14 +205,14 @@ FOR_PODS = ["pods", "nodes", "namespaces", "csinodes", "persistentvolumes", "per
 GROUPS = ["podgroups", "compositepodgroups"]
 RIGHTS = {
     "runs-do-not-matter-to-a-pod": (FOR_PODS + GROUPS, [], "why pod/web", NO_FIT, ""),
-    "no-runs": (FOR_PODS, [], "why job", None, "error: you may not list runs.kruntimes.io"),
+    "no-runs": (FOR_PODS, [], "why run/job", None, "error: you may not list runs.kruntimes.io"),
     "no-runs-in-an-overview": (FOR_PODS, [], "top", "nodes", "warning: what is shown of Runs may be wrong"),
     "no-groups": (FOR_PODS, [], "why group/g", None, "error: you may not list podgroups.scheduling.k8s.io"),
     "no-members": (GROUPS, [], "get groups", "PodGroup", "so the members of groups are not counted"),
     "no-volumes": (["pods", "nodes"], [], "why pod/web", NO_FIT, "so the volumes of Pods are not evaluated"),
     "no-nodes": (["pods"], [], "why pod/web", None, "error: you may not list nodes: to compute the free resources"),
     "pods-of-one-namespace": (["nodes"], ["pods"], "why pod/web", None, "may not list pods outside namespace shop"),
-    "namespace-is-enough-for-a-run": ([], EVERYTHING, "why job", "fits on runtime-1", "only in namespace shop"),
+    "namespace-is-enough-for-a-run": ([], EVERYTHING, "why run/job", "fits on runtime-1", "only in namespace shop"),
     "namespace-is-enough-for-a-list": ([], ["pods"], "get pods", "web", ""),
     "namespace-is-not-all": ([], ["pods"], "get pods -A", None, "error: you may not list pods"),
     "nothing": ([], [], "top", None, "error: you may not list nodes or pods"),
