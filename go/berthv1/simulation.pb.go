@@ -11,6 +11,7 @@ package berthv1
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	structpb "google.golang.org/protobuf/types/known/structpb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
@@ -26,11 +27,19 @@ const (
 // Describes a simulation: hypothetical changes to the cluster, then items and groups to submit in order.
 type SimulateRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// From 1 to 100 steps. Each step is tried once, and sees the placements of earlier steps.
+	// From 1 to 1000 steps, or none with a `drain`. Each step is tried once, and sees the placements of earlier steps.
+	// DaemonSets are placed first, then the items that a drain evicts.
 	Steps []*SimulationStep `protobuf:"bytes,1,rep,name=steps,proto3" json:"steps,omitempty"`
 	// At most 100. They are applied in order, before the first step.
-	Changes       []*ClusterChange `protobuf:"bytes,2,rep,name=changes,proto3" json:"changes,omitempty"`
-	Read          *ReadOptions     `protobuf:"bytes,3,opt,name=read,proto3" json:"read,omitempty"`
+	Changes []*ClusterChange `protobuf:"bytes,2,rep,name=changes,proto3" json:"changes,omitempty"`
+	Read    *ReadOptions     `protobuf:"bytes,3,opt,name=read,proto3" json:"read,omitempty"`
+	// Manifests of objects that affect placement, such as claims, StorageClasses and LimitRanges. They are applied before
+	// the changes. At most 5000. Kinds that the server does not read are ignored.
+	Objects []*structpb.Struct `protobuf:"bytes,4,rep,name=objects,proto3" json:"objects,omitempty"`
+	// Place all steps this many times, as copies of one application. DaemonSets are placed once.
+	Copies int32 `protobuf:"varint,5,opt,name=copies,proto3" json:"copies,omitempty"`
+	// Place such copies until one does not fit. Cannot be combined with `copies`.
+	FillCopies    bool `protobuf:"varint,6,opt,name=fill_copies,json=fillCopies,proto3" json:"fill_copies,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -86,6 +95,27 @@ func (x *SimulateRequest) GetRead() *ReadOptions {
 	return nil
 }
 
+func (x *SimulateRequest) GetObjects() []*structpb.Struct {
+	if x != nil {
+		return x.Objects
+	}
+	return nil
+}
+
+func (x *SimulateRequest) GetCopies() int32 {
+	if x != nil {
+		return x.Copies
+	}
+	return 0
+}
+
+func (x *SimulateRequest) GetFillCopies() bool {
+	if x != nil {
+		return x.FillCopies
+	}
+	return false
+}
+
 // An item or a tree of groups to place.
 type SimulationStep struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -99,7 +129,7 @@ type SimulationStep struct {
 	//	*SimulationStep_InlineGroup
 	What isSimulationStep_What `protobuf_oneof:"what"`
 	// The number of new copies of the item or inline group, at most 50000. If 0, the step places the object itself, or as
-	// many copies as its manifest's replicas or parallelism.
+	// many copies as its manifest's replicas or parallelism. A DaemonSet ignores `count` and `fill`.
 	Count int32 `protobuf:"varint,5,opt,name=count,proto3" json:"count,omitempty"`
 	// Place copies until one does not fit. Cannot be combined with `count`.
 	Fill          bool `protobuf:"varint,6,opt,name=fill,proto3" json:"fill,omitempty"`
@@ -285,11 +315,11 @@ func (x *CandidateKey) GetName() string {
 	return ""
 }
 
-// Adds empty, healthy candidates, named LIKE-new-1, LIKE-new-2 and so on.
+// Adds healthy candidates, named LIKE-new-1, LIKE-new-2 and so on. They run only the DaemonSet Pods of the original.
 type AddCandidates struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The candidate whose capacity, labels and topology domains are copied. If it has no name, the server picks a
-	// candidate with the most common capacity in the pool that the steps use.
+	// healthy worker with the most common capacity in the pool that the steps use.
 	Like *CandidateKey `protobuf:"bytes,1,opt,name=like,proto3" json:"like,omitempty"`
 	// At least 1, and at most 5000 in one request.
 	Count int32 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
@@ -418,6 +448,7 @@ type ClusterChange struct {
 	//	*ClusterChange_WithoutItem
 	//	*ClusterChange_WithoutPodGroup
 	//	*ClusterChange_WithoutCompositePodGroup
+	//	*ClusterChange_Drain
 	Change        isClusterChange_Change `protobuf_oneof:"change"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -523,6 +554,15 @@ func (x *ClusterChange) GetWithoutCompositePodGroup() *ObjectKey {
 	return nil
 }
 
+func (x *ClusterChange) GetDrain() *CandidateKey {
+	if x != nil {
+		if x, ok := x.Change.(*ClusterChange_Drain); ok {
+			return x.Drain
+		}
+	}
+	return nil
+}
+
 type isClusterChange_Change interface {
 	isClusterChange_Change()
 }
@@ -560,6 +600,11 @@ type ClusterChange_WithoutCompositePodGroup struct {
 	WithoutCompositePodGroup *ObjectKey `protobuf:"bytes,7,opt,name=without_composite_pod_group,json=withoutCompositePodGroup,proto3,oneof"`
 }
 
+type ClusterChange_Drain struct {
+	// Cordon a candidate, and place its items elsewhere. DaemonSet Pods and static Pods stay.
+	Drain *CandidateKey `protobuf:"bytes,8,opt,name=drain,proto3,oneof"`
+}
+
 func (*ClusterChange_Add) isClusterChange_Change() {}
 
 func (*ClusterChange_Resize) isClusterChange_Change() {}
@@ -573,6 +618,8 @@ func (*ClusterChange_WithoutItem) isClusterChange_Change() {}
 func (*ClusterChange_WithoutPodGroup) isClusterChange_Change() {}
 
 func (*ClusterChange_WithoutCompositePodGroup) isClusterChange_Change() {}
+
+func (*ClusterChange_Drain) isClusterChange_Change() {}
 
 // How many items of a step go to one candidate.
 type CandidateCount struct {
@@ -640,13 +687,24 @@ type SimulationResult struct {
 	// In name order. Empty for callers who may not list candidates.
 	Placements []*CandidateCount `protobuf:"bytes,5,rep,name=placements,proto3" json:"placements,omitempty"`
 	// Why the next copy was not placed, or empty if all were. It is a reason of Explain or PlanGroup, or LimitReached
-	// (the simulation hit its time or size limit, and more may fit), or Assigned (the item was already placed).
+	// (the simulation hit its time or size limit, and more may fit), or Assigned (the item was already placed),
+	// or Forbidden or ExceededQuota (the API server would refuse the Pod).
 	Reason  string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
 	Message string `protobuf:"bytes,7,opt,name=message,proto3" json:"message,omitempty"`
 	// For an item, the diagnosis of the first copy that does not fit. Its caveats are set even if all copies fit.
 	Diagnosis *Diagnosis `protobuf:"bytes,8,opt,name=diagnosis,proto3" json:"diagnosis,omitempty"`
 	// For a tree of groups, the decision for the last copy that was tried.
-	Group         *PlanGroupResponse `protobuf:"bytes,9,opt,name=group,proto3" json:"group,omitempty"`
+	Group *PlanGroupResponse `protobuf:"bytes,9,opt,name=group,proto3" json:"group,omitempty"`
+	// The number of Runs and Pods in all requested copies; 0 with `fill`.
+	ItemsRequested int32 `protobuf:"varint,10,opt,name=items_requested,json=itemsRequested,proto3" json:"items_requested,omitempty"`
+	// The number of Runs and Pods that were placed.
+	ItemsPlaced int32 `protobuf:"varint,11,opt,name=items_placed,json=itemsPlaced,proto3" json:"items_placed,omitempty"`
+	// For an item, changes that would each let the next copy fit. Empty for callers who may not list candidates.
+	WouldFitIf []string `protobuf:"bytes,12,rep,name=would_fit_if,json=wouldFitIf,proto3" json:"would_fit_if,omitempty"`
+	// What could not be predicted about the creation of the items, such as a RuntimeClass that was not found.
+	Caveats []string `protobuf:"bytes,13,rep,name=caveats,proto3" json:"caveats,omitempty"`
+	// True for a DaemonSet. `requested` is then the number of Nodes that it selects.
+	PerNode       bool `protobuf:"varint,14,opt,name=per_node,json=perNode,proto3" json:"per_node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -744,22 +802,126 @@ func (x *SimulationResult) GetGroup() *PlanGroupResponse {
 	return nil
 }
 
+func (x *SimulationResult) GetItemsRequested() int32 {
+	if x != nil {
+		return x.ItemsRequested
+	}
+	return 0
+}
+
+func (x *SimulationResult) GetItemsPlaced() int32 {
+	if x != nil {
+		return x.ItemsPlaced
+	}
+	return 0
+}
+
+func (x *SimulationResult) GetWouldFitIf() []string {
+	if x != nil {
+		return x.WouldFitIf
+	}
+	return nil
+}
+
+func (x *SimulationResult) GetCaveats() []string {
+	if x != nil {
+		return x.Caveats
+	}
+	return nil
+}
+
+func (x *SimulationResult) GetPerNode() bool {
+	if x != nil {
+		return x.PerNode
+	}
+	return false
+}
+
+// The candidates that one `add` created.
+type AddedCandidates struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the candidate that was copied.
+	Like  string `protobuf:"bytes,1,opt,name=like,proto3" json:"like,omitempty"`
+	Count int32  `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	// The number of DaemonSet Pods and static Pods on each copy.
+	DaemonPods    int32 `protobuf:"varint,3,opt,name=daemon_pods,json=daemonPods,proto3" json:"daemon_pods,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AddedCandidates) Reset() {
+	*x = AddedCandidates{}
+	mi := &file_berth_v1_simulation_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AddedCandidates) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AddedCandidates) ProtoMessage() {}
+
+func (x *AddedCandidates) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_simulation_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AddedCandidates.ProtoReflect.Descriptor instead.
+func (*AddedCandidates) Descriptor() ([]byte, []int) {
+	return file_berth_v1_simulation_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *AddedCandidates) GetLike() string {
+	if x != nil {
+		return x.Like
+	}
+	return ""
+}
+
+func (x *AddedCandidates) GetCount() int32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *AddedCandidates) GetDaemonPods() int32 {
+	if x != nil {
+		return x.DaemonPods
+	}
+	return 0
+}
+
 // The result of a simulation.
 type SimulateResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The state that the simulation started from.
 	Snapshot *Snapshot `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
-	// True if every step fits.
+	// True if every step and every evicted item fits. With `fill_copies`, one copy is enough.
 	Fits bool `protobuf:"varint,2,opt,name=fits,proto3" json:"fits,omitempty"`
-	// One for each step, in order.
-	Results       []*SimulationResult `protobuf:"bytes,3,rep,name=results,proto3" json:"results,omitempty"`
+	// One for each step, in order. With `copies` or `fill_copies`, they describe the last copy that was tried.
+	Results []*SimulationResult `protobuf:"bytes,3,rep,name=results,proto3" json:"results,omitempty"`
+	// One for each controller whose items a drain evicted, or for the item itself if it has no controller.
+	Evicted []*SimulationResult `protobuf:"bytes,4,rep,name=evicted,proto3" json:"evicted,omitempty"`
+	// One for each `add`, in order.
+	Added []*AddedCandidates `protobuf:"bytes,5,rep,name=added,proto3" json:"added,omitempty"`
+	// With `copies` or `fill_copies`, the number of whole copies that fit.
+	Copies        int32 `protobuf:"varint,6,opt,name=copies,proto3" json:"copies,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SimulateResponse) Reset() {
 	*x = SimulateResponse{}
-	mi := &file_berth_v1_simulation_proto_msgTypes[8]
+	mi := &file_berth_v1_simulation_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -771,7 +933,7 @@ func (x *SimulateResponse) String() string {
 func (*SimulateResponse) ProtoMessage() {}
 
 func (x *SimulateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_simulation_proto_msgTypes[8]
+	mi := &file_berth_v1_simulation_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -784,7 +946,7 @@ func (x *SimulateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SimulateResponse.ProtoReflect.Descriptor instead.
 func (*SimulateResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_simulation_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_simulation_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SimulateResponse) GetSnapshot() *Snapshot {
@@ -808,15 +970,40 @@ func (x *SimulateResponse) GetResults() []*SimulationResult {
 	return nil
 }
 
+func (x *SimulateResponse) GetEvicted() []*SimulationResult {
+	if x != nil {
+		return x.Evicted
+	}
+	return nil
+}
+
+func (x *SimulateResponse) GetAdded() []*AddedCandidates {
+	if x != nil {
+		return x.Added
+	}
+	return nil
+}
+
+func (x *SimulateResponse) GetCopies() int32 {
+	if x != nil {
+		return x.Copies
+	}
+	return 0
+}
+
 var File_berth_v1_simulation_proto protoreflect.FileDescriptor
 
 const file_berth_v1_simulation_proto_rawDesc = "" +
 	"\n" +
-	"\x19berth/v1/simulation.proto\x12\bberth.v1\x1a\x1cberth/v1/group_service.proto\x1a\x18berth/v1/resources.proto\"\x9f\x01\n" +
+	"\x19berth/v1/simulation.proto\x12\bberth.v1\x1a\x1cberth/v1/group_service.proto\x1a\x18berth/v1/resources.proto\x1a\x1cgoogle/protobuf/struct.proto\"\x8b\x02\n" +
 	"\x0fSimulateRequest\x12.\n" +
 	"\x05steps\x18\x01 \x03(\v2\x18.berth.v1.SimulationStepR\x05steps\x121\n" +
 	"\achanges\x18\x02 \x03(\v2\x17.berth.v1.ClusterChangeR\achanges\x12)\n" +
-	"\x04read\x18\x03 \x01(\v2\x15.berth.v1.ReadOptionsR\x04read\"\x9f\x02\n" +
+	"\x04read\x18\x03 \x01(\v2\x15.berth.v1.ReadOptionsR\x04read\x121\n" +
+	"\aobjects\x18\x04 \x03(\v2\x17.google.protobuf.StructR\aobjects\x12\x16\n" +
+	"\x06copies\x18\x05 \x01(\x05R\x06copies\x12\x1f\n" +
+	"\vfill_copies\x18\x06 \x01(\bR\n" +
+	"fillCopies\"\x9f\x02\n" +
 	"\x0eSimulationStep\x12$\n" +
 	"\x04item\x18\x01 \x01(\v2\x0e.berth.v1.ItemH\x00R\x04item\x122\n" +
 	"\tpod_group\x18\x02 \x01(\v2\x13.berth.v1.ObjectKeyH\x00R\bpodGroup\x12E\n" +
@@ -841,7 +1028,7 @@ const file_berth_v1_simulation_proto_rawDesc = "" +
 	"\bcapacity\x18\x02 \x03(\v2'.berth.v1.ResizeCandidate.CapacityEntryR\bcapacity\x1a;\n" +
 	"\rCapacityEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc2\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf2\x03\n" +
 	"\rClusterChange\x12+\n" +
 	"\x03add\x18\x01 \x01(\v2\x17.berth.v1.AddCandidatesH\x00R\x03add\x123\n" +
 	"\x06resize\x18\x02 \x01(\v2\x19.berth.v1.ResizeCandidateH\x00R\x06resize\x120\n" +
@@ -849,11 +1036,12 @@ const file_berth_v1_simulation_proto_rawDesc = "" +
 	"\x11without_candidate\x18\x04 \x01(\v2\x16.berth.v1.CandidateKeyH\x00R\x10withoutCandidate\x123\n" +
 	"\fwithout_item\x18\x05 \x01(\v2\x0e.berth.v1.ItemH\x00R\vwithoutItem\x12A\n" +
 	"\x11without_pod_group\x18\x06 \x01(\v2\x13.berth.v1.ObjectKeyH\x00R\x0fwithoutPodGroup\x12T\n" +
-	"\x1bwithout_composite_pod_group\x18\a \x01(\v2\x13.berth.v1.ObjectKeyH\x00R\x18withoutCompositePodGroupB\b\n" +
+	"\x1bwithout_composite_pod_group\x18\a \x01(\v2\x13.berth.v1.ObjectKeyH\x00R\x18withoutCompositePodGroup\x12.\n" +
+	"\x05drain\x18\b \x01(\v2\x16.berth.v1.CandidateKeyH\x00R\x05drainB\b\n" +
 	"\x06change\"D\n" +
 	"\x0eCandidateCount\x12\x1c\n" +
 	"\tcandidate\x18\x01 \x01(\tR\tcandidate\x12\x14\n" +
-	"\x05count\x18\x02 \x01(\x05R\x05count\"\xc4\x02\n" +
+	"\x05count\x18\x02 \x01(\x05R\x05count\"\xe7\x03\n" +
 	"\x10SimulationResult\x12\x14\n" +
 	"\x05title\x18\x01 \x01(\tR\x05title\x12\x12\n" +
 	"\x04fits\x18\x02 \x01(\bR\x04fits\x12\x1c\n" +
@@ -865,11 +1053,26 @@ const file_berth_v1_simulation_proto_rawDesc = "" +
 	"\x06reason\x18\x06 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\a \x01(\tR\amessage\x121\n" +
 	"\tdiagnosis\x18\b \x01(\v2\x13.berth.v1.DiagnosisR\tdiagnosis\x121\n" +
-	"\x05group\x18\t \x01(\v2\x1b.berth.v1.PlanGroupResponseR\x05group\"\x8c\x01\n" +
+	"\x05group\x18\t \x01(\v2\x1b.berth.v1.PlanGroupResponseR\x05group\x12'\n" +
+	"\x0fitems_requested\x18\n" +
+	" \x01(\x05R\x0eitemsRequested\x12!\n" +
+	"\fitems_placed\x18\v \x01(\x05R\vitemsPlaced\x12 \n" +
+	"\fwould_fit_if\x18\f \x03(\tR\n" +
+	"wouldFitIf\x12\x18\n" +
+	"\acaveats\x18\r \x03(\tR\acaveats\x12\x19\n" +
+	"\bper_node\x18\x0e \x01(\bR\aperNode\"\\\n" +
+	"\x0fAddedCandidates\x12\x12\n" +
+	"\x04like\x18\x01 \x01(\tR\x04like\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\x05R\x05count\x12\x1f\n" +
+	"\vdaemon_pods\x18\x03 \x01(\x05R\n" +
+	"daemonPods\"\x8b\x02\n" +
 	"\x10SimulateResponse\x12.\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x12.berth.v1.SnapshotR\bsnapshot\x12\x12\n" +
 	"\x04fits\x18\x02 \x01(\bR\x04fits\x124\n" +
-	"\aresults\x18\x03 \x03(\v2\x1a.berth.v1.SimulationResultR\aresultsb\x06proto3"
+	"\aresults\x18\x03 \x03(\v2\x1a.berth.v1.SimulationResultR\aresults\x124\n" +
+	"\aevicted\x18\x04 \x03(\v2\x1a.berth.v1.SimulationResultR\aevicted\x12/\n" +
+	"\x05added\x18\x05 \x03(\v2\x19.berth.v1.AddedCandidatesR\x05added\x12\x16\n" +
+	"\x06copies\x18\x06 \x01(\x05R\x06copiesb\x06proto3"
 
 var (
 	file_berth_v1_simulation_proto_rawDescOnce sync.Once
@@ -883,7 +1086,7 @@ func file_berth_v1_simulation_proto_rawDescGZIP() []byte {
 	return file_berth_v1_simulation_proto_rawDescData
 }
 
-var file_berth_v1_simulation_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_berth_v1_simulation_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_berth_v1_simulation_proto_goTypes = []any{
 	(*SimulateRequest)(nil),   // 0: berth.v1.SimulateRequest
 	(*SimulationStep)(nil),    // 1: berth.v1.SimulationStep
@@ -893,46 +1096,52 @@ var file_berth_v1_simulation_proto_goTypes = []any{
 	(*ClusterChange)(nil),     // 5: berth.v1.ClusterChange
 	(*CandidateCount)(nil),    // 6: berth.v1.CandidateCount
 	(*SimulationResult)(nil),  // 7: berth.v1.SimulationResult
-	(*SimulateResponse)(nil),  // 8: berth.v1.SimulateResponse
-	nil,                       // 9: berth.v1.AddCandidates.CapacityEntry
-	nil,                       // 10: berth.v1.ResizeCandidate.CapacityEntry
-	(*ReadOptions)(nil),       // 11: berth.v1.ReadOptions
-	(*Item)(nil),              // 12: berth.v1.Item
-	(*ObjectKey)(nil),         // 13: berth.v1.ObjectKey
-	(*InlineGroup)(nil),       // 14: berth.v1.InlineGroup
-	(*Diagnosis)(nil),         // 15: berth.v1.Diagnosis
-	(*PlanGroupResponse)(nil), // 16: berth.v1.PlanGroupResponse
-	(*Snapshot)(nil),          // 17: berth.v1.Snapshot
+	(*AddedCandidates)(nil),   // 8: berth.v1.AddedCandidates
+	(*SimulateResponse)(nil),  // 9: berth.v1.SimulateResponse
+	nil,                       // 10: berth.v1.AddCandidates.CapacityEntry
+	nil,                       // 11: berth.v1.ResizeCandidate.CapacityEntry
+	(*ReadOptions)(nil),       // 12: berth.v1.ReadOptions
+	(*structpb.Struct)(nil),   // 13: google.protobuf.Struct
+	(*Item)(nil),              // 14: berth.v1.Item
+	(*ObjectKey)(nil),         // 15: berth.v1.ObjectKey
+	(*InlineGroup)(nil),       // 16: berth.v1.InlineGroup
+	(*Diagnosis)(nil),         // 17: berth.v1.Diagnosis
+	(*PlanGroupResponse)(nil), // 18: berth.v1.PlanGroupResponse
+	(*Snapshot)(nil),          // 19: berth.v1.Snapshot
 }
 var file_berth_v1_simulation_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.SimulateRequest.steps:type_name -> berth.v1.SimulationStep
 	5,  // 1: berth.v1.SimulateRequest.changes:type_name -> berth.v1.ClusterChange
-	11, // 2: berth.v1.SimulateRequest.read:type_name -> berth.v1.ReadOptions
-	12, // 3: berth.v1.SimulationStep.item:type_name -> berth.v1.Item
-	13, // 4: berth.v1.SimulationStep.pod_group:type_name -> berth.v1.ObjectKey
-	13, // 5: berth.v1.SimulationStep.composite_pod_group:type_name -> berth.v1.ObjectKey
-	14, // 6: berth.v1.SimulationStep.inline_group:type_name -> berth.v1.InlineGroup
-	2,  // 7: berth.v1.AddCandidates.like:type_name -> berth.v1.CandidateKey
-	9,  // 8: berth.v1.AddCandidates.capacity:type_name -> berth.v1.AddCandidates.CapacityEntry
-	2,  // 9: berth.v1.ResizeCandidate.candidate:type_name -> berth.v1.CandidateKey
-	10, // 10: berth.v1.ResizeCandidate.capacity:type_name -> berth.v1.ResizeCandidate.CapacityEntry
-	3,  // 11: berth.v1.ClusterChange.add:type_name -> berth.v1.AddCandidates
-	4,  // 12: berth.v1.ClusterChange.resize:type_name -> berth.v1.ResizeCandidate
-	2,  // 13: berth.v1.ClusterChange.cordon:type_name -> berth.v1.CandidateKey
-	2,  // 14: berth.v1.ClusterChange.without_candidate:type_name -> berth.v1.CandidateKey
-	12, // 15: berth.v1.ClusterChange.without_item:type_name -> berth.v1.Item
-	13, // 16: berth.v1.ClusterChange.without_pod_group:type_name -> berth.v1.ObjectKey
-	13, // 17: berth.v1.ClusterChange.without_composite_pod_group:type_name -> berth.v1.ObjectKey
-	6,  // 18: berth.v1.SimulationResult.placements:type_name -> berth.v1.CandidateCount
-	15, // 19: berth.v1.SimulationResult.diagnosis:type_name -> berth.v1.Diagnosis
-	16, // 20: berth.v1.SimulationResult.group:type_name -> berth.v1.PlanGroupResponse
-	17, // 21: berth.v1.SimulateResponse.snapshot:type_name -> berth.v1.Snapshot
-	7,  // 22: berth.v1.SimulateResponse.results:type_name -> berth.v1.SimulationResult
-	23, // [23:23] is the sub-list for method output_type
-	23, // [23:23] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	12, // 2: berth.v1.SimulateRequest.read:type_name -> berth.v1.ReadOptions
+	13, // 3: berth.v1.SimulateRequest.objects:type_name -> google.protobuf.Struct
+	14, // 4: berth.v1.SimulationStep.item:type_name -> berth.v1.Item
+	15, // 5: berth.v1.SimulationStep.pod_group:type_name -> berth.v1.ObjectKey
+	15, // 6: berth.v1.SimulationStep.composite_pod_group:type_name -> berth.v1.ObjectKey
+	16, // 7: berth.v1.SimulationStep.inline_group:type_name -> berth.v1.InlineGroup
+	2,  // 8: berth.v1.AddCandidates.like:type_name -> berth.v1.CandidateKey
+	10, // 9: berth.v1.AddCandidates.capacity:type_name -> berth.v1.AddCandidates.CapacityEntry
+	2,  // 10: berth.v1.ResizeCandidate.candidate:type_name -> berth.v1.CandidateKey
+	11, // 11: berth.v1.ResizeCandidate.capacity:type_name -> berth.v1.ResizeCandidate.CapacityEntry
+	3,  // 12: berth.v1.ClusterChange.add:type_name -> berth.v1.AddCandidates
+	4,  // 13: berth.v1.ClusterChange.resize:type_name -> berth.v1.ResizeCandidate
+	2,  // 14: berth.v1.ClusterChange.cordon:type_name -> berth.v1.CandidateKey
+	2,  // 15: berth.v1.ClusterChange.without_candidate:type_name -> berth.v1.CandidateKey
+	14, // 16: berth.v1.ClusterChange.without_item:type_name -> berth.v1.Item
+	15, // 17: berth.v1.ClusterChange.without_pod_group:type_name -> berth.v1.ObjectKey
+	15, // 18: berth.v1.ClusterChange.without_composite_pod_group:type_name -> berth.v1.ObjectKey
+	2,  // 19: berth.v1.ClusterChange.drain:type_name -> berth.v1.CandidateKey
+	6,  // 20: berth.v1.SimulationResult.placements:type_name -> berth.v1.CandidateCount
+	17, // 21: berth.v1.SimulationResult.diagnosis:type_name -> berth.v1.Diagnosis
+	18, // 22: berth.v1.SimulationResult.group:type_name -> berth.v1.PlanGroupResponse
+	19, // 23: berth.v1.SimulateResponse.snapshot:type_name -> berth.v1.Snapshot
+	7,  // 24: berth.v1.SimulateResponse.results:type_name -> berth.v1.SimulationResult
+	7,  // 25: berth.v1.SimulateResponse.evicted:type_name -> berth.v1.SimulationResult
+	8,  // 26: berth.v1.SimulateResponse.added:type_name -> berth.v1.AddedCandidates
+	27, // [27:27] is the sub-list for method output_type
+	27, // [27:27] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_simulation_proto_init() }
@@ -956,6 +1165,7 @@ func file_berth_v1_simulation_proto_init() {
 		(*ClusterChange_WithoutItem)(nil),
 		(*ClusterChange_WithoutPodGroup)(nil),
 		(*ClusterChange_WithoutCompositePodGroup)(nil),
+		(*ClusterChange_Drain)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -963,7 +1173,7 @@ func file_berth_v1_simulation_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_simulation_proto_rawDesc), len(file_berth_v1_simulation_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   11,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -26,6 +26,7 @@ RBAC = "/apis/rbac.authorization.k8s.io/v1"
 PODS = "/api/v1/namespaces/{}/pods"
 NO_FIT = "1  InsufficientCPU  cpu: needs 2, free 1 (n1)"
 EVERYTHING = ["*"]
+ADMISSION = ["limitranges", "resourcequotas", "runtimeclasses", "priorityclasses"]
 SPREAD = ["services", "replicationcontrollers", "replicasets", "statefulsets"]
 
 
@@ -128,7 +129,7 @@ def test_the_wheel_explains_a_pod_and_writes_nothing(bare_cluster_of, release, i
 
     # RBAC answers 403 for an API that does not exist, which must not be reported as a missing right.
     narrow = kubeconfig_of(
-        cluster, ["pods", "nodes", "namespaces", "csinodes", "persistentvolumes", *SPREAD], EVERYTHING
+        cluster, ["pods", "nodes", "namespaces", "csinodes", "persistentvolumes", *SPREAD, *ADMISSION], EVERYTHING
     )
     assert "kruntimes" not in ask("top", narrow).stderr
     no_runs = "error: this cluster has no Runs: it does not serve runs.kruntimes.io; for a Pod, write pod/NAME\n"
@@ -201,7 +202,16 @@ def test_every_read_only_verb_answers_without_a_write(cluster, line, want):
     assert {each["verb"] for each in audited(cluster.folder)} <= {"get", "list"}
 
 
-FOR_PODS = ["pods", "nodes", "namespaces", "csinodes", "persistentvolumes", "persistentvolumeclaims", *SPREAD]
+FOR_PODS = [
+    "pods",
+    "nodes",
+    "namespaces",
+    "csinodes",
+    "persistentvolumes",
+    "persistentvolumeclaims",
+    *SPREAD,
+    *ADMISSION,
+]
 GROUPS = ["podgroups", "compositepodgroups"]
 RIGHTS = {
     "runs-do-not-matter-to-a-pod": (FOR_PODS + GROUPS, [], "why pod/web", NO_FIT, ""),

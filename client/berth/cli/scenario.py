@@ -26,9 +26,14 @@ Manifest = dict[str, Any]
 _Group = tuple[str, str, str]
 """(kind, namespace, name)."""
 _GROUPS: Final = {"PodGroup": items.pod_group, "CompositePodGroup": items.composite_pod_group}
+_APPLIED_KINDS: Final = (
+    *("Namespace", "Service", "PersistentVolumeClaim", "PersistentVolume", "StorageClass", "PriorityClass"),
+    *("RuntimeClass", "LimitRange", "ResourceQuota", "ResourceClaim", "ResourceClaimTemplate", "DeviceClass"),
+)
+"""Kinds that create no Pods but affect their placement. They are laid over the cluster."""
 _SKIPPED_KINDS: Final = (
-    *("Workload", "Namespace", "Service", "Ingress", "NetworkPolicy", "ConfigMap", "Secret", "PersistentVolumeClaim"),
-    *("ServiceAccount", "Role", "RoleBinding", "ClusterRole", "ClusterRoleBinding", "PriorityClass"),
+    *("Workload", "Ingress", "NetworkPolicy", "ConfigMap", "Secret"),
+    *("ServiceAccount", "Role", "RoleBinding", "ClusterRole", "ClusterRoleBinding"),
     *("PodDisruptionBudget", "HorizontalPodAutoscaler", "ServiceMonitor", "CustomResourceDefinition"),
 )
 """Kinds that create no Pods and are never sent. The server refuses any other kind that it does not know."""
@@ -51,7 +56,8 @@ class Scenario:
         """Read the files and ask the server. Raises UsageError and CliError."""
         if not self.names and not self.files:
             raise click.UsageError("name items or groups, or give manifests with -f")
-        given = list(_steps([fields_of(each.manifest) for name in self.files for each in items_of(self.session, name)]))
+        manifests = [fields_of(each.manifest) for name in self.files for each in items_of(self.session, name)]
+        given, applied = list(_steps(manifests)), [each for each in manifests if each.get("kind") in _APPLIED_KINDS]
         if not self.names and not given:
             raise CliError(f"{', '.join(self.files)}: found no objects to place")
         # If no existing object is named, `--add pods=2` adds Runtime Pods to the namespace of the first manifest.
@@ -60,7 +66,8 @@ class Scenario:
         async def ask(client: Client) -> pb.SimulateResponse:
             subjects = [*[await self._named(client, each) for each in self.names], *(each for _, each in given)]
             steps = [whatif.step(each, self.count) for each in subjects]
-            return await client.simulate(*steps, changes=await self._changes(client, namespace), profile=profile)
+            changes = await self._changes(client, namespace)
+            return await client.simulate(*steps, changes=changes, objects=applied, profile=profile)
 
         return self.session.about(*subjects_of(*self.names, *(each for _, each in given))).call(ask)
 
@@ -90,7 +97,7 @@ class Scenario:
 
 def _steps(manifests: Sequence[Manifest]) -> Iterator[tuple[str, Manifest | PlanGroupRequest]]:
     """Yield each step's namespace and what it places. A tree of groups is one step, ordered by its first manifest."""
-    manifests = [each for each in manifests if each.get("kind") not in _SKIPPED_KINDS]
+    manifests = [each for each in manifests if each.get("kind") not in (*_SKIPPED_KINDS, *_APPLIED_KINDS)]
     parents = {own: _parent(each) for each in manifests if (own := _own(each))}
     steps: dict[_Group | int, list[Manifest]] = {}
     for number, each in enumerate(manifests):

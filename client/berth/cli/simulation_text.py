@@ -15,10 +15,13 @@ def lines(result: pb.SimulationResult, *, wide: bool) -> Iterator[str]:
     """Yield the verdict, where the copies go, and why the next copy does not fit. `wide` disables truncation."""
     yield f"{result.title}: {_verdict(result)}"
     yield from (f"  {line}" for line in _details(result, wide=wide))
+    yield from (f"  {caveat(each)}" for each in result.caveats)
 
 
 def _verdict(result: pb.SimulationResult) -> str:
     least = "at least " if result.reason == _LIMIT_REACHED else ""
+    if result.per_node:
+        return f"fits on {least}{result.placed} of {group_text.counted(result.requested, 'Node')}"
     if result.requested == 1 and not least:
         if not result.fits:
             return "does not fit"

@@ -3,7 +3,8 @@
 An item is a Run or a Pod. A candidate is where an item can go: a Runtime Pod for a Run, a Node for a Pod.
 """
 
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Mapping, Sequence
+from typing import Any
 
 from berth import whatif
 from berth.client.transport import Transport, read_options
@@ -65,6 +66,7 @@ class InspectionCalls(Transport):
         self,
         *steps: whatif.StepLike,
         changes: Sequence[simulation_pb.ClusterChange] = (),
+        objects: Sequence[Mapping[str, Any]] = (),
         profile: str = "",
         max_view_age: float | None = None,
         any_replica: bool = False,
@@ -72,11 +74,12 @@ class InspectionCalls(Transport):
         """Place items and groups one after another on a copy of the cluster. Changes nothing.
 
         `changes` are applied to the copy first. Use `berth.whatif` to build them, and to build a step that places
-        several copies of an item or group.
+        several copies of an item or group. `objects` are manifests that affect placement, such as claims and classes.
         """
         request = simulation_pb.SimulateRequest(
             steps=[each if isinstance(each, simulation_pb.SimulationStep) else whatif.step(each) for each in steps],
             changes=changes,
+            objects=[to_item(each).manifest for each in objects],
             read=read_options(profile, max_view_age, any_replica=any_replica),
         )
         return await self._call(lambda to: to.inspection.Simulate, request)

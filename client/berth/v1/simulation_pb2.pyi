@@ -8,6 +8,7 @@ from berth.v1 import resources_pb2 as _resources_pb2
 from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
+from google.protobuf import struct_pb2 as _struct_pb2
 from google.protobuf.internal import containers as _containers
 import builtins as _builtins
 import sys
@@ -29,9 +30,18 @@ class SimulateRequest(_message.Message):
     STEPS_FIELD_NUMBER: _builtins.int
     CHANGES_FIELD_NUMBER: _builtins.int
     READ_FIELD_NUMBER: _builtins.int
+    OBJECTS_FIELD_NUMBER: _builtins.int
+    COPIES_FIELD_NUMBER: _builtins.int
+    FILL_COPIES_FIELD_NUMBER: _builtins.int
+    copies: _builtins.int
+    """Place all steps this many times, as copies of one application. DaemonSets are placed once."""
+    fill_copies: _builtins.bool
+    """Place such copies until one does not fit. Cannot be combined with `copies`."""
     @_builtins.property
     def steps(self) -> _containers.RepeatedCompositeFieldContainer[Global___SimulationStep]:
-        """From 1 to 100 steps. Each step is tried once, and sees the placements of earlier steps."""
+        """From 1 to 1000 steps, or none with a `drain`. Each step is tried once, and sees the placements of earlier steps.
+        DaemonSets are placed first, then the items that a drain evicts.
+        """
 
     @_builtins.property
     def changes(self) -> _containers.RepeatedCompositeFieldContainer[Global___ClusterChange]:
@@ -39,16 +49,25 @@ class SimulateRequest(_message.Message):
 
     @_builtins.property
     def read(self) -> _resources_pb2.ReadOptions: ...
+    @_builtins.property
+    def objects(self) -> _containers.RepeatedCompositeFieldContainer[_struct_pb2.Struct]:
+        """Manifests of objects that affect placement, such as claims, StorageClasses and LimitRanges. They are applied before
+        the changes. At most 5000. Kinds that the server does not read are ignored.
+        """
+
     def __init__(
         self,
         *,
         steps: _abc.Iterable[Global___SimulationStep] | None = ...,
         changes: _abc.Iterable[Global___ClusterChange] | None = ...,
         read: _resources_pb2.ReadOptions | None = ...,
+        objects: _abc.Iterable[_struct_pb2.Struct] | None = ...,
+        copies: _builtins.int = ...,
+        fill_copies: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["read", b"read"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "read", b"read", "steps", b"steps"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "copies", b"copies", "fill_copies", b"fill_copies", "objects", b"objects", "read", b"read", "steps", b"steps"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -68,7 +87,7 @@ class SimulationStep(_message.Message):
     FILL_FIELD_NUMBER: _builtins.int
     count: _builtins.int
     """The number of new copies of the item or inline group, at most 50000. If 0, the step places the object itself, or as
-    many copies as its manifest's replicas or parallelism.
+    many copies as its manifest's replicas or parallelism. A DaemonSet ignores `count` and `fill`.
     """
     fill: _builtins.bool
     """Place copies until one does not fit. Cannot be combined with `count`."""
@@ -131,7 +150,7 @@ Global___CandidateKey: _TypeAlias = CandidateKey  # noqa: Y015
 
 @_typing.final
 class AddCandidates(_message.Message):
-    """Adds empty, healthy candidates, named LIKE-new-1, LIKE-new-2 and so on."""
+    """Adds healthy candidates, named LIKE-new-1, LIKE-new-2 and so on. They run only the DaemonSet Pods of the original."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -163,7 +182,7 @@ class AddCandidates(_message.Message):
     @_builtins.property
     def like(self) -> Global___CandidateKey:
         """The candidate whose capacity, labels and topology domains are copied. If it has no name, the server picks a
-        candidate with the most common capacity in the pool that the steps use.
+        healthy worker with the most common capacity in the pool that the steps use.
         """
 
     @_builtins.property
@@ -246,6 +265,7 @@ class ClusterChange(_message.Message):
     WITHOUT_ITEM_FIELD_NUMBER: _builtins.int
     WITHOUT_POD_GROUP_FIELD_NUMBER: _builtins.int
     WITHOUT_COMPOSITE_POD_GROUP_FIELD_NUMBER: _builtins.int
+    DRAIN_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def add(self) -> Global___AddCandidates: ...
     @_builtins.property
@@ -270,6 +290,10 @@ class ClusterChange(_message.Message):
     def without_composite_pod_group(self) -> _resources_pb2.ObjectKey:
         """Remove a CompositePodGroup with all groups and members below it."""
 
+    @_builtins.property
+    def drain(self) -> Global___CandidateKey:
+        """Cordon a candidate, and place its items elsewhere. DaemonSet Pods and static Pods stay."""
+
     def __init__(
         self,
         *,
@@ -280,12 +304,13 @@ class ClusterChange(_message.Message):
         without_item: _resources_pb2.Item | None = ...,
         without_pod_group: _resources_pb2.ObjectKey | None = ...,
         without_composite_pod_group: _resources_pb2.ObjectKey | None = ...,
+        drain: Global___CandidateKey | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["add", b"add", "change", b"change", "cordon", b"cordon", "resize", b"resize", "without_candidate", b"without_candidate", "without_composite_pod_group", b"without_composite_pod_group", "without_item", b"without_item", "without_pod_group", b"without_pod_group"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["add", b"add", "change", b"change", "cordon", b"cordon", "drain", b"drain", "resize", b"resize", "without_candidate", b"without_candidate", "without_composite_pod_group", b"without_composite_pod_group", "without_item", b"without_item", "without_pod_group", b"without_pod_group"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["add", b"add", "change", b"change", "cordon", b"cordon", "resize", b"resize", "without_candidate", b"without_candidate", "without_composite_pod_group", b"without_composite_pod_group", "without_item", b"without_item", "without_pod_group", b"without_pod_group"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["add", b"add", "change", b"change", "cordon", b"cordon", "drain", b"drain", "resize", b"resize", "without_candidate", b"without_candidate", "without_composite_pod_group", b"without_composite_pod_group", "without_item", b"without_item", "without_pod_group", b"without_pod_group"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["add", "resize", "cordon", "without_candidate", "without_item", "without_pod_group", "without_composite_pod_group"]  # noqa: Y015
+    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["add", "resize", "cordon", "without_candidate", "without_item", "without_pod_group", "without_composite_pod_group", "drain"]  # noqa: Y015
     _WhichOneofArgType_change: _TypeAlias = _typing.Literal["change", b"change"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_change) -> _WhichOneofReturnType_change | None: ...
 
@@ -330,6 +355,11 @@ class SimulationResult(_message.Message):
     MESSAGE_FIELD_NUMBER: _builtins.int
     DIAGNOSIS_FIELD_NUMBER: _builtins.int
     GROUP_FIELD_NUMBER: _builtins.int
+    ITEMS_REQUESTED_FIELD_NUMBER: _builtins.int
+    ITEMS_PLACED_FIELD_NUMBER: _builtins.int
+    WOULD_FIT_IF_FIELD_NUMBER: _builtins.int
+    CAVEATS_FIELD_NUMBER: _builtins.int
+    PER_NODE_FIELD_NUMBER: _builtins.int
     title: _builtins.str
     """A human-readable name for the step, such as `Run data/train`."""
     fits: _builtins.bool
@@ -339,9 +369,16 @@ class SimulationResult(_message.Message):
     placed: _builtins.int
     reason: _builtins.str
     """Why the next copy was not placed, or empty if all were. It is a reason of Explain or PlanGroup, or LimitReached
-    (the simulation hit its time or size limit, and more may fit), or Assigned (the item was already placed).
+    (the simulation hit its time or size limit, and more may fit), or Assigned (the item was already placed),
+    or Forbidden or ExceededQuota (the API server would refuse the Pod).
     """
     message: _builtins.str
+    items_requested: _builtins.int
+    """The number of Runs and Pods in all requested copies; 0 with `fill`."""
+    items_placed: _builtins.int
+    """The number of Runs and Pods that were placed."""
+    per_node: _builtins.bool
+    """True for a DaemonSet. `requested` is then the number of Nodes that it selects."""
     @_builtins.property
     def placements(self) -> _containers.RepeatedCompositeFieldContainer[Global___CandidateCount]:
         """In name order. Empty for callers who may not list candidates."""
@@ -353,6 +390,14 @@ class SimulationResult(_message.Message):
     @_builtins.property
     def group(self) -> _group_service_pb2.PlanGroupResponse:
         """For a tree of groups, the decision for the last copy that was tried."""
+
+    @_builtins.property
+    def would_fit_if(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """For an item, changes that would each let the next copy fit. Empty for callers who may not list candidates."""
+
+    @_builtins.property
+    def caveats(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """What could not be predicted about the creation of the items, such as a RuntimeClass that was not found."""
 
     def __init__(
         self,
@@ -366,14 +411,48 @@ class SimulationResult(_message.Message):
         message: _builtins.str = ...,
         diagnosis: _resources_pb2.Diagnosis | None = ...,
         group: _group_service_pb2.PlanGroupResponse | None = ...,
+        items_requested: _builtins.int = ...,
+        items_placed: _builtins.int = ...,
+        would_fit_if: _abc.Iterable[_builtins.str] | None = ...,
+        caveats: _abc.Iterable[_builtins.str] | None = ...,
+        per_node: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["diagnosis", b"diagnosis", "group", b"group"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["diagnosis", b"diagnosis", "fits", b"fits", "group", b"group", "message", b"message", "placed", b"placed", "placements", b"placements", "reason", b"reason", "requested", b"requested", "title", b"title"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["caveats", b"caveats", "diagnosis", b"diagnosis", "fits", b"fits", "group", b"group", "items_placed", b"items_placed", "items_requested", b"items_requested", "message", b"message", "per_node", b"per_node", "placed", b"placed", "placements", b"placements", "reason", b"reason", "requested", b"requested", "title", b"title", "would_fit_if", b"would_fit_if"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___SimulationResult: _TypeAlias = SimulationResult  # noqa: Y015
+
+@_typing.final
+class AddedCandidates(_message.Message):
+    """The candidates that one `add` created."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LIKE_FIELD_NUMBER: _builtins.int
+    COUNT_FIELD_NUMBER: _builtins.int
+    DAEMON_PODS_FIELD_NUMBER: _builtins.int
+    like: _builtins.str
+    """The name of the candidate that was copied."""
+    count: _builtins.int
+    daemon_pods: _builtins.int
+    """The number of DaemonSet Pods and static Pods on each copy."""
+    def __init__(
+        self,
+        *,
+        like: _builtins.str = ...,
+        count: _builtins.int = ...,
+        daemon_pods: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["count", b"count", "daemon_pods", b"daemon_pods", "like", b"like"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AddedCandidates: _TypeAlias = AddedCandidates  # noqa: Y015
 
 @_typing.final
 class SimulateResponse(_message.Message):
@@ -384,15 +463,28 @@ class SimulateResponse(_message.Message):
     SNAPSHOT_FIELD_NUMBER: _builtins.int
     FITS_FIELD_NUMBER: _builtins.int
     RESULTS_FIELD_NUMBER: _builtins.int
+    EVICTED_FIELD_NUMBER: _builtins.int
+    ADDED_FIELD_NUMBER: _builtins.int
+    COPIES_FIELD_NUMBER: _builtins.int
     fits: _builtins.bool
-    """True if every step fits."""
+    """True if every step and every evicted item fits. With `fill_copies`, one copy is enough."""
+    copies: _builtins.int
+    """With `copies` or `fill_copies`, the number of whole copies that fit."""
     @_builtins.property
     def snapshot(self) -> _resources_pb2.Snapshot:
         """The state that the simulation started from."""
 
     @_builtins.property
     def results(self) -> _containers.RepeatedCompositeFieldContainer[Global___SimulationResult]:
-        """One for each step, in order."""
+        """One for each step, in order. With `copies` or `fill_copies`, they describe the last copy that was tried."""
+
+    @_builtins.property
+    def evicted(self) -> _containers.RepeatedCompositeFieldContainer[Global___SimulationResult]:
+        """One for each controller whose items a drain evicted, or for the item itself if it has no controller."""
+
+    @_builtins.property
+    def added(self) -> _containers.RepeatedCompositeFieldContainer[Global___AddedCandidates]:
+        """One for each `add`, in order."""
 
     def __init__(
         self,
@@ -400,10 +492,13 @@ class SimulateResponse(_message.Message):
         snapshot: _resources_pb2.Snapshot | None = ...,
         fits: _builtins.bool = ...,
         results: _abc.Iterable[Global___SimulationResult] | None = ...,
+        evicted: _abc.Iterable[Global___SimulationResult] | None = ...,
+        added: _abc.Iterable[Global___AddedCandidates] | None = ...,
+        copies: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["snapshot", b"snapshot"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["fits", b"fits", "results", b"results", "snapshot", b"snapshot"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["added", b"added", "copies", b"copies", "evicted", b"evicted", "fits", b"fits", "results", b"results", "snapshot", b"snapshot"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -4,7 +4,8 @@ An item is a Pod or Run, and a candidate is a Node or Runtime Pod. An inline gro
 exist in the cluster.
 """
 
-from dataclasses import dataclass
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final
 
@@ -41,6 +42,10 @@ class HypotheticalItem:
     """The manifest as JSON."""
     namespace: str = "default"
     """The namespace that the manifest specifies."""
+    numbered: Callable[[int], Sequence["HypotheticalItem"]] | None = field(default=None, compare=False, repr=False)
+    """Set if copies differ, as the Pods of a StatefulSet do. Returns the n-th copy, followed by its claims."""
+    has_claims: bool = False
+    """Whether `numbered` returns claims."""
 
 
 ItemRef = ExistingItem | HypotheticalItem

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from berth_server.api.group_results import PlanGroupResult
-from berth_server.api.requests import ExistingItem, GroupRef, InlineGroup, ItemRef, ReadOptions
+from berth_server.api.requests import ExistingItem, GroupRef, HypotheticalItem, InlineGroup, ItemRef, ReadOptions
 from berth_server.api.results import Diagnosis, SnapshotInfo
 from berth_server.objects.candidate import PoolKey
 
@@ -28,6 +28,13 @@ class Step:
     """The number of new copies to place, or None to place the object itself."""
     fill: bool = False
     """Whether to place as many copies as fit."""
+    per_candidate: bool = False
+    """Whether to place one copy on each candidate that the item selects, as for a DaemonSet."""
+
+    @property
+    def manifest_field(self) -> str:
+        """The path of the step's manifest in the request."""
+        return f"{self.field}.item.manifest"
 
     @property
     def requested(self) -> int:
@@ -87,7 +94,15 @@ class Without:
     what: CandidateKey | ExistingItem | GroupRef
 
 
-Change = Add | Resize | Cordon | Without
+@dataclass(frozen=True, slots=True)
+class Drain:
+    """Cordons a candidate, and evicts its items so that they are placed again."""
+
+    field: str
+    what: CandidateKey
+
+
+Change = Add | Resize | Cordon | Without | Drain
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +112,22 @@ class SimulateRequest:
     steps: Sequence[Step]
     changes: Sequence[Change] = ()
     read: ReadOptions = field(default_factory=ReadOptions)
+    objects: Sequence[HypotheticalItem] = ()
+    """Related objects, such as claims and classes, to apply first."""
+    copies: int = 0
+    """How many times to place all steps. 0 means once."""
+    fill: bool = False
+    """Whether to place all steps again and again, until one does not fit."""
+
+    @property
+    def repeats(self) -> bool:
+        """Whether the steps are placed as copies of a whole."""
+        return self.fill or self.copies > 0
+
+    @property
+    def rounds(self) -> int:
+        """How many times the steps are placed if they fit, or 0 with `fill`."""
+        return 0 if self.fill else self.copies or 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +146,12 @@ class StepResult:
     message: str = ""
     diagnosis: Diagnosis | None = None
     group: PlanGroupResult | None = None
+    items: int = 0
+    """The number of items in all requested copies."""
+    items_placed: int = 0
+    would_fit_if: Sequence[str] = ()
+    caveats: Sequence[str] = ()
+    """What could not be predicted about the creation of the items. Scheduling caveats are in the diagnosis."""
 
     @property
     def fits(self) -> bool:
@@ -123,8 +160,23 @@ class StepResult:
 
 
 @dataclass(frozen=True, slots=True)
+class Added:
+    """The candidates that one change added."""
+
+    like: str
+    count: int
+    daemons: int
+    """The number of DaemonSet Pods and static Pods that each of them got."""
+
+
+@dataclass(frozen=True, slots=True)
 class SimulateResult:
-    """One result for each step."""
+    """One result for each step, and one for each owner of evicted items."""
 
     snapshot: SnapshotInfo
     results: Sequence[StepResult]
+    fits: bool = False
+    evicted: Sequence[StepResult] = ()
+    added: Sequence[Added] = ()
+    copies: int = 0
+    """How many times all steps fitted, if the request repeats them."""

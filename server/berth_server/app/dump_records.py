@@ -15,6 +15,7 @@ from berth_server.config.kinds import PodsConfig
 from berth_server.framework.contracts import Lack
 from berth_server.inspection.replay.dump import Header
 from berth_server.inspection.replay.registry import Record, Registry
+from berth_server.kinds.pod.admission.policies import Policy
 from berth_server.kinds.pod.candidate import NodeFacts, Unavailable
 from berth_server.kinds.pod.item import Routing
 from berth_server.kinds.pod.related import RestrictedClaim, VolumeFacts
@@ -80,6 +81,7 @@ RECORDS: Final = Registry(
     Record("VolumeClaimRef", ClaimUse),
     Record("PersistentVolume", VolumeFacts),
     Record("RestrictedClaim", RestrictedClaim),
+    Record("AdmissionPolicy", Policy),
     Record("Toleration", Toleration),
     Record("Taint", Taint),
     Record("NodeStatus", NodeFacts),

@@ -175,6 +175,9 @@ class AuthorizingInspection:
             for what in named
         ):
             await self._authorizer.check(right)
+        for change in request.changes:
+            if isinstance(change, simulation.Drain):  # the answer names the evicted items
+                await self._authorizer.check(rights.ITEMS.within(change.what.namespace))
         answer = await self._inspection.simulate(request)
         outcomes = []
         for each in answer.results:

@@ -41,7 +41,7 @@ def simulated(result: StepResult) -> StepResult:
     """
     diagnosis = None if result.diagnosis is None else counts(result.diagnosis)
     group = None if result.group is None else decided(result.group)
-    return replace(result, placements={}, diagnosis=diagnosis, group=group)
+    return replace(result, placements={}, would_fit_if=(), diagnosis=diagnosis, group=group)
 
 
 def _group(answer: GroupResult) -> GroupResult:

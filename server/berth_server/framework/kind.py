@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import ClassVar, Protocol
 
+from berth_server.framework.admission import Admitted
 from berth_server.framework.contracts import Nearest
 from berth_server.framework.eligibility import Ineligibility, Settled
 from berth_server.framework.profile import Factory
@@ -218,7 +219,27 @@ class KindMessages(Protocol):
 
 
 class KindSimulation(Protocol):
-    """How a simulation changes candidates."""
+    """How manifests become objects, and how a simulation changes candidates."""
+
+    def admit(self, resource: str, manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
+        """Predict what the API server would do with the manifest of an item or a related object."""
+        return Admitted(manifest)
+
+    def applied(self, new: Related, before: Related) -> Related:
+        """Return a related object as it would be after a new manifest is applied over it."""
+        return new
+
+    def is_daemon(self, item: Item) -> bool:
+        """Whether a placed item belongs to its candidate: a drain leaves it there, and a replica gets one too."""
+        return False
+
+    def daemon_candidates(self, item: Item, view: View) -> Sequence[int]:
+        """Return the rows of the candidates on which a DaemonSet would create the item."""
+        return range(len(view.columns))
+
+    def replica_rank(self, candidate: Candidate) -> int:
+        """Rank a candidate as the model for new ones. Only those with the lowest rank are copied by default."""
+        return int(bool(candidate.unavailable))
 
     def replica(
         self, candidate: Candidate, name: str, related: Mapping[RelatedKey, Related]

@@ -24,6 +24,9 @@ _PURPOSES: Final = {
     _POD: "to compute the free resources of Nodes, Berth needs all Nodes and the Pods of all namespaces",
 }
 _EFFECTS: Final = {
+    **dict.fromkeys(
+        ("LimitRange", "ResourceQuota", "RuntimeClass", "PriorityClass"), "answers about manifests ignore them"
+    ),
     "Namespace": "namespace selectors in affinity terms are not evaluated",
     "Node": "groups of Runs with a topology constraint find no domain",
     "CSINode": "the volumes of Pods are not evaluated",

@@ -5,12 +5,13 @@ Pods).
 """
 
 from collections import Counter
+from collections.abc import Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from itertools import count, islice
 
 from berth_server.api.errors import PlacementError, Reason, invalid_field
-from berth_server.api.simulation import Add, CandidateKey, Change, Cordon, Resize
+from berth_server.api.simulation import Add, Added, CandidateKey, Change, Cordon, Drain, Resize, Without
 from berth_server.framework.kinds import Kinds
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.faults import shown
@@ -19,13 +20,20 @@ from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.state.fork import Fork
+from berth_server.state.occupancy import presence_of
 
 
 class Editor:
     """Applies changes in order. Raises PlacementError UNKNOWN_CANDIDATE or INVALID_FIELD."""
 
-    def __init__(self, kinds: Kinds, fork: Fork, pause: ShortSteps, pools: AbstractSet[PoolKey]) -> None:
-        """`pools` are the pools that the simulation's steps use."""
+    def __init__(
+        self, kinds: Kinds, fork: Fork, pause: ShortSteps, pools: AbstractSet[PoolKey], changes: Sequence[Change]
+    ) -> None:
+        """`pools` are the pools that the simulation's steps use, and `changes` are all that will be applied."""
+        self.added: list[Added] = []
+        self.evicted: list[Item] = []
+        """The items that were removed from drained candidates, and are to be placed again."""
+        self._leaving = {each.what for each in changes if isinstance(each, Cordon | Drain | Without)}
         self._kinds = kinds
         self._fork = fork
         self._pause = pause
@@ -41,6 +49,8 @@ class Editor:
                 self._fork.set_candidate(self._resized(self._named(resize.what), resize))
             case Cordon(what=key), _:
                 self._fork.set_candidate(self._kinds[key.kind].cordoned(self._named(key)))
+            case Drain(what=key), _:
+                self._drain(self._named(key))
             case _, CandidateKey() as key:
                 self._fork.delete(self._named(key).uid)
             case _, Item(uid=uid):
@@ -53,13 +63,30 @@ class Editor:
         like = self._resized(self._named(key) if key.name else self._typical(change), change)
         if like.capacity is None:
             raise invalid_field(f"{change.field}.like", f"the capacity of {like.name} can't be read: name another one")
+        daemons = [presence_of(each) for each in self._items_on(like) if self._kinds.of(each).is_daemon(each)]
+        self.added.append(Added(like.name, change.count, len(daemons)))
         names = (f"{like.name}-new-{number}" for number in count(1))
         unused = (name for name in names if fork.candidate_named(like.pool, name) is None)
         async for name in self._pause.each(islice(unused, change.count)):
             new, related = self._kinds[key.kind].replica(like, name, fork.related)
-            fork.set_candidate(replace(new, uid=f"added:{key.namespace}/{name}", unavailable=0))
+            uid = f"added:{key.namespace}/{name}"
+            fork.set_candidate(replace(new, uid=uid, unavailable=0))
             for each in related:
                 fork.put_related(each)
+            for presence in daemons:
+                fork.place_copy(presence, uid)
+
+    def _drain(self, candidate: Candidate) -> None:
+        self._fork.set_candidate(self._kinds[candidate.pool.kind].cordoned(candidate))
+        for item in self._items_on(candidate):
+            if not self._kinds.of(item).is_daemon(item):
+                self._fork.delete(item.uid)
+                self.evicted.append(item)
+
+    def _items_on(self, candidate: Candidate) -> list[Item]:
+        """Return the items on a candidate, except those that are being deleted."""
+        found = (self._fork.items.get(uid) for uid in self._fork.occupancy.ledger.items_on(candidate.uid))
+        return [each for each in found if each is not None and not each.terminating]
 
     async def _delete_tree(self, top: Group) -> None:
         fork, left = self._fork, [top]
@@ -93,14 +120,20 @@ class Editor:
         return found
 
     def _typical(self, change: Add) -> Candidate:
-        """Return the first candidate with the pool's most common capacity. The steps must use exactly one pool."""
+        """Return the first healthy worker with the most common capacity. The steps must use exactly one pool."""
         key, field = change.what, f"{change.field}.like.name"
         candidates = self._kinds[key.kind].MESSAGES.candidates
         pools = [pool for pool in self._pools if pool[:2] == (key.kind, key.namespace)]
+        if not self._pools and not key.namespace:  # a drain needs no steps
+            pools = [PoolKey(key.kind, "", "")]
         if len(pools) != 1:
             raise invalid_field(field, f"the steps use {len(pools)} pools of {candidates}: name the one to copy")
         if pools[0] not in self._fork.pools:
             raise invalid_field(field, f"the pool has no {candidates} to copy")
         every = self._fork.pools[pools[0]].candidates()
+        kind, leaving = self._kinds[key.kind], self._leaving
+        ranks = [max(kind.replica_rank(each), replace(key, name=each.name) in leaving) for each in every]
+        best = min(ranks)
+        every = [each for each, rank in zip(every, ranks, strict=True) if rank == best]
         shapes = [frozenset((each.capacity or {}).items()) for each in every]
         return every[shapes.index(Counter(shapes).most_common(1)[0][0])]

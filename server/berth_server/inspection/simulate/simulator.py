@@ -21,10 +21,15 @@ from berth_server.api.requests import (
     ReadOptions,
 )
 from berth_server.api.simulation import CandidateKey, Change, SimulateRequest, SimulateResult, Step
+from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.assembly import IncompleteTree, members_below
+from berth_server.groups.model.objects import follows
+from berth_server.inspection.simulate.budget import Budget
 from berth_server.inspection.simulate.changes import Editor
-from berth_server.inspection.simulate.placer import Placer, Subject
+from berth_server.inspection.simulate.overlay import apply_objects
+from berth_server.inspection.simulate.runner import Runner, Subject
 from berth_server.objects.candidate import PoolKey
+from berth_server.objects.followed import Role
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
@@ -45,28 +50,40 @@ class Simulator:
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
         self._trees = Trees(reader)
+        # Manifests of groups can be simulated even if the cluster does not serve the group API.
+        watched = [each for each in reader.kinds.followed.values() if each.role is Role.GROUP]
+        self._kinds = Kinds(list(reader.kinds), [*watched, *follows(pod_group="v1", composite_pod_group="v1")])
         self._slots = asyncio.Semaphore(AT_ONCE)
 
     async def simulate(self, request: SimulateRequest) -> SimulateResult:
         """See ports.Inspection."""
         read = request.read
         self._reader.check_view(read)
-        steps = [await self._resolved(step, read) for step in request.steps]
+        steps = [await self._resolved(_as_copy(step) if request.repeats else step, read) for step in request.steps]
         targets = [await self._target(change, read) for change in request.changes]
         subjects = [subject for _, subject in steps]
         async with self._slots:
             with closing(Fork()) as fork:
                 self._reader.check_view(read)
                 snapshot, pause = self._reader.snapshot_of_all(), ShortSteps(self._reader.clock)
-                placer = Placer(self._reader, fork, snapshot, read, pause, self._until(read))
+                reader = self._reader.on(fork)
+                reader.kinds = self._kinds
+                runner = Runner(reader, fork, snapshot, read, Budget(reader.clock, pause, self._until(read)))
                 async for _ in pause.each(fork.copy_from(self._reader.state, set(_namespaces([*subjects, *targets])))):
                     pass
-                editor = Editor(
-                    self._reader.kinds, fork, pause, {pool async for pool in pause.each(self._pools(subjects))}
-                )
+                await self._apply_objects(reader, request, pause)
+                pools = {pool async for pool in pause.each(self._pools(subjects))}
+                editor = Editor(reader.kinds, fork, pause, pools, request.changes)
                 for change, target in zip(request.changes, targets, strict=True):
                     await editor.apply(change, target)
-                return SimulateResult(snapshot, [await placer.run(*each) for each in steps])
+                return replace(await runner.run(request, steps, editor.evicted), added=editor.added)
+
+    async def _apply_objects(self, reader: Reader, request: SimulateRequest, pause: ShortSteps) -> None:
+        """Apply cluster-scoped objects first, because the admission of a claim looks for the default class."""
+        followed = reader.kinds.followed
+        known = [(index, each) for index, each in enumerate(request.objects) if each.kind in followed]
+        async for index, each in pause.each(sorted(known, key=lambda pair: followed[pair[1].kind].api.namespaced)):
+            apply_objects(reader, [each], f"objects[{index}]")
 
     async def _resolved(self, step: Step, read: ReadOptions) -> tuple[Step, Subject]:
         """Look up the subject of a step. For a group member, the subject is its whole tree."""
@@ -85,7 +102,7 @@ class Simulator:
         return step, await self._trees.find(what, read)
 
     def _of_manifest(self, step: Step, what: HypotheticalItem) -> tuple[Step, Subject]:
-        reader, field = self._reader, f"{step.field}.item.manifest"
+        reader, field = self._reader, step.manifest_field
         reader.check_kind(what.kind, field)
         item = reader.hypothetical(what, field)
         if item.assigned:
@@ -94,7 +111,8 @@ class Simulator:
             return step, replace(item, uid="")
         if step.fill or step.requested > MAX_MEMBERS:
             raise invalid_field(f"{step.field}.count", f"must be a number up to {MAX_MEMBERS} for members of a group")
-        return replace(step, count=None), InlineGroup(what.namespace, (InlineObject(field, what, step.count),))
+        inline = InlineGroup(what.namespace, (InlineObject(field, what, step.count),))
+        return replace(step, count=None, per_candidate=False), inline
 
     async def _target(self, change: Change, read: ReadOptions) -> CandidateKey | Item | Group:
         reader, what = self._reader, change.what
@@ -120,6 +138,10 @@ class Simulator:
         now = self._reader.clock.monotonic()
         left = MAX_SECONDS if read.deadline is None else (read.deadline - now) * SHARE_OF_DEADLINE
         return now + min(left, MAX_SECONDS)
+
+
+def _as_copy(step: Step) -> Step:
+    return step if step.copies else replace(step, count=1)
 
 
 def _namespaces(things: Sequence[Subject | CandidateKey]) -> Iterator[str]:

@@ -1,32 +1,88 @@
-"""Nodes that a simulation adds or changes. Pure."""
+"""The Nodes and related objects that a simulation adds or changes. Pure."""
 
 from collections.abc import Mapping
 from dataclasses import replace
 from math import ceil
 from typing import Final
 
+import msgspec
+import numpy as np
+
+from berth_server.framework.admission import Admitted
+from berth_server.kinds.pod.admission.policies import ResourceQuota, with_usage
+from berth_server.kinds.pod.admission.values import fill
 from berth_server.kinds.pod.candidate import NodeFacts, facts_of
 from berth_server.kinds.pod.objects import POD
-from berth_server.kinds.pod.related import CSI_NODE
+from berth_server.kinds.pod.plugins.nodes import selected, tolerated
+from berth_server.kinds.pod.related import CSI_NODE, NAMESPACE
 from berth_server.kinds.pod.requests import amounts, is_counted
+from berth_server.kinds.pod.spec import needs_of
 from berth_server.kinds.pod.taints import NO_SCHEDULE, Taint
 from berth_server.kinds.pod.terms import HOSTNAME
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.faults import Faults
+from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
+from berth_server.state.view import View
 
 _CONDITION: Final = "node.kubernetes.io/"
-"""Taints with this prefix report a condition of one particular Node, such as not-ready."""
+_TRANSIENT: Final = (
+    _CONDITION,
+    "node.cloudprovider.kubernetes.io/",
+    "ToBeDeletedByClusterAutoscaler",
+    "DeletionCandidateOfClusterAutoscaler",
+    "karpenter.sh/disrupt",
+    "karpenter.sh/unregistered",
+    "cloud.google.com/impending-node-termination",
+    "aws-node-termination-handler/",
+)
+"""Taints with these prefixes say that one particular Node is unhealthy, starting or being removed."""
+_CONTROL_PLANE: Final = frozenset({"node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master"})
+_BOUND_ONCE: Final = ("PersistentVolumeClaim", "PersistentVolume", "ResourceClaim")
+"""Applying a manifest over an object of these kinds changes neither its binding nor its allocation."""
 _CORDON: Final = Taint(f"{_CONDITION}unschedulable", "", NO_SCHEDULE)
 
 
 def replica(node: Candidate, name: str, related: Mapping[RelatedKey, Related]) -> tuple[Candidate, list[Related]]:
     """See Kind. The replica has the original's labels, features, volume limits and non-condition taints; no images."""
-    taints = tuple(each for each in facts_of(node).taints if not each.key.startswith(_CONDITION))
+    taints = tuple(each for each in facts_of(node).taints if not each.key.startswith(_TRANSIENT))
     facts = NodeFacts(taints, features=facts_of(node).features)
     new = replace(node, name=name, node=name, labels={**(node.labels or {}), HOSTNAME: name}, status=facts)
     limits = related.get((POD, CSI_NODE, "", node.name))
     return new, [] if limits is None else [replace(limits, name=name)]
+
+
+def replica_rank(node: Candidate) -> int:
+    """See Kind. Healthy workers come first, then other workers, then the control plane."""
+    facts = facts_of(node)
+    keys = [each.key for each in facts.taints]
+    is_unwell = bool(node.unavailable) or facts.unschedulable or any(key.startswith(_TRANSIENT) for key in keys)
+    return is_unwell + 2 * (not _CONTROL_PLANE.isdisjoint([*(node.labels or ()), *keys]))
+
+
+def daemon_nodes(item: Item, view: View) -> list[int]:
+    """See Kind. The DaemonSet controller considers only the node selector, node affinity and taints."""
+    needs = needs_of(item)
+    rows: list[int] = np.flatnonzero(selected(view, needs) & tolerated(view, needs.tolerations)).tolist()
+    return rows
+
+
+def admit_related(resource: str, manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
+    """See Kind.admit. A Namespace gets a label with its name."""
+    del related
+    content = msgspec.json.decode(manifest)
+    if resource == NAMESPACE:
+        fill(content, ("metadata", "labels"), {"kubernetes.io/metadata.name": content["metadata"]["name"]})
+    return Admitted(msgspec.json.encode(content))
+
+
+def applied(new: Related, before: Related) -> Related:
+    """See Kind. `kubectl apply` keeps the labels of a Namespace that the manifest does not mention."""
+    if new.kind == NAMESPACE:
+        return replace(new, value={**before.value, **new.value})
+    if new.kind == ResourceQuota.kind:
+        return with_usage(new, before)
+    return before if new.kind in _BOUND_ONCE else new
 
 
 def cordoned(node: Candidate) -> Candidate:

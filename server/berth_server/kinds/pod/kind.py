@@ -3,11 +3,14 @@
 from collections.abc import Mapping, Sequence
 from typing import ClassVar
 
+from berth_server.framework.admission import Admitted
 from berth_server.framework.contracts import Nearest
 from berth_server.framework.eligibility import Ineligibility, Settled
 from berth_server.framework.kind import Kind, Messages, Seen, Share
 from berth_server.framework.profile import Factory
 from berth_server.kinds.pod import eligibility, hypothetical, writes
+from berth_server.kinds.pod.admission import policies
+from berth_server.kinds.pod.admission.chain import admit
 from berth_server.kinds.pod.candidate import candidate_of
 from berth_server.kinds.pod.caveats import blockers, caveats
 from berth_server.kinds.pod.culprits import culprit
@@ -34,7 +37,7 @@ class PodKind(Kind):
 
     NAME: ClassVar[str] = POD
     MESSAGES: ClassVar[Messages] = MESSAGES
-    follows: Sequence[Followed] = FOLLOWS
+    follows: Sequence[Followed] = (*policies.FOLLOWS, *FOLLOWS)
     PLUGINS: ClassVar[Sequence[Factory]] = PLUGINS
 
     def __init__(self, claims: Ownership) -> None:
@@ -45,6 +48,8 @@ class PodKind(Kind):
         """See Kind."""
         if isinstance(resource, Pod):
             return item_of(resource, before=before)
+        if isinstance(resource, policies.PolicyResource):
+            return policies.policy_of(resource)
         return candidate_of(resource) if isinstance(resource, Node) else related_of(resource)
 
     def is_assigned(self, resource: Resource, candidate: Candidate) -> bool:
@@ -159,6 +164,26 @@ class PodKind(Kind):
     def pool_metadata(self, pool: PoolKey) -> Mapping[str, str]:  # noqa: ARG002 -- see Kind
         """See Kind."""
         return {"kind": POD}
+
+    def admit(self, resource: str, manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
+        """See Kind."""
+        return admit(manifest, related) if resource == POD else hypothetical.admit_related(resource, manifest, related)
+
+    def applied(self, new: Related, before: Related) -> Related:
+        """See Kind."""
+        return hypothetical.applied(new, before)
+
+    def is_daemon(self, item: Item) -> bool:
+        """See Kind. A static Pod is owned by its Node."""
+        return any(each.startswith(("DaemonSet/", "Node/")) for each in item.owners)
+
+    def daemon_candidates(self, item: Item, view: View) -> Sequence[int]:
+        """See Kind."""
+        return hypothetical.daemon_nodes(item, view)
+
+    def replica_rank(self, candidate: Candidate) -> int:
+        """See Kind."""
+        return hypothetical.replica_rank(candidate)
 
     def replica(
         self, candidate: Candidate, name: str, related: Mapping[RelatedKey, Related]

@@ -19,6 +19,7 @@ from berth_server.api.requests import (
     ItemRef,
     ReadOptions,
 )
+from berth_server.framework.admission import Admitted
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.eligibility import Ineligibility, Member
 from berth_server.framework.engine import Engine, Engines
@@ -112,14 +113,21 @@ class Reader:
         )
 
     def hypothetical(self, ref: HypotheticalItem, field: str) -> Item:
-        """Build an item from a manifest. Raises PlacementError INVALID_FIELD for `field`."""
+        """Build the item that the API server would store for a manifest. Raises PlacementError INVALID_FIELD."""
+        return self.admitted(ref, field)[0]
+
+    def admitted(self, ref: HypotheticalItem, field: str) -> tuple[Item, Admitted]:
+        """Like `hypothetical`, but also return the predicted result of admission."""
+        self.decode(ref, field)  # admission relies on the shape that decoding checks
+        admitted = self.kinds[ref.kind].admit(ref.kind, ref.manifest, self.state.related)
+        ref = HypotheticalItem(ref.kind, admitted.manifest, ref.namespace)
         item = self.kinds[ref.kind].translate(self.decode(ref, field), monotonic=self.clock.monotonic(), before=None)
         assert isinstance(item, Item)
         if self.state.items.get(item.uid, item).namespace != item.namespace:
             # Access was checked only for the manifest's namespace, so drop a UID that belongs to an item elsewhere.
             item = replace(item, uid="")
         # The manifest's resourceVersion did not come from this view, so ignore it.
-        return replace(item, version=0)
+        return replace(item, version=0), admitted
 
     def decode(self, ref: HypotheticalItem, field: str) -> Resource:
         """Decode the manifest of a watched kind. Raises PlacementError INVALID_FIELD for `field`."""

@@ -5,15 +5,13 @@ objects form one tree of groups is checked later, together with the existing gro
 """
 
 from dataclasses import replace
-from typing import Any, Final
-
-import msgspec
+from typing import Final
 
 from berth.v1 import group_service_pb2 as pb
-from berth_server.api.requests import MAX_MEMBERS, HypotheticalItem, InlineGroup, InlineObject
+from berth_server.api.requests import MAX_MEMBERS, InlineGroup, InlineObject
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
-from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN, as_item, as_json
-from berth_server.rpc.codec.template import JSON, TEMPLATES
+from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN, as_item, as_json, as_object
+from berth_server.rpc.codec.template import JSON, TEMPLATES, at
 from berth_server.rpc.codec.violations import Violations
 
 MAX_OBJECTS: Final = 1000
@@ -71,14 +69,14 @@ def _objects(given: pb.InlineObject, path: str, check: Violations) -> list[Inlin
 def of_template(owner: JSON, count: int, field: str, check: Violations) -> list[InlineObject]:
     """Return the Pods that a controller would create. For a Job with `spec.scheduling`, also return its PodGroup."""
     *to_spec, _ = TEMPLATES[owner["kind"]][1]
-    spec, path = _at(owner, *to_spec), ".".join((field, *to_spec))
+    spec, path = at(owner, *to_spec), ".".join((field, *to_spec))
     if owner["kind"] not in _JOBS:
         copies = count or _number(spec, "replicas", 1, path, check)
         return [InlineObject(field, as_item(owner, field, check), copies)]
     parallelism = count or _number(spec, "parallelism", 1, path, check)
     copies = count or min(parallelism, _number(spec, "completions", parallelism, path, check))
     groups = []
-    pod = _at(spec, "template", "spec")
+    pod = at(spec, "template", "spec")
     if isinstance(spec.get("scheduling"), dict) and "schedulingGroup" not in pod:
         pod["schedulingGroup"] = {"podGroupName": owner["metadata"]["name"]}
         scheduling = _with_policy(spec["scheduling"], parallelism)
@@ -96,8 +94,7 @@ def _with_policy(scheduling: JSON, parallelism: int) -> JSON:
 
 
 def _group(whole: JSON, field: str) -> InlineObject:
-    manifest = msgspec.json.encode(whole)
-    return InlineObject(field, HypotheticalItem(whole["kind"], manifest, whole["metadata"]["namespace"]))
+    return InlineObject(field, as_object(whole, whole["kind"]))
 
 
 def _number(spec: JSON, key: str, default: int, path: str, check: Violations) -> int:
@@ -107,10 +104,3 @@ def _number(spec: JSON, key: str, default: int, path: str, check: Violations) ->
     if value is not None:
         check.add(f"{path}.{key}", "must be an integer of at least 0")
     return default
-
-
-def _at(value: Any, *path: str) -> JSON:
-    """Return the object at a path, or an empty one if there is none. `as_item` reports malformed templates."""
-    for step in path:
-        value = value.get(step) if isinstance(value, dict) else None
-    return value if isinstance(value, dict) else {}

@@ -8,6 +8,7 @@ the spec later.
 import math
 import re
 from collections.abc import Iterable
+from dataclasses import replace
 from typing import Any, Final
 
 import msgspec
@@ -15,8 +16,9 @@ from google.protobuf.struct_pb2 import Struct, Value
 
 from berth.manifests.metadata import no_texts, with_texts
 from berth_server.api.requests import HypotheticalItem
+from berth_server.rpc.codec import template
 from berth_server.rpc.codec.fields import MAX_NAME, MAX_NAMESPACE
-from berth_server.rpc.codec.template import TEMPLATES, pod_of, with_defaults
+from berth_server.rpc.codec.template import TEMPLATES, pod_of
 from berth_server.rpc.codec.violations import Violations
 
 RUN: Final = "Run"
@@ -49,10 +51,21 @@ def as_json(manifest: Struct, field: str, check: Violations) -> dict[str, Any]:
 def as_item(whole: dict[str, Any], field: str, check: Violations) -> HypotheticalItem:
     """Convert the result of `as_json` to an item."""
     kind = _checked_kind(whole, field, check)
-    if kind in TEMPLATES:
-        whole, kind = pod_of(whole, field, check), POD
-    if kind == POD:
-        whole = with_defaults(whole)
+    if kind == RUN:
+        return as_object(whole, RUN)
+    pod = pod_of(whole, field, check) if kind in TEMPLATES else whole
+    item = as_object(template.with_unmade_claims(pod, whole), POD)
+    if not template.is_numbered(pod, whole):
+        return item
+
+    def numbered(index: int) -> list[HypotheticalItem]:
+        return [as_object(each, each["kind"]) for each in template.numbered(pod, whole, index)]
+
+    return replace(item, numbered=numbered, has_claims=bool(template.claim_templates(pod, whole)))
+
+
+def as_object(whole: dict[str, Any], kind: str) -> HypotheticalItem:
+    """Convert the result of `as_json` as it is."""
     return HypotheticalItem(kind, msgspec.json.encode(whole), whole["metadata"]["namespace"])
 
 

@@ -13,10 +13,12 @@ from berth_server.api.simulation import (
     CandidateKey,
     Change,
     Cordon,
+    Drain,
     Resize,
     SimulateRequest,
     SimulateResult,
     Step,
+    StepResult,
     Without,
 )
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
@@ -24,12 +26,13 @@ from berth_server.rpc.codec import fields, parts
 from berth_server.rpc.codec.encode import int32, put_diagnosis, put_snapshot
 from berth_server.rpc.codec.encode_groups import plan_group_response
 from berth_server.rpc.codec.inline_group import checked_tree, inline_group, of_template
-from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN, as_item, as_json
+from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN, as_item, as_json, as_object
 from berth_server.rpc.codec.template import TEMPLATES
 from berth_server.rpc.codec.violations import Violations
 
-MAX_ENTRIES: Final = 100
-"""The most steps, and the most changes, in one request."""
+MAX_STEPS: Final = 1000
+MAX_CHANGES: Final = 100
+MAX_OBJECTS: Final = 5000
 MAX_ADDED: Final = 5000
 MAX_RESOURCES: Final = 16
 """The most distinct resource names in all changes. Each name costs memory for every candidate in the changed pool."""
@@ -39,9 +42,16 @@ _GROUPS: Final = {"pod_group": POD_GROUP, "composite_pod_group": COMPOSITE_POD_G
 def simulate_question(request: pb.SimulateRequest, *, deadline: float | None) -> SimulateRequest:
     """Decode a Simulate."""
     check = Violations()
-    for field, least, size in (("steps", 1, len(request.steps)), ("changes", 0, len(request.changes))):
-        if not least <= size <= MAX_ENTRIES:
-            check.add(field, f"must have {least} to {MAX_ENTRIES} entries, not {size}")
+    drains = any(each.HasField("drain") for each in request.changes)
+    for field, least, most in (
+        ("steps", int(not drains), MAX_STEPS),
+        ("changes", 0, MAX_CHANGES),
+        ("objects", 0, MAX_OBJECTS),
+    ):
+        if not least <= (size := len(getattr(request, field))) <= most:
+            check.add(field, f"must have {least} to {most} entries, not {size}")
+    if not 0 <= request.copies <= MAX_PLACED or (request.copies and request.fill_copies):
+        check.add("copies", f"must be 0 to {MAX_PLACED}, and 0 with fill_copies")
     check.passed(None)
     if sum(each.add.count for each in request.changes) > MAX_ADDED:
         check.add("changes", f"must add at most {MAX_ADDED} candidates")
@@ -50,29 +60,44 @@ def simulate_question(request: pb.SimulateRequest, *, deadline: float | None) ->
     steps = [_step(each, f"steps[{index}]", check) for index, each in enumerate(request.steps)]
     changes = [_change(each, f"changes[{index}]", check) for index, each in enumerate(request.changes)]
     read = parts.read_options(request.read, deadline, check)
-    return check.passed(SimulateRequest(steps, [each for each in changes if each is not None], read))
+    wholes = [as_json(each, f"objects[{index}]", check) for index, each in enumerate(request.objects)]
+    objects = [as_object({key: each[key] for key in each if key != "status"}, str(each.get("kind"))) for each in wholes]
+    valid = [each for each in changes if each is not None]
+    return check.passed(SimulateRequest(steps, valid, read, objects, request.copies, request.fill_copies))
 
 
 def simulate_response(answer: SimulateResult) -> pb.SimulateResponse:
     """Encode the result of a simulation."""
-    response = pb.SimulateResponse(fits=all(each.fits for each in answer.results))
+    response = pb.SimulateResponse(fits=answer.fits, copies=answer.copies)
     put_snapshot(response.snapshot, answer.snapshot)
-    for each in answer.results:
-        result = response.results.add(
-            title=each.title,
-            fits=each.fits,
-            requested=int32(each.step.requested),
-            placed=each.placed,
-            reason=each.reason,
-            message=each.message,
-        )
-        for name, count in sorted(each.placements.items()):
-            result.placements.add(candidate=name, count=count)
-        if each.diagnosis is not None:
-            put_diagnosis(result.diagnosis, each.diagnosis)
-        if each.group is not None:
-            result.group.CopyFrom(plan_group_response(each.group))
+    response.results.extend(map(_result, answer.results))
+    response.evicted.extend(map(_result, answer.evicted))
+    for each in answer.added:
+        response.added.add(like=each.like, count=each.count, daemon_pods=each.daemons)
     return response
+
+
+def _result(each: StepResult) -> pb.SimulationResult:
+    result = pb.SimulationResult(
+        title=each.title,
+        fits=each.fits,
+        requested=int32(each.step.requested),
+        placed=each.placed,
+        reason=each.reason,
+        message=each.message,
+        items_requested=int32(each.items),
+        items_placed=each.items_placed,
+        would_fit_if=each.would_fit_if,
+        caveats=each.caveats,
+        per_node=each.step.per_candidate,
+    )
+    for name, count in sorted(each.placements.items()):
+        result.placements.add(candidate=name, count=count)
+    if each.diagnosis is not None:
+        put_diagnosis(result.diagnosis, each.diagnosis)
+    if each.group is not None:
+        result.group.CopyFrom(plan_group_response(each.group))
+    return result
 
 
 def _step(step: pb.SimulationStep, field: str, check: Violations) -> Step:
@@ -88,6 +113,9 @@ def _step(step: pb.SimulationStep, field: str, check: Violations) -> Step:
         what, replicas = _created(step.item.manifest, f"{field}.item.manifest", check)
     else:
         what = parts.item_ref(step.item, f"{field}.item", check)
+    given = step.item.manifest.fields
+    if "kind" in given and given["kind"].string_value == "DaemonSet":
+        return Step(field, what, 1, per_candidate=True)
     return Step(field, what, step.count or replicas, step.fill)
 
 
@@ -96,8 +124,6 @@ def _created(manifest: Struct, field: str, check: Violations) -> tuple[Hypotheti
     whole = as_json(manifest, field, check)
     whole.pop("status", None)
     kind = str(whole.get("kind"))
-    if kind == "DaemonSet":
-        check.add(f"{field}.kind", "a DaemonSet can't be simulated, because it runs on every Node: use Filter")
     if kind not in (RUN, POD, *TEMPLATES):
         check.add(f"{field}.kind", f"{kind:.63} can't be placed: give a Run, a Pod, or a controller such as a Job")
         return HypotheticalItem(RUN, b""), None
@@ -123,6 +149,8 @@ def _change(change: pb.ClusterChange, path: str, check: Violations) -> Change | 
             return Resize(field, candidate, _capacity(change.resize.capacity, field, check))
         case "cordon":
             return Cordon(field, _candidate(change.cordon, field, check))
+        case "drain":
+            return Drain(field, _candidate(change.drain, field, check))
         case "without_candidate":
             return Without(field, _candidate(change.without_candidate, field, check))
         case "without_item":

@@ -1,10 +1,13 @@
-"""Builds the Pod that a controller would create from its template, as plain JSON values.
+"""Builds the Pods that a controller would create from its template, as plain JSON values.
 
-Users rarely submit bare Pods. Controllers and admission add fields that affect placement, so this module adds them too.
-It does not validate the spec: a value of the wrong type is left unchanged, and the Pod adapter reports it later.
+Controllers add labels, tolerations and claims that affect placement, so this module adds them too. It does not validate
+the spec: a value of the wrong type is left unchanged, and the Pod adapter reports it later.
 """
 
+from hashlib import sha256
 from typing import Any, Final
+
+import msgspec
 
 from berth_server.api.requests import JOB_NAME_LABEL
 from berth_server.rpc.codec.violations import Violations
@@ -34,8 +37,15 @@ _ON_EVERY_NODE: Final = (
 _ON_HOST_NETWORK: Final = ("node.kubernetes.io/network-unavailable", "NoSchedule")
 
 
+def at(value: Any, *path: str) -> JSON:
+    """Return the object at a path, or an empty one if there is none."""
+    for step in path:
+        value = value.get(step) if isinstance(value, dict) else None
+    return value if isinstance(value, dict) else {}
+
+
 def pod_of(owner: JSON, field: str, check: Violations) -> JSON:
-    """Return the Pod that `owner` would create, with the owner's name and namespace."""
+    """Return what all Pods of `owner` have in common, as a Pod with the owner's name and namespace."""
     kind, path = owner["kind"], field
     found: Any = owner
     for step in TEMPLATES[kind][1]:
@@ -52,56 +62,111 @@ def pod_of(owner: JSON, field: str, check: Violations) -> JSON:
         spec = {}
     if kind == "DaemonSet":
         spec = _on_every_node(spec)
-    if kind == "StatefulSet":
-        spec = _with_claims(spec, owner)
-    if kind == "Job" and not owner["spec"].get("manualSelector"):
-        metadata = _with_job_name(metadata, owner["metadata"]["name"])
+    # The real hashes and UIDs cannot be predicted. For placement it only matters that no other Pod has them.
     named = {key: owner["metadata"][key] for key in ("name", "namespace")}
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": {**metadata, **named}, "spec": spec}
+    unique = sha256(msgspec.json.encode([named, found], order="sorted")).hexdigest()[:10]
+    metadata = _with_labels({**metadata, **named}, _controller_labels(owner, unique))
+    if kind != "PodTemplate":
+        metadata["ownerReferences"] = [_controller(owner, at(metadata, "labels"), unique)]
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
 
 
-def with_defaults(pod: JSON) -> JSON:
-    """Apply the API server's defaults that affect a Pod's placement.
+def with_unmade_claims(pod: JSON, owner: JSON) -> JSON:
+    """Give each volume whose claim would be created for the Pod a persistentVolumeClaim without a claim name."""
+    return _with_volumes(pod, {name: {} for name in claim_templates(pod, owner)})
 
-    Requests default to limits. An ephemeral volume becomes a persistentVolumeClaim volume without a claim name.
-    """
+
+def is_numbered(pod: JSON, owner: JSON) -> bool:
+    """Whether the Pods of `owner` differ in their labels or claims."""
+    return bool(_ordinal_labels(owner, "", 0) or claim_templates(pod, owner))
+
+
+def numbered(pod: JSON, owner: JSON, index: int) -> list[JSON]:
+    """Return one particular Pod of `owner`, followed by the claims that are created for it."""
+    start = at(owner, "spec", "ordinals").get("start")
+    ordinal = index + (start if type(start) is int else 0)
+    name, namespace = f"{pod['metadata']['name']}-{ordinal}", pod["metadata"]["namespace"]
+    claims: dict[str, JSON] = {}
+    for volume, (pattern, template) in claim_templates(pod, owner).items():
+        metadata = {**at(template, "metadata"), "name": pattern.format(pod=name, volume=volume), "namespace": namespace}
+        claims[volume] = {"kind": "PersistentVolumeClaim", "metadata": metadata, "spec": at(template, "spec")}
+    metadata = _with_labels({**pod["metadata"], "name": name}, _ordinal_labels(owner, name, ordinal))
+    sources = {volume: {"claimName": claim["metadata"]["name"]} for volume, claim in claims.items()}
+    return [_with_volumes({**pod, "metadata": metadata}, sources), *claims.values()]
+
+
+def claim_templates(pod: JSON, owner: JSON) -> dict[str, tuple[str, Any]]:
+    """Return the pattern of the claim's name and the claim's template, by volume name."""
+    found = {
+        each["name"]: ("{pod}-{volume}", at(each, "ephemeral").get("volumeClaimTemplate"))
+        for each in _objects(at(pod, "spec").get("volumes"))
+        if each.get("ephemeral") is not None and isinstance(each.get("name"), str)
+    }
+    for each in _objects(at(owner, "spec").get("volumeClaimTemplates")) if owner.get("kind") == "StatefulSet" else ():
+        if isinstance(name := at(each, "metadata").get("name"), str):
+            found[name] = "{volume}-{pod}", each
+    return found
+
+
+def _with_volumes(pod: JSON, claims: dict[str, JSON]) -> JSON:
+    """Add persistentVolumeClaim volumes. Each replaces any volume with the same name."""
     spec = pod.get("spec")
-    if not isinstance(spec, dict):
+    if not claims or not isinstance(spec, dict) or not isinstance(volumes := spec.get("volumes") or [], list):
         return pod
-    filled = {key: _each_with_requests(spec[key]) for key in ("containers", "initContainers") if key in spec}
-    volumes = spec.get("volumes")
-    if isinstance(volumes, list):
-        filled["volumes"] = [_unmade(each["name"]) if _is_ephemeral(each) else each for each in volumes]
-    return {**pod, "spec": {**spec, **filled}}
+    taken = list(claims)  # not a set, because a malformed volume name may be unhashable
+    kept = [each for each in volumes if not (isinstance(each, dict) and each.get("name") in taken)]
+    added = [{"name": name, "persistentVolumeClaim": source} for name, source in claims.items()]
+    return {**pod, "spec": {**spec, "volumes": [*kept, *added]}}
 
 
-def _is_ephemeral(volume: Any) -> bool:
-    return isinstance(volume, dict) and volume.get("ephemeral") is not None and "name" in volume
+def _controller_labels(owner: JSON, unique: str) -> dict[str, str]:
+    name = owner["metadata"]["name"]
+    match owner["kind"]:
+        case "Deployment":
+            return {"pod-template-hash": unique}
+        case "StatefulSet":
+            return {"controller-revision-hash": f"{name}-{unique}"}
+        case "DaemonSet":
+            return {"controller-revision-hash": unique, "pod-template-generation": "1"}
+        case "Job" | "CronJob" if not _job_spec(owner).get("manualSelector"):
+            job = name if owner["kind"] == "Job" else f"{name}-{unique}"
+            uids = dict.fromkeys(("batch.kubernetes.io/controller-uid", "controller-uid"), unique)
+            return {JOB_NAME_LABEL: job, "job-name": job, **uids}
+    return {}
 
 
-def _unmade(name: Any) -> JSON:
-    return {"name": name, "persistentVolumeClaim": {}}
+def _ordinal_labels(owner: JSON, name: str, ordinal: int) -> dict[str, str]:
+    if owner.get("kind") == "StatefulSet":
+        return {"statefulset.kubernetes.io/pod-name": name, "apps.kubernetes.io/pod-index": str(ordinal)}
+    if _job_spec(owner).get("completionMode") == "Indexed":
+        return {"batch.kubernetes.io/job-completion-index": str(ordinal)}
+    return {}
 
 
-def _each_with_requests(containers: Any) -> Any:
-    return [_with_requests(each) for each in containers] if isinstance(containers, list) else containers
+def _job_spec(owner: JSON) -> JSON:
+    return at(owner, "spec", "jobTemplate", "spec") if owner.get("kind") == "CronJob" else at(owner, "spec")
 
 
-def _with_requests(container: Any) -> Any:
-    resources = container.get("resources") if isinstance(container, dict) else None
-    if not isinstance(resources, dict):
-        return container
-    limits, requests = resources.get("limits"), resources.get("requests") or {}
-    if not isinstance(limits, dict) or not isinstance(requests, dict):
-        return container
-    return {**container, "resources": {**resources, "requests": {**limits, **requests}}}
+def _controller(owner: JSON, labels: JSON, unique: str) -> JSON:
+    """Return the Pod's controller reference. Its extra field `selector` stands in for the unsubmitted controller."""
+    kind, name, selector = owner["kind"], owner["metadata"]["name"], at(owner, "spec", "selector")
+    reference = {"apiVersion": TEMPLATES[kind][0], "kind": kind, "name": name, "controller": True}
+    match kind:
+        case "Deployment":
+            selector = {**selector, "matchLabels": {**at(selector, "matchLabels"), "pod-template-hash": unique}}
+            return {**reference, "kind": "ReplicaSet", "name": f"{name}-{unique}", "selector": selector}
+        case "ReplicationController":
+            return {**reference, "selector": {"matchLabels": selector or labels}}
+        case "ReplicaSet" | "StatefulSet":
+            return {**reference, "selector": selector}
+        case "CronJob":
+            return {**reference, "kind": "Job", "name": f"{name}-{unique}"}
+    return reference
 
 
-def _with_job_name(metadata: JSON, name: str) -> JSON:
+def _with_labels(metadata: JSON, added: dict[str, str]) -> JSON:
     labels = metadata.get("labels") or {}
-    if not isinstance(labels, dict):
-        return metadata
-    return {**metadata, "labels": {JOB_NAME_LABEL: name, "job-name": name, **labels}}
+    return {**metadata, "labels": {**labels, **added}} if added and isinstance(labels, dict) else metadata
 
 
 def _on_every_node(spec: JSON) -> JSON:
@@ -113,19 +178,5 @@ def _on_every_node(spec: JSON) -> JSON:
     return {**spec, "tolerations": [*there, *added]}
 
 
-def _with_claims(spec: JSON, owner: JSON) -> JSON:
-    """Add a volume for each claim template of a StatefulSet. It replaces any Pod volume with the same name."""
-    outer = owner.get("spec")
-    templates = (outer.get("volumeClaimTemplates") or []) if isinstance(outer, dict) else []
-    volumes = spec.get("volumes") or []
-    if not isinstance(templates, list) or not isinstance(volumes, list):
-        return spec
-    taken = [name for name in map(_claimed_name, templates) if isinstance(name, str)]
-    # `taken` is a list, not a set, because a malformed volume name may be unhashable.
-    kept = [each for each in volumes if not (isinstance(each, dict) and each.get("name") in taken)]
-    return {**spec, "volumes": [*kept, *map(_unmade, dict.fromkeys(taken))]}
-
-
-def _claimed_name(template: Any) -> Any:
-    metadata = template.get("metadata") if isinstance(template, dict) else None
-    return metadata.get("name") if isinstance(metadata, dict) else None
+def _objects(value: Any) -> list[JSON]:
+    return [each for each in value if isinstance(each, dict)] if isinstance(value, list) else []

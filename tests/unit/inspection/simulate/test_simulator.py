@@ -11,7 +11,7 @@ import berth
 from berth import whatif
 from berth.v1 import simulation_pb2 as pb
 from berth_server.api.errors import PlacementError, Reason
-from berth_server.inspection.simulate import placer
+from berth_server.inspection.simulate import budget
 from berth_server.inspection.simulate.simulator import AT_ONCE
 from berth_server.placement.context.steps import STEP_SECONDS
 from berth_server.rpc.codec.simulation import simulate_question
@@ -86,7 +86,7 @@ async def test_reserved_room_is_taken_until_its_candidate_goes() -> None:
 @pytest.mark.parametrize("what", [pytest.param(pod_json(), id="items"), pytest.param(GANG, id="trees")])
 async def test_limits_give_a_lower_bound(what: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """Covers both the size limit and the deadline."""
-    monkeypatch.setattr(placer, "MAX_PLACED", 6)
+    monkeypatch.setattr(budget, "MAX_PLACED", 6)
     harness = await stage(node_json(cpu="99"))
     full, later = await simulate(harness, whatif.step(what, "max"), what)
     (late,) = await simulate(harness, what, deadline=harness.clock.monotonic())
@@ -150,7 +150,6 @@ async def test_a_follower_answers_if_any_replica_will_do() -> None:
         ),
         pytest.param([pod_json(on="n1")], None, "steps[0].item.manifest: Pod ns/a is assigned", id="node-name"),
         pytest.param([node_json()], None, "steps[0].item.manifest.kind: Node can't be placed", id="other-kind"),
-        pytest.param([owner("DaemonSet")], None, "steps[0].item.manifest.kind: a DaemonSet", id="daemon-set"),
         pytest.param([RUNS], pb.ClusterChange(), "changes[0]: must hold a change", id="unknown-change"),
         pytest.param([RUNS], whatif.without("ns/x"), "there is no Run x", id="unknown-item"),
         pytest.param([RUNS], whatif.without(run()), "changes[0].without_item: must be a run", id="without-a-manifest"),

@@ -8,6 +8,7 @@ import msgspec
 import pytest
 from google.protobuf.struct_pb2 import Struct
 
+from berth_server.kinds.pod.admission.chain import admit
 from berth_server.rpc.codec.manifest import hypothetical
 from berth_server.rpc.codec.violations import Violations
 from testkit.soaks.fuzz import MANIFESTS, VALUES
@@ -47,10 +48,14 @@ def read(content: Json) -> Json:
     ],
 )
 def test_it_is_the_pod_of_the_template(content: Json) -> None:
-    """Labels come from the template, name and namespace from the workload. A Job adds its name to the labels."""
+    """Labels come from the template, name and namespace from the workload. The controller adds its labels."""
     found = read(content | {"metadata": {"name": "api", "namespace": "shop", "labels": {"not": "these"}}})
-    added = {"batch.kubernetes.io/job-name": "api", "job-name": "api"} if content["kind"] == "Job" else {}
-    assert found["metadata"] == {"labels": {"a": "b", **added}, "name": "api", "namespace": "shop"}
+    job = {f"{prefix}{key}" for prefix in ("batch.kubernetes.io/", "") for key in ("job-name", "controller-uid")}
+    added = {"Deployment": {"pod-template-hash"}, "Job": job, "CronJob": job}.get(content["kind"], set())
+    metadata = found["metadata"]
+    assert (metadata["name"], metadata["namespace"], metadata["labels"]["a"]) == ("api", "shop", "b")
+    assert metadata["labels"].keys() == {"a", *added}
+    assert content["kind"] != "Job" or metadata["labels"]["job-name"] == "api"
     assert found["spec"]["containers"] == [MAIN]
 
 
@@ -58,6 +63,7 @@ def test_requests_come_from_limits() -> None:
     """Missing requests default to the limits, as in the API server. Explicit requests are kept."""
     resources = {"limits": {"cpu": "2", "memory": "1Gi"}, "requests": {"cpu": "1"}}
     found = read({"kind": "Pod", "spec": {"containers": [{"name": "main", "resources": resources}]}})
+    found = msgspec.json.decode(admit(msgspec.json.encode(found), {}).manifest)
     assert found["spec"]["containers"][0]["resources"]["requests"] == {"cpu": "1", "memory": "1Gi"}
 
 

@@ -1,0 +1,36 @@
+"""The limits of one simulation: how many items it places, and how long it runs."""
+
+from dataclasses import dataclass
+from typing import Final
+
+from berth_server.api.simulation import MAX_PLACED
+from berth_server.objects.clock import Clock
+from berth_server.placement.context.steps import ShortSteps
+
+LIMIT_REACHED: Final = "LimitReached"
+
+
+class LimitReachedError(Exception):
+    """Aborts the evaluation of a tree. The message names the limit."""
+
+
+@dataclass(slots=True)
+class Budget:
+    """Counts the placed items. No further copy is tried after the monotonic time `until`."""
+
+    clock: Clock
+    pause: ShortSteps
+    until: float
+    placed: int = 0
+
+    def limit(self) -> str:
+        """Return a message if the simulation has reached a limit, otherwise ""."""
+        if self.placed >= MAX_PLACED:
+            return f"a simulation places at most {MAX_PLACED} items"
+        return "the simulation ran out of time" if self.clock.monotonic() >= self.until else ""
+
+    async def pause_within_limits(self) -> bool:
+        """Yield to the event loop if that is due. Raises LimitReachedError."""
+        if limit := self.limit():
+            raise LimitReachedError(limit)
+        return await self.pause()

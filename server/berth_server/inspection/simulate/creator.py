@@ -1,0 +1,57 @@
+"""Creates the items of a simulation from their manifests, as controllers and the API server would."""
+
+from collections import Counter
+from dataclasses import replace
+from typing import Final
+
+from berth_server.api.requests import HypotheticalItem, InlineGroup, InlineObject
+from berth_server.framework.admission import Admitted
+from berth_server.inspection.simulate.overlay import apply_objects
+from berth_server.inspection.simulate.quotas import EXCEEDED_QUOTA, Quotas
+from berth_server.objects.item import Item
+from berth_server.placement.context.reader import Reader
+
+FORBIDDEN: Final = "Forbidden"
+
+
+class Creator:
+    """Creates items on a fork, with their claims. Its methods raise PlacementError INVALID_FIELD."""
+
+    def __init__(self, reader: Reader) -> None:
+        self.quotas = Quotas(reader.state)
+        self._reader = reader
+        self._ordinals = Counter[str]()
+
+    def item(self, what: HypotheticalItem, field: str) -> tuple[Item, Admitted]:
+        """Create the next copy of a manifest. Copies differ only if `what.numbered` is set."""
+        item, admitted = self._reader.admitted(self._next(what, field), field)
+        return replace(item, uid=""), admitted
+
+    def tree(self, inline: InlineGroup) -> tuple[InlineGroup, list[tuple[str, Admitted]]]:
+        """Create the next copy of a tree. Return it with the kind and the admission of each member."""
+        objects: list[InlineObject] = []
+        members: list[tuple[str, Admitted]] = []
+        for each in inline.objects:
+            made = [each]
+            copies = 1 if each.copies is None else each.copies
+            if each.what.numbered is not None and each.what.has_claims:
+                made, copies = [InlineObject(each.field, self._next(each.what, each.field)) for _ in range(copies)], 1
+            objects += made
+            for one in made if each.what.kind in self._reader.kinds else ():
+                members += [(one.what.kind, self._reader.admitted(one.what, one.field)[1])] * copies
+        return replace(inline, objects=tuple(objects)), members
+
+    def refusal(self, kind: str, *admitted: Admitted) -> tuple[str, str] | None:
+        """Return the reason and the message with which the API server would refuse one of these items, or None."""
+        if refused := next((each.refusal for each in admitted if each.refusal), ""):
+            return FORBIDDEN, f"the API server would refuse it: {refused}"
+        exceeded = self.quotas.refusal(self._reader.kinds[kind], (one for each in admitted for one in each.charges))
+        return (EXCEEDED_QUOTA, exceeded) if exceeded else None
+
+    def _next(self, what: HypotheticalItem, field: str) -> HypotheticalItem:
+        if what.numbered is None:
+            return what
+        item, *claims = what.numbered(self._ordinals[field])
+        self._ordinals[field] += 1
+        apply_objects(self._reader, claims, field)
+        return item

@@ -1,0 +1,90 @@
+"""Runs the steps of a simulation on a fork: DaemonSets first, then evicted items, then the other steps in order."""
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import replace
+
+from berth_server.api.requests import ExistingItem, InlineGroup, ReadOptions
+from berth_server.api.results import SnapshotInfo
+from berth_server.api.simulation import SimulateRequest, SimulateResult, Step, StepResult
+from berth_server.framework.engine import Engine
+from berth_server.groups.model.assembly import IncompleteTree
+from berth_server.inspection.simulate.budget import Budget
+from berth_server.inspection.simulate.creator import Creator
+from berth_server.inspection.simulate.placer import Placer, recreated
+from berth_server.inspection.simulate.tree_placer import TreePlacer
+from berth_server.objects.group import Group
+from berth_server.objects.item import Item
+from berth_server.placement.context.reader import Reader
+from berth_server.state.fork import Fork
+
+Subject = Item | Group | IncompleteTree | InlineGroup
+"""The object that a step places. An item that is not in the cluster has no UID."""
+
+
+class Runner:
+    """Runs one simulation. Raises PlacementError INVALID_FIELD."""
+
+    def __init__(self, reader: Reader, fork: Fork, snapshot: SnapshotInfo, read: ReadOptions, budget: Budget) -> None:
+        """`reader` must read the fork."""
+        # Use new engines. The server's engines would trace these cycles, and simulated items would evict the results
+        # that they have cached for real items.
+        engines = {kind: Engine(each.profile) for kind, each in reader.engines_of(read.profile).items()}
+        creator = Creator(reader)
+        self._items = Placer(reader, fork, engines, creator, budget)
+        self._trees = TreePlacer(reader, fork, engines, creator, budget, snapshot, read)
+        self._snapshot = snapshot
+        self._budget = budget
+
+    async def run(
+        self, request: SimulateRequest, steps: Sequence[tuple[Step, Subject]], evicted: Sequence[Item]
+    ) -> SimulateResult:
+        """Place everything. With `request.copies` or `fill`, repeat the steps that are not DaemonSets."""
+        results = {step.field: await self._step(step, subject) for step, subject in steps if step.per_candidate}
+        moved = await self._evicted(evicted)
+        others, copies = [each for each in steps if not each[0].per_candidate], 0
+        while True:
+            self._trees.forget_results()
+            last = [await self._step(step, subject) for step, subject in others]
+            fits = all(each.fits for each in last)
+            copies += fits
+            if not fits or copies == request.rounds or not any(each.items_placed for each in last):
+                break
+        results |= {each.step.field: each for each in last}
+        ordered = [results[step.field] for step, _ in steps]
+        lasting = all(each.fits for each in (*moved, *ordered) if each.step.per_candidate or not each.step.field)
+        fits = lasting and (copies > 0 if request.fill else fits)
+        return SimulateResult(self._snapshot, ordered, fits, moved, copies=copies if request.repeats else 0)
+
+    async def _step(self, step: Step, subject: Subject) -> StepResult:
+        await self._budget.pause()
+        return await (self._items.run(step, subject) if isinstance(subject, Item) else self._trees.run(step, subject))
+
+    async def _evicted(self, items: Sequence[Item]) -> list[StepResult]:
+        """Place the evicted items, highest priority and oldest first. Return one result for each owner."""
+        merged: dict[str, StepResult] = {}
+        for item in sorted(items, key=lambda each: (-each.priority, each.arrival, each.namespace, each.name)):
+            step = Step("", ExistingItem(item.kind, item.namespace, item.name), 1)
+            result = await self._step(step, recreated(item))
+            owner = item.owners[0].replace("/", f" {item.namespace}/", 1) if item.owners else item.title
+            result = replace(result, title=owner, caveats=_caveats_of_eviction(item))
+            merged[owner] = _merged(merged[owner], result) if owner in merged else result
+        return list(merged.values())
+
+
+def _caveats_of_eviction(item: Item) -> tuple[str, ...]:
+    found = () if item.owners or item.pool.namespace else ("it has no controller, so nothing would recreate it",)
+    return (*found, f"its PodGroup {item.group}: the members are placed one by one") if item.group else found
+
+
+def _merged(one: StepResult, other: StepResult) -> StepResult:
+    """Add up two results. The explanation is that of the first failure."""
+    items, placed = one.items + other.items, one.placed + other.placed
+    return replace(
+        other if one.fits else one,
+        step=replace(one.step, count=items),
+        items=items,
+        placed=placed,
+        items_placed=placed,
+        placements=Counter(one.placements) + Counter(other.placements),
+    )

@@ -1,0 +1,98 @@
+"""Runs the API server's defaults and admission plugins on the manifest of a Pod, in the API server's order."""
+
+from collections.abc import Mapping
+from typing import Final
+
+import msgspec
+
+from berth_server.framework.admission import Admitted
+from berth_server.kinds.pod.admission import defaults, limits, quotas
+from berth_server.kinds.pod.admission.policies import (
+    JSON,
+    LimitRange,
+    Policies,
+    PolicyResource,
+    PriorityClass,
+    ResourceQuota,
+    RuntimeClass,
+)
+from berth_server.kinds.pod.admission.values import at, entries, fill
+from berth_server.kinds.pod.objects import POD
+from berth_server.objects.related import FORBIDDEN, Related, RelatedKey
+
+_SYSTEM_CLASSES: Final = {"system-node-critical": 2_000_001_000, "system-cluster-critical": 2_000_000_000}
+"""The PriorityClasses that every cluster has."""
+
+
+def admit(manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
+    """See Kind."""
+    pod = msgspec.json.decode(manifest)
+    if not isinstance(pod.get("spec"), dict):
+        return Admitted(manifest)
+    chain = _Chain(pod["spec"], related)
+    spec, namespace = pod["spec"], at(pod, "metadata").get("namespace", "")
+    ranges = chain.policies(LimitRange, namespace)
+    defaults.default_containers(spec)
+    limits.apply_defaults(spec, ranges)
+    chain.set_priority()
+    defaults.default_tolerations(spec)
+    chain.set_runtime()
+    defaults.default_pod_resources(spec)
+    covering = quotas.covering(spec, chain.policies(ResourceQuota, namespace))
+    refusals = [*chain.refusals, *limits.violations(spec, ranges), *quotas.violations(spec, covering)]
+    charges = tuple(quotas.charges(spec, namespace, covering))
+    return Admitted(msgspec.json.encode(pod), next(iter(refusals), ""), tuple(chain.caveats), charges)
+
+
+class _Chain:
+    """The plugins that look up a class by name, and the refusals and caveats that they find."""
+
+    def __init__(self, spec: JSON, related: Mapping[RelatedKey, Related]) -> None:
+        self.refusals: list[str] = []
+        self.caveats: list[str] = []
+        self._spec = spec
+        self._related = related
+        self._policies = Policies(related.values())
+
+    def policies(self, struct: type[PolicyResource], namespace: str) -> Mapping[str, JSON]:
+        if (POD, FORBIDDEN, "", struct.kind) in self._related:
+            self.caveats.append(f"{struct.kind} (cannot list {struct.kind.lower()}s)")
+        return self._policies.of(struct, namespace)
+
+    def set_priority(self) -> None:
+        spec, known = self._spec, self._policies.of(PriorityClass)
+        classes = {**{name: {"value": value} for name, value in _SYSTEM_CLASSES.items()}, **known}
+        classes = {name: each for name, each in classes.items() if type(each.get("value")) is int}
+        fallbacks = sorted((each["value"], name) for name, each in classes.items() if each.get("globalDefault"))
+        name = spec.get("priorityClassName") or (fallbacks[0][1] if fallbacks else None)
+        if not isinstance(name, str) or spec.get("priority") is not None:
+            return
+        if name not in classes:
+            self._missing(PriorityClass, name, is_certain=not _SYSTEM_CLASSES.keys().isdisjoint(known))
+            return
+        spec |= {"priorityClassName": name, "priority": classes[name]["value"]}
+        if policy := classes[name].get("preemptionPolicy"):
+            spec["preemptionPolicy"] = policy
+
+    def set_runtime(self) -> None:
+        spec, name = self._spec, self._spec.get("runtimeClassName")
+        if not name or not isinstance(name, str):
+            return
+        classes = self._policies.of(RuntimeClass)
+        if name not in classes:
+            self._missing(RuntimeClass, name, is_certain=bool(classes))
+            return
+        scheduling = at(classes[name], "scheduling")
+        for key, value in at(scheduling, "nodeSelector").items():
+            if at(spec, "nodeSelector").get(key, value) != value:
+                self.refusals.append(f"RuntimeClass {name} needs {key}={value}, which conflicts with the nodeSelector")
+        fill(spec, ("nodeSelector",), at(scheduling, "nodeSelector"))
+        fill(spec, ("overhead",), at(classes[name], "overhead", "podFixed"))
+        defaults.add_tolerations(spec, entries(scheduling.get("tolerations")))
+
+    def _missing(self, struct: type[PolicyResource], name: str, *, is_certain: bool) -> None:
+        """Report a missing class. That is not certain if the cluster comes from files that leave out the kind."""
+        if is_certain:
+            self.refusals.append(f"{struct.kind} {name} does not exist")
+        else:
+            self.caveats.append(f"{struct.kind} {name} was not found; the API server refuses the Pod without it")

@@ -1,0 +1,63 @@
+"""The LimitRanger admission plugin: default resources for containers, and their bounds."""
+
+from collections.abc import Iterator, Mapping
+from math import ceil
+
+from berth_server.kinds.pod.admission.policies import JSON
+from berth_server.kinds.pod.admission.values import at, containers, entries, fill, of_pod, parsed
+from berth_server.kinds.pod.requests import CPU, MILLI, Amount, Amounts, written
+
+
+def apply_defaults(spec: JSON, ranges: Mapping[str, JSON]) -> None:
+    """Give each container the default limits and requests that it lacks."""
+    for content in ranges.values():
+        limits: JSON = {}
+        requests: JSON = {}
+        for rule in entries(at(content, "spec").get("limits")):
+            if rule.get("type") == "Container":
+                # The API server fills in a LimitRange this way. One that comes from a file has not been filled in.
+                default = {**at(rule, "max"), **at(rule, "default")}
+                limits |= default
+                requests |= {**at(rule, "min"), **default, **at(rule, "defaultRequest")}
+        for each in containers(spec):
+            fill(each, ("resources", "limits"), limits)
+            fill(each, ("resources", "requests"), requests)
+
+
+def violations(spec: JSON, ranges: Mapping[str, JSON]) -> Iterator[str]:
+    """Yield the reasons for which the API server would refuse the Pod's resources."""
+    own = [
+        (
+            f"container {each.get('name')}",
+            parsed(at(each, "resources", "requests")),
+            parsed(at(each, "resources", "limits")),
+        )
+        for each in containers(spec)
+    ]
+    for who, requests, limits in own:
+        for name, limit in limits.items():
+            if requests.get(name, 0) > limit:
+                yield f"{who} requests {_shown(name, requests[name])} {name}, above its limit of {_shown(name, limit)}"
+    whole = [("the Pod", of_pod(spec, "requests"), of_pod(spec, "limits"))]
+    for name, content in ranges.items():
+        for rule in entries(at(content, "spec").get("limits")):
+            kind = rule.get("type")
+            for who, requests, limits in own if kind == "Container" else whole if kind == "Pod" else ():
+                yield from (f"LimitRange {name}: {who} {each}" for each in _outside(rule, requests, limits))
+
+
+def _outside(rule: JSON, requests: Amounts, limits: Amounts) -> Iterator[str]:
+    for name, least in parsed(rule.get("min")).items():
+        if name not in requests or min(requests[name], limits.get(name, least)) < least:
+            yield f"must request at least {_shown(name, least)} {name}"
+    for name, most in parsed(rule.get("max")).items():
+        if name not in limits or max(limits[name], requests.get(name, 0)) > most:
+            yield f"must have a {name} limit of at most {_shown(name, most)}"
+    for name, ratio in parsed(rule.get("maxLimitRequestRatio")).items():
+        scale = MILLI if name == CPU else 1  # `parsed` reads cpu in millicores, but a ratio has no unit
+        if not requests.get(name) or not limits.get(name) or limits[name] * scale > requests[name] * ratio:
+            yield f"must have a {name} limit of at most {float(ratio / scale):g} times its request"
+
+
+def _shown(name: str, amount: Amount) -> str:
+    return written(name, ceil(amount))
