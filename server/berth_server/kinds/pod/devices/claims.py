@@ -1,4 +1,4 @@
-"""Parses ResourceClaims, their templates and DeviceClasses into the form that the allocator reads."""
+"""Parses ResourceClaims and DeviceClasses into the form that the allocator reads."""
 
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -120,7 +120,7 @@ class Class:
 
 
 def claim_of(related: Related) -> Claim:
-    """Parse a stored ResourceClaim or ResourceClaimTemplate."""
+    """Parse a stored ResourceClaim."""
     stored = _claims.decode(related.value.json)
     requests = requests_of(stored.devices)
     return Claim(related.namespace, related.name, requests, related.uid, related.version, stored, related.value.config)

@@ -217,12 +217,6 @@ class ClaimSpec(_Fields, frozen=True):
     devices: DeviceClaim = DeviceClaim()
 
 
-class TemplateSpec(_Fields, frozen=True):
-    """`spec` of a ResourceClaimTemplate."""
-
-    spec: ClaimSpec = ClaimSpec()
-
-
 class Result(_Fields, frozen=True):
     """One allocated device."""
 
@@ -326,13 +320,6 @@ class DeviceTaintRule(Resource, frozen=True):
     spec: RuleSpec = RuleSpec()
 
 
-class ResourceClaimTemplate(Resource, frozen=True):
-    """The spec from which the controller manager creates a claim for a Pod or a PodGroup."""
-
-    kind: ClassVar[str] = "ResourceClaimTemplate"
-    spec: TemplateSpec = TemplateSpec()
-
-
 class ResourceClaim(Resource, frozen=True):
     """A request for devices, and its allocation."""
 
@@ -350,7 +337,7 @@ class StoredClass(_Fields, frozen=True):
 
 
 class StoredClaim(_Fields, frozen=True):
-    """What the state keeps of a ResourceClaim or a ResourceClaimTemplate."""
+    """What the state keeps of a ResourceClaim."""
 
     devices: DeviceClaim
     status: ClaimStatus = ClaimStatus()
@@ -384,8 +371,6 @@ def related_of(resource: Resource) -> Related | None:
         case DeviceClass():
             config = resource.spec.config
             stored = StoredClass(replace(resource.spec, config=None), metadata.creation_timestamp or "")
-        case ResourceClaimTemplate():
-            stored = StoredClaim(replace(resource.spec.spec.devices, config=None))
         case _:
             return None
     value = DeviceObject(to_json(stored), to_json(config) if config else "")
