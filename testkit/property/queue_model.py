@@ -7,6 +7,7 @@ from berth_server.objects.candidate import PoolKey
 from berth_server.queue.events import ClusterEvent, QueueingHints, Scope
 from berth_server.queue.key import PendingState, QueueKey
 from berth_server.queue.outcomes import Conflict, Error, Forget, Requeue, RetryAt, Unschedulable
+from berth_server.queue.precedence import BURST_SECONDS, Precedence
 
 JITTER = 0.5
 ACTIVE, BACKOFF, UNSCHEDULABLE = PendingState.ACTIVE, PendingState.BACKOFF, PendingState.UNSCHEDULABLE
@@ -27,6 +28,17 @@ class Record:
     attempt: int = 0
     view: int = 0
     activations: tuple[bool, ...] = ()
+    has_waited: bool = False
+    is_unplanned: bool = False
+    """Whether it was woken before its attempt, and that attempt has not taken its snapshot yet."""
+    is_early: bool = False
+    started: float = 0.0
+
+    @property
+    def is_woken(self) -> bool:
+        if self.state is IN_FLIGHT:
+            return self.is_unplanned
+        return self.has_waited and not self.errors and self.state in {ACTIVE, BACKOFF}
 
     @property
     def pool(self) -> PoolKey:
@@ -53,6 +65,8 @@ class Model:
         self.records: dict[str, Record] = {}
         self.history: list[ClusterEvent] = []
         self.turns: dict[int, list[PoolKey]] = {}
+        self.budget = Precedence()
+        """Only its budget is used; `test_precedence.py` tests that."""
 
     def among(self, *states: PendingState) -> list[Record]:
         """Return the records in these states."""
@@ -68,6 +82,7 @@ class Model:
             del self.records[key.uid]
             self.settle()
             self.records[key.uid] = record
+        record.is_unplanned &= record.key == key
         record.key = key
         record.activate(now, reset=reset)
 
@@ -96,10 +111,27 @@ class Model:
         record = self.next_active() or self.earliest_backoff()
         if record is None:
             return None
-        record.state = IN_FLIGHT
+        record = self.or_earlier(record, now)
+        record.is_unplanned = record.is_woken
+        record.state, record.started = IN_FLIGHT, now
         record.view = len(self.history)
         record.activations = ()
         return record
+
+    def or_earlier(self, record: Record, now: float) -> Record:
+        """Return the first woken record of the pool if it is in backoff and goes before `record`, else `record`."""
+        woken = [each for each in self.records.values() if each.is_woken and each.pool == record.pool]
+        first = min((record, *woken), key=lambda each: each.key.order)
+        needs = 0 if first.key.priority > record.key.priority else BURST_SECONDS / 2
+        record.is_early = False
+        if first is record or first.state is not BACKOFF or self.budget.budget(now) <= needs:
+            return record
+        if record.state is ACTIVE:
+            record.state = IN_FLIGHT
+            self.settle()
+            record.state = ACTIVE
+        first.is_early = True
+        return first
 
     def end_timers(self, now: float) -> None:
         """Activate the records whose backoff or retry delay has expired."""
@@ -142,6 +174,8 @@ class Model:
             case Unschedulable(reasons=reasons):
                 record.state, record.reasons = UNSCHEDULABLE, reasons
                 record.attempts += 1
+                if record.is_early:
+                    self.budget.charge(record.started, now)
                 record.until = now + delay(record.attempts)
             case Error(not_before=not_before):
                 record.state = BACKOFF
@@ -152,6 +186,7 @@ class Model:
                 record.state = ACTIVE
             case _:
                 record.state = UNSCHEDULABLE
+        record.has_waited |= record.state is UNSCHEDULABLE
         if record.state is UNSCHEDULABLE and self.cured(record, self.history[record.view :]):
             record.activate(now, reset=False)
         for reset in record.activations:

@@ -121,7 +121,7 @@ class Queue(RuleBasedStateMachine):
         """An attempt takes its snapshot."""
         record = self.flying(pick)
         assert self.queue.planned(record.attempt, self.now)
-        record.view = len(self.model.history)
+        record.view, record.is_unplanned = len(self.model.history), False
 
     @precondition(lambda self: self.model.among(PendingState.IN_FLIGHT))
     @rule(

@@ -6,6 +6,10 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
+from typing import Final
+
+POSTPONED: Final = "Postponed"
+"""The `why` of a RESERVATION_CONFLICT that only asks a driver to let a key of higher priority go first."""
 
 
 class Reason(Enum):

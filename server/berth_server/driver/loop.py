@@ -10,7 +10,7 @@ import asyncio
 from itertools import islice
 from typing import Final
 
-from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.errors import POSTPONED, PlacementError, Reason
 from berth_server.api.ports import Placing
 from berth_server.api.requests import BindGroupRequest, BindRequest, GroupRef, PlanRequest, ReserveGroupRequest
 from berth_server.api.results import PoppedItem, ReservationState
@@ -124,11 +124,12 @@ class Driver:
             self._log_error(popped, error)
 
     def _log_error(self, popped: PoppedItem, error: PlacementError) -> None:
-        # Do not log expected errors: another owner reserved the item, the item is a group member, or it was deleted.
-        # The server has already recorded them on the attempt.
+        # Do not log expected errors: the item is reserved by another owner, is a group member, was deleted, or must
+        # wait for a higher priority. The server has already recorded them on the attempt.
         if error.metadata.get("state") == ReservationState.PRE_BINDING.value:
             return  # the bind continues on the server
-        if error.reason not in {Reason.MEMBER_OF_GROUP, Reason.RESERVED_BY_OTHER, Reason.UNKNOWN_ITEM}:
+        expected = error.reason in {Reason.MEMBER_OF_GROUP, Reason.RESERVED_BY_OTHER, Reason.UNKNOWN_ITEM}
+        if not expected and error.metadata.get("why") != POSTPONED:
             self._log.warning(
                 error.message,
                 run_uid=popped.item.uid,

@@ -104,14 +104,24 @@ class ClassProbe:
     def clear(self, known: KeyClass, now: float) -> bool:
         """Clear a class and activate its next member, unless one is being tried. Return whether a key was activated."""
         known.is_clear = True
-        uid = None if known.trying else known.next(now)
-        if uid is None:
+        first = None if known.trying else known.line.head()
+        if first is None:
             return False
-        known.trying = uid
-        entry = self._places.entries[uid]
+        known.trying = first[1]
+        entry = self._places.entries[known.trying]
+        if entry.backoff_until > now:
+            self._trade_backoff(known, entry)
         self._places.leave(entry)
         self._places.enter(entry, PendingState.BACKOFF if entry.backoff_until > now else PendingState.ACTIVE)
         return True
+
+    def _trade_backoff(self, known: KeyClass, first: Entry) -> None:
+        """Give the first member the earliest backoff of the class, so that it is neither passed over nor in the way."""
+        earliest = known.backoffs.head()
+        if earliest is not None and earliest[0] < first.backoff_until:
+            other = self._places.entries[earliest[1]]
+            first.backoff_until, other.backoff_until = other.backoff_until, first.backoff_until
+            known.backoffs.push(other.key.uid, other.backoff_until)
 
     def begin(self, entry: Entry, now: float) -> None:
         """Start the timeout of a popped key's turn, so that its class moves on even if the caller never responds."""
@@ -123,7 +133,7 @@ class ClassProbe:
     def has_successor(self, entry: Entry) -> bool:
         """Whether another key of the same class is activated as soon as this one is reserved."""
         known = self._places.waiting.find(entry.class_id)
-        return known is not None and bool(known.rested or known.resting)
+        return known is not None and bool(known.line)
 
     def succeeded(self, entry: Entry, now: float) -> None:
         """Record that the key was reserved, and try the next member of its class, which may fit too."""

@@ -35,6 +35,12 @@ class Entry:
     """Whether the last outcome applies only to this key, and not to its class."""
     own_turn: bool = False
     """Whether the item itself changed, so that it is tried even if its class is blocked."""
+    has_waited: bool = False
+    """Whether the key has ever been unschedulable."""
+    started: float = 0.0
+    """When the latest attempt started."""
+    is_early: bool = False
+    """Whether that attempt started during the backoff, in place of a later key's attempt."""
     reasons: tuple[str, ...] = ()
     message: str = ""
 

@@ -16,6 +16,7 @@ from berth_server.queue.outcomes import (
     Forget,
     Held,
     Left,
+    Postponed,
     Requeue,
     ReservedForOther,
     RetryAt,
@@ -71,6 +72,6 @@ def note(entry: Entry, outcome: Requeue, now: float, jitter: Jitter) -> PendingS
             entry.attempts = 0
             entry.backoff_until = -inf
             return entry.set_reasons(PendingState.ACTIVE)
-        case Conflict() | Forget():
+        case Conflict() | Postponed() | Forget():
             # Keep the reasons and the message of the previous attempt.
             return PendingState.ACTIVE

@@ -51,6 +51,11 @@ class Conflict:
 
 
 @dataclass(frozen=True, slots=True)
+class Postponed:
+    """The key was not tried, because a key of higher priority was woken first. It keeps its position."""
+
+
+@dataclass(frozen=True, slots=True)
 class Left:
     """Some members of a group were placed and others remain. The key is retried at once, with its backoff reset."""
 
@@ -77,4 +82,4 @@ class Error:
     """The number of items, if the key is a group."""
 
 
-Requeue = Forget | Unschedulable | Held | ReservedForOther | Conflict | Left | RetryAt | Error
+Requeue = Forget | Unschedulable | Held | ReservedForOther | Conflict | Postponed | Left | RetryAt | Error

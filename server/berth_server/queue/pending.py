@@ -1,7 +1,8 @@
 """The queue of pending work. Each key (a Pod, a Run or a tree of groups) has one entry.
 
 `pop` starts a scheduling attempt on a key, and only `done` requeues the key afterwards. Activating a key ends its wait
-for an event, but not its backoff. Otherwise a stream of events would retry every key at full speed.
+for an event, but not its backoff. Otherwise a stream of events would retry every key at full speed. `Precedence` keeps
+a backoff from letting later keys take the capacity.
 
 Keys with the same signature (all the fields that filters read) wait together as a class. A matching event clears the
 class, and its members then take turns: one is activated, and the next follows as soon as that one is reserved, until
@@ -21,7 +22,7 @@ from berth_server.queue.entry import Entry
 from berth_server.queue.events import ClusterEvent, QueueingHints
 from berth_server.queue.hint_table import HintTable, note
 from berth_server.queue.key import PendingRow, PendingState, Popped, QueueKey
-from berth_server.queue.outcomes import Forget, Requeue, Unschedulable
+from berth_server.queue.outcomes import Forget, Postponed, Requeue, Unschedulable
 from berth_server.queue.subqueues import SubQueues
 from berth_server.queue.unschedulable import NO_HINTS, Signature
 
@@ -144,13 +145,13 @@ class PendingQueue:
         popped: list[Popped] = []
         passed = 0
         while len(popped) < limit and passed < _PASSED_A_CALL:
-            entry = self._places.take_next(besides, paused)
+            entry = self._places.take_next(now, besides, paused)
             if entry is None:
                 break
             if self._turns.joins_its_class(entry, now):
                 passed += 1
                 continue
-            entry.own_turn = False
+            entry.own_turn, entry.started = False, now
             self._places.enter(entry, PendingState.IN_FLIGHT)
             self._turns.begin(entry, now)
             popped.append(Popped(entry.attempt, entry.key))
@@ -169,8 +170,14 @@ class PendingQueue:
         if entry is None:
             return False
         self._places.log.look(attempt)
+        self._places.precedence.discard(entry.key.uid)
         self._turns.refresh_signature(entry, now)
         return True
+
+    def is_outranked(self, attempt: int, now: float) -> bool:
+        """Whether the attempt must be postponed, because a key of higher priority was woken after it started."""
+        entry = self._places.in_flight.get(attempt)
+        return entry is not None and self._places.precedence.outranks(entry.key, attempt, now)
 
     def reserved(self, attempt: int, now: float) -> None:
         """Record that the attempt made a reservation, so that the next key of its class is tried."""
@@ -192,6 +199,8 @@ class PendingQueue:
         hints = self._hints.of(outcome.reasons) if isinstance(outcome, Unschedulable) else NO_HINTS
         cured = self._places.log.cured(attempt, entry.key, hints)
         self._places.leave(entry)
+        if isinstance(outcome, Postponed) or (entry.is_early and isinstance(outcome, Unschedulable)):
+            self._places.precedence.charge(entry.started, now)
         state = note(entry, outcome, now, self._jitter)
         is_news = cured or entry.activated
         is_verdict = isinstance(outcome, Unschedulable) and outcome.shared and not is_news
@@ -300,6 +309,7 @@ class PendingQueue:
         self._turns.step_aside(entry, now)
         if entry.state is PendingState.IN_FLIGHT:
             entry.key = key
+            self._places.precedence.discard(key.uid)
             return
         self._places.leave(entry)
         entry.key = key

@@ -7,7 +7,6 @@ equal filter inputs wait together as a class.
 from collections import Counter
 from collections.abc import Collection, Container, Iterator
 from heapq import heapify, heappop
-from itertools import count
 from math import inf
 from typing import TYPE_CHECKING, Any
 
@@ -17,6 +16,7 @@ from berth_server.queue.active import ActiveQueue
 from berth_server.queue.entry import Entry
 from berth_server.queue.inflight import InFlightLog
 from berth_server.queue.key import PendingRow, PendingState
+from berth_server.queue.precedence import Precedence
 from berth_server.queue.unschedulable import UnschedulablePool
 
 if TYPE_CHECKING:
@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
 _Timers = LazyHeap[str, tuple[float, int, int, str]]
 """Ordered by the end of the timer, then by queue order."""
+_WOKEN = (PendingState.ACTIVE, PendingState.BACKOFF)
 _STEP = 500
 """The number of entries that a listing handles between two pauses. They take a few milliseconds."""
 _ROWS_AFTER_ACTIVE = (
@@ -43,24 +44,26 @@ class SubQueues:
 
     __slots__ = (
         "_active",
-        "_attempt_ids",
         "_backoff",
         "_full_backoff",
+        "_last_attempt",
         "_retry_delay",
         "_schedule_wakeup",
         "entries",
         "in_flight",
         "log",
+        "precedence",
         "waiting",
     )
 
     def __init__(self, schedule_wakeup: ScheduleWakeup) -> None:
         self._schedule_wakeup = schedule_wakeup
-        self._attempt_ids = count(1)
+        self._last_attempt = 0
+        self.precedence = Precedence()
         self.entries: dict[str, Entry] = {}
         self._backoff: _Timers = LazyHeap()
         self._full_backoff: _Timers = LazyHeap()
-        """The backoffs that never end early: those after an error, and those of groups."""
+        """The backoffs that do not end early when the queue is idle: those after an error, and those of groups."""
         self._retry_delay: _Timers = LazyHeap()
         self._active = ActiveQueue()
         self.waiting = UnschedulablePool()
@@ -71,6 +74,11 @@ class SubQueues:
         """Add an entry to the container for `state`. It must not be in any container."""
         entry.state = state
         key = entry.key
+        if state is PendingState.UNSCHEDULABLE:
+            entry.has_waited = True
+            self.precedence.discard(key.uid)
+        elif entry.has_waited and not entry.errors and state in _WOKEN:
+            self.precedence.add(key, self._last_attempt)
         match state:
             case PendingState.ACTIVE:
                 self._active.push(key)
@@ -81,16 +89,19 @@ class SubQueues:
                 self._retry_delay.push(key.uid, entry.order)
                 self._schedule_wakeup(entry.retry_at)
             case PendingState.UNSCHEDULABLE:
-                # Within a class, only the backoff of the first group applies. If the other groups could be tried
-                # meanwhile, each event would try another one.
-                self.waiting.add(key, entry.class_id, -inf if key.is_group else entry.backoff_until)
+                # Within a class, only the backoff of the first group applies, because groups cost more to try.
+                self.waiting.add(key, entry.class_id, inf if key.is_group else entry.backoff_until)
             case PendingState.IN_FLIGHT:
-                entry.attempt = next(self._attempt_ids)
+                entry.attempt = self._last_attempt = self._last_attempt + 1
                 self.in_flight[entry.attempt] = entry
                 self.log.look(entry.attempt)
 
     def leave(self, entry: Entry) -> None:
         """Remove an entry from its container, leaving `entry.state` unchanged."""
+        self.precedence.discard(entry.key.uid)
+        self._unlist(entry)
+
+    def _unlist(self, entry: Entry) -> None:
         uid = entry.key.uid
         match entry.state:
             case PendingState.ACTIVE:
@@ -106,11 +117,14 @@ class SubQueues:
                 del self.in_flight[entry.attempt]
                 self.log.end(entry.attempt)
 
-    def take_next(self, besides: Container[str] = (), paused: Collection[str] = ()) -> Entry | None:
+    def take_next(self, now: float, besides: Container[str] = (), paused: Collection[str] = ()) -> Entry | None:
         """Remove and return the next active entry or, if there is none, the entry whose backoff ends first.
 
-        Groups and keys that back off after an error are never taken early. A key in `besides` is taken only if there is
-        no other. Keys of the `paused` kinds are skipped, and no backoff ends early while any kind is paused.
+        Groups and keys that back off after an error are not taken early just because no key is active. But a woken key
+        is taken in place of a later key of its pool; see `Precedence`.
+
+        A key in `besides` is taken only if there is no other. Keys of the `paused` kinds are skipped, and no backoff
+        ends early while any kind is paused.
         """
         passed: list[Entry] = []
         found = self._take_first(paused)
@@ -121,7 +135,19 @@ class SubQueues:
             found = passed.pop(0)
         for entry in passed:
             self.enter(entry, entry.state)
-        return found
+        return found if found is None or paused else self._or_earlier(found, besides, now)
+
+    def _or_earlier(self, found: Entry, besides: Container[str], now: float) -> Entry:
+        """Return `found`, or put it back and return the key in backoff that goes before it."""
+        uid = self.precedence.ahead_of(found.key, now)
+        first = found if uid is None or uid in besides else self.entries[uid]
+        found.is_early = False
+        if first is found or first.state is not PendingState.BACKOFF:
+            return found
+        self.enter(found, found.state)
+        self._unlist(first)
+        first.is_early = True
+        return first
 
     def _take_first(self, paused: Collection[str]) -> Entry | None:
         uid = self._active.pop(paused) if self._active or paused else self._backoff.pop()

@@ -47,10 +47,10 @@ class KeyClass:
     """The members that joined while the class was clear, and have not had a status update yet."""
     trying: str = ""
     """The UID of the member that is being tried, or empty. It is out of the unschedulable pool meanwhile."""
-    rested: LazyHeap[str, tuple[int, int, str]] = field(default_factory=LazyHeap)
-    """The members whose backoff has ended, in queue order."""
-    resting: LazyHeap[str, tuple[float, tuple[int, int, str]]] = field(default_factory=LazyHeap)
-    """The members that may still be in backoff, sorted by backoff end (monotonic seconds), then by queue order."""
+    line: LazyHeap[str, tuple[int, int, str]] = field(default_factory=LazyHeap)
+    """The members, in queue order."""
+    backoffs: LazyHeap[str, float] = field(default_factory=LazyHeap)
+    """The members, by the end of their backoff in monotonic seconds."""
 
     @property
     def signature(self) -> Signature:
@@ -60,22 +60,7 @@ class KeyClass:
     @property
     def members(self) -> Iterator[str]:
         """The members' UIDs, unordered."""
-        return chain(self.rested, self.resting)
-
-    def next(self, now: float) -> str | None:
-        """Return the first member in queue order whose backoff has ended.
-
-        If all members are in backoff, return the one whose backoff ends first.
-        """
-        while (head := self.resting.head()) is not None and head[0][0] <= now:
-            (_, order), uid = head
-            self.resting.discard(uid)
-            self.rested.push(uid, order)
-        for line in (self.rested, self.resting):
-            first = line.head()
-            if first is not None:
-                return first[1]
-        return None
+        return iter(self.line)
 
 
 @dataclass(slots=True, eq=False)
@@ -104,22 +89,23 @@ class UnschedulablePool:
         return len(self._class_of)
 
     def add(self, key: QueueKey, class_id: ClassId, not_before: float) -> KeyClass:
-        """Add a key that is not yet here to its class. It is not tried before `not_before` (monotonic seconds)."""
+        """Add a key that is not yet here to its class. Its backoff ends at `not_before` (monotonic seconds)."""
         known = self._classes.get(class_id)
         if known is None:
             known = self._classes[class_id] = KeyClass(class_id, (key.pool, *key.others))
             self._pools[class_id[0]] += 1
             self._enlist(known)
-        known.resting.push(key.uid, (not_before, key.order))
+        known.line.push(key.uid, key.order)
+        known.backoffs.push(key.uid, not_before)
         self._class_of[key.uid] = known
         return known
 
     def discard(self, uid: str) -> None:
         """Remove a key, which must be present."""
         known = self._class_of.pop(uid)
-        known.rested.discard(uid)
-        known.resting.discard(uid)
-        if not known.rested and not known.resting:
+        known.line.discard(uid)
+        known.backoffs.discard(uid)
+        if not known.line:
             self._delist(known)
             del self._classes[known.id]
             self._pools[known.id[0]] -= 1

@@ -86,13 +86,13 @@ def test_goes_early_when_nothing_else_is_active() -> None:
 
 
 def test_the_earliest_goes_early_and_only_after_the_active() -> None:
-    """One pop with a limit gives the same order as repeated single pops."""
-    queue = queue_of(key("long"))
+    """The keys are in different pools, so none can take another's capacity. One pop gives the order of single pops."""
+    queue = queue_of(key("long", pool="ns/js"))
     fail(queue, NOW)
     queue.activate("long", NOW)
     fail(queue, NOW)
     queue.activate("long", NOW)
-    queue.add(key("short"), NOW)
+    queue.add(key("short", pool="ns/go"), NOW)
     fail(queue, NOW)
     queue.activate("short", NOW)
     queue.add(key("error", priority=9), NOW)

@@ -108,13 +108,15 @@ def test_whoever_cannot_be_tried_steps_aside(outcome: Requeue) -> None:
     assert attempt(queue, LATER, Forget()) == "b"
 
 
-def test_a_backoff_steps_aside_for_one_that_has_none() -> None:
-    """The head is skipped during its backoff, and is first again afterwards."""
+def test_the_head_is_tried_while_any_member_is_out_of_backoff() -> None:
+    """The head takes over another member's turn. The class backs off once it has had one attempt for each member."""
     queue = full("a", "b", "c")
+    for _ in "bc":
+        queue.happened(RELEASED, NOW + 0.5)
+        assert queue.state_of("a") is PendingState.ACTIVE
+        assert attempt(queue, NOW + 0.5, FULL) == "a"
     queue.happened(RELEASED, NOW + 0.5)
-    assert attempt(queue, NOW + 0.5, FULL) == "b"
-    queue.happened(RELEASED, NOW + 1.0)
-    assert attempt(queue, NOW + 1.0, Forget()) == "a"
+    assert queue.state_of("a") is PendingState.BACKOFF
 
 
 def test_a_conflict_keeps_its_turn() -> None:
@@ -186,10 +188,10 @@ def test_likeness_is_that_of_the_moment() -> None:
         queue.add(key(uid, arrival=arrival), NOW)
     attempt(queue, NOW, FULL)
     assert queue.pop(NOW) == []
-    signature["b"] = ("repelled",)
+    signature["a"] = ("repelled",)
     queue.happened(RELEASED, NOW + 0.5)
-    assert attempt(queue, NOW + 0.5, LONELY) == "b"
-    assert attempt(queue, NOW + 0.5, Forget()) == "c"
+    assert attempt(queue, NOW + 0.5, LONELY) == "a"
+    assert attempt(queue, NOW + 0.5, Forget()) == "b"
 
 
 def test_an_event_in_flight_opens_the_class_again() -> None:
@@ -200,7 +202,7 @@ def test_an_event_in_flight_opens_the_class_again() -> None:
     queue.planned(first.attempt, LATER)
     queue.happened(RELEASED, LATER)
     queue.done(first.attempt, FULL, LATER)
-    assert attempt(queue, LATER, Forget()) == "b"
+    assert [attempt(queue, LATER, Forget()) for _ in "ab"] == ["a", "b"]
 
 
 @given(
@@ -248,7 +250,7 @@ def test_important_keys_that_never_fit_delay_nobody_for_long() -> None:
     for uid in never:
         queue.add(key(uid, priority=9), NOW)
     now, fits_since, tick = NOW, NOW + 20.0, 0
-    while True:
+    while now - fits_since <= LIMIT:
         now, tick = now + 0.01, tick + 1
         if tick % 10 == 0:
             queue.happened(RELEASED, now)
@@ -256,6 +258,6 @@ def test_important_keys_that_never_fit_delay_nobody_for_long() -> None:
             queue.add(key("fits"), now)
         for one in queue.pop(now):
             if one.key.uid == "fits":
-                assert now - fits_since <= LIMIT
                 return
-            queue.done(one.attempt, FULL, now)
+            queue.done(one.attempt, FULL, now + 0.01)
+    pytest.fail("the key that fits was not tried within the longest backoff")

@@ -57,21 +57,7 @@ def test_an_event_finds_a_class_once_however_many_wait_in_it() -> None:
     classes = {id(wait(room, key(f"u{number:02}"), HINTS["Full"], alike=True)) for number in range(50)}
     (known,) = room.woken_by(RELEASED)
     assert classes == {id(known)}
-    assert known.next(NOW) == "u00"
-
-
-def test_the_next_is_the_first_whose_backoff_is_over() -> None:
-    """Keys are ordered by priority and arrival. If all are in backoff, the one whose backoff ends first is next."""
-    room = UnschedulablePool()
-    known = wait(room, key("first", arrival=1), HINTS["Full"], rest=5.0, alike=True)
-    wait(room, key("second", arrival=2), HINTS["Full"], rest=2.0, alike=True)
-    assert known.next(NOW) == "second"
-    wait(room, key("third", arrival=3), HINTS["Full"], alike=True)
-    assert known.next(NOW) == "third"
-    wait(room, key("urgent", arrival=9, priority=1), HINTS["Full"], alike=True)
-    assert known.next(NOW) == "urgent"
-    room.discard("urgent")
-    assert known.next(NOW + 5.0) == "first"
+    assert len(known.line) == 50
 
 
 def test_a_class_waits_for_what_its_last_verdict_says() -> None:

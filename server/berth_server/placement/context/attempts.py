@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import Any, TypeVar
 
-from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.errors import POSTPONED, PlacementError, Reason
 from berth_server.objects.clock import Clock, ScheduleWakeup
 from berth_server.objects.heap import LazyHeap
 from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
@@ -21,6 +21,8 @@ from berth_server.queue.pending import PendingQueue
 T = TypeVar("T")
 _NO_RESULT = CycleResult(CycleStatus.NOTHING, None)
 _RESERVED = CycleResult(CycleStatus.RESERVED, None)
+_POSTPONED = CycleResult(CycleStatus.POSTPONED, None)
+_UNDECIDED = (CycleStatus.NOTHING, CycleStatus.POSTPONED)
 
 
 @dataclass(slots=True)
@@ -63,12 +65,16 @@ class Attempts:
     def planning(self, attempt_id: str, uid: str | None, trace: object = None) -> Attempt | None:
         """Tell the queue that a cycle is starting, so that only later cluster events can reactivate the key.
 
-        Returns the attempt and raises errors in the same way as `of`.
+        Returns the attempt and raises errors in the same way as `of`. Also raises PlacementError RESERVATION_CONFLICT
+        if the attempt has reserved nothing and a key of higher priority was woken since it started.
         """
         attempt = self.of(attempt_id, uid)
         if attempt is not None:
-            attempt.trace = trace
-            self._queue.planned(attempt.number, self._clock.monotonic())
+            attempt.trace, now = trace, self._clock.monotonic()
+            if attempt.result.status in _UNDECIDED and self._queue.is_outranked(attempt.number, now):
+                attempt.result = _POSTPONED
+                raise _postponed()
+            self._queue.planned(attempt.number, now)
         return attempt
 
     def record(self, attempt_id: str, result: CycleResult[T]) -> CycleResult[T]:
@@ -177,4 +183,12 @@ def _over(attempt_id: str) -> PlacementError:
         Reason.ATTEMPT_OVER,
         f"attempt {attempt_id} is over: its lease expired or Done was called. Nothing was changed; pop again.",
         metadata={"attempt_id": attempt_id},
+    )
+
+
+def _postponed() -> PlacementError:
+    return PlacementError(
+        Reason.RESERVATION_CONFLICT,
+        "a waiting item of higher priority may fit now, and is tried first. Call Done; this key keeps its position.",
+        metadata={"why": POSTPONED},
     )

@@ -29,6 +29,8 @@ class CycleStatus(Enum):
     HELD = auto()
     """The item must wait until it or its group changes."""
     CONFLICT = auto()
+    POSTPONED = auto()
+    """No cycle ran, because a waiting item of higher priority must be tried first."""
     INVALID = auto()
     CANCELLED = auto()
     RETRY_DELAY = auto()

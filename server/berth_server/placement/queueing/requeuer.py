@@ -27,6 +27,7 @@ from berth_server.queue.outcomes import (
     Forget,
     Held,
     Left,
+    Postponed,
     Requeue,
     ReservedForOther,
     RetryAt,
@@ -119,6 +120,8 @@ class Requeuer:
                 return ReservedForOther()
             case CycleStatus.CONFLICT:
                 return self._conflict(having)
+            case CycleStatus.POSTPONED:
+                return Postponed()
             case CycleStatus.RETRY_DELAY:
                 return RetryAt(not_before)
             case CycleStatus.INVALID | CycleStatus.CANCELLED:

@@ -86,7 +86,7 @@ async def _head_reserved(harness: Harness) -> list[str]:
 
 
 async def _head_in_backoff(harness: Harness) -> list[str]:
-    """The head is in backoff after a capacity change that did not help. The freed slots do not wait for it."""
+    """The head is in backoff after a capacity change that did not help. It still gets the first freed slot."""
     await harness.set_capacity("p1", "ns", runs=SLOTS - 1)
     harness.pump()
     await harness.set_capacity("p1", "ns", runs=SLOTS)
@@ -95,7 +95,7 @@ async def _head_in_backoff(harness: Harness) -> list[str]:
     assert harness.service.queue.unschedulable()
     await end(harness, 0, 1, 2)
     harness.pump()
-    return NAMES[1 : SLOTS + 1]
+    return NAMES[:SLOTS]
 
 
 async def _driven_meanwhile(harness: Harness) -> list[str]:

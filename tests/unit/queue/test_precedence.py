@@ -1,0 +1,84 @@
+"""A key in backoff goes before later keys of its pool, within a time budget."""
+
+from dataclasses import replace
+
+import pytest
+
+from berth_server.queue.outcomes import Error, Postponed
+from berth_server.queue.precedence import BURST_SECONDS, SHARE, Precedence
+from tests.unit.queue.rig import FULL, NOW, RELEASED, attempt, drain, fail, key, pool_of, queue_of
+
+
+def woken(first, outcome=FULL):
+    queue = queue_of(first)
+    fail(queue, NOW, outcome)
+    queue.happened(RELEASED, NOW)
+    return queue
+
+
+@pytest.mark.parametrize("is_group", [False, True], ids=["item", "group"])
+@pytest.mark.parametrize(
+    ("other", "want"),
+    [
+        pytest.param(key("b", priority=0, arrival=0), "a", id="lower priority"),
+        pytest.param(key("b", priority=5, arrival=9), "a", id="younger"),
+        pytest.param(key("b", priority=5, arrival=0), "b", id="older"),
+        pytest.param(key("b", priority=9, arrival=9), "b", id="higher priority"),
+        pytest.param(key("b", pool="ns/js"), "b", id="another pool"),
+    ],
+)
+def test_who_goes_first(other, want, is_group):
+    queue = woken(replace(key("a", priority=5, arrival=1), is_group=is_group))
+    queue.add(other, NOW)
+    assert drain(queue)[0] == want
+
+
+def test_a_group_goes_first_in_each_of_its_pools():
+    queue = woken(replace(key("a", priority=5), is_group=True, others=(pool_of("ns/js"),)))
+    queue.add(key("b", pool="ns/js"), NOW)
+    assert drain(queue) == ["a", "b"]
+
+
+def test_a_backoff_after_an_error_is_kept():
+    queue = woken(key("a", priority=5), Error())
+    queue.add(key("b"), NOW)
+    assert drain(queue) == ["b"]
+
+
+@pytest.mark.parametrize(
+    ("seconds", "priority", "want"),
+    [
+        pytest.param(0.5, 0, "a", id="equal priority, most of the budget left"),
+        pytest.param(1.5, 0, "b", id="equal priority, half spent"),
+        pytest.param(1.5, 5, "a", id="higher priority, half spent"),
+        pytest.param(2.5, 5, "b", id="higher priority, all spent"),
+    ],
+)
+def test_failed_early_attempts_spend_the_budget(seconds, priority, want):
+    queue = woken(key("a", priority=priority))
+    queue.add(key("b", arrival=1), NOW)
+    queue.done(attempt(queue, NOW), FULL, NOW + seconds)
+    queue.happened(RELEASED, NOW + seconds)
+    assert drain(queue, NOW + seconds)[0] == want
+
+
+def test_the_budget_charges_overlapping_attempts_once_and_recovers():
+    precedence = Precedence()
+    precedence.charge(NOW, NOW + 0.5)
+    precedence.charge(NOW, NOW + 1.0)
+    assert precedence.budget(NOW + 1.0) == pytest.approx(BURST_SECONDS - 1.0 + SHARE)
+    assert precedence.budget(NOW + 1.0 / SHARE + 1.0) == BURST_SECONDS
+
+
+@pytest.mark.parametrize(("priority", "want"), [(5, True), (0, False)], ids=["higher priority", "equal priority"])
+def test_an_attempt_is_postponed_for_a_key_that_is_woken_after_its_pop(priority, want):
+    queue = queue_of(key("a", priority=priority))
+    fail(queue, NOW)
+    queue.add(key("b", arrival=1), NOW)
+    number = attempt(queue, NOW, "b")
+    assert not queue.is_outranked(number, NOW)
+    queue.happened(RELEASED, NOW)
+    assert queue.is_outranked(number, NOW) is want
+    queue.done(number, Postponed(), NOW)
+    popped = queue.pop(NOW, 1) + queue.pop(NOW, 1)
+    assert [(each.key.uid, queue.is_outranked(each.attempt, NOW)) for each in popped] == [("a", False), ("b", False)]
