@@ -12,7 +12,7 @@ from berth_server.api import paging
 from berth_server.api.errors import PlacementError
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.requests import HypotheticalItem, PlanRequest
-from berth_server.inspection.simulate import placer
+from berth_server.inspection.simulate import tree_placer
 from berth_server.placement.context import steps
 from berth_server.placement.groups import describer, inline_group
 from berth_server.rpc.codec.decode_groups import plan_group_question
@@ -67,7 +67,7 @@ async def test_long_reads_let_the_loop_run(rpc: str, monkeypatch: pytest.MonkeyP
 async def test_an_answer_lists_a_bounded_number_of_domains(monkeypatch: pytest.MonkeyPatch) -> None:
     """Past the limit, groups still report their chosen domain, and simulation steps still report whether they fit."""
     monkeypatch.setattr(describer, "MAX_DOMAINS", 5)
-    monkeypatch.setattr(placer, "MAX_DOMAINS", 5)
+    monkeypatch.setattr(tree_placer, "MAX_DOMAINS", 5)
     first, second = await simulate(await stage(*NODES), *[whatif.step(WIDE, 1)] * 2)
     assert [len(each.domains) for each in first.group.root.children if each.domain] == [4, 4, 0]
     assert (second.fits, second.group.HasField("root")) == (True, False)
@@ -85,11 +85,11 @@ async def test_an_inline_tree_is_tried_in_a_bounded_number_of_domains(monkeypatc
 
 async def test_a_simulation_runs_out_of_time_within_a_tree(monkeypatch: pytest.MonkeyPatch) -> None:
     """One evaluation can take longer than a whole simulation may."""
-    harness, evaluate = await stage(*NODES), vars(placer)["evaluate"]
+    harness, evaluate = await stage(*NODES), vars(tree_placer)["evaluate"]
 
     async def slowly(*arguments: Any) -> Any:
         harness.clock.advance(60)
         return await evaluate(*arguments)
 
-    monkeypatch.setattr(placer, "evaluate", slowly)
+    monkeypatch.setattr(tree_placer, "evaluate", slowly)
     assert [(each.reason, each.placed) for each in await simulate(harness, WIDE)] == [("LimitReached", 0)]
