@@ -16,6 +16,7 @@ from testkit.machine.cluster import uid_of, version_of
 from testkit.machine.gangs import check_gang
 from testkit.machine.kinds import is_waiting, seat_of
 from testkit.machine.network import target_of
+from testkit.machine.priority import check_priority
 from testkit.machine.replica import Replica
 
 
@@ -163,6 +164,8 @@ class Safety:
         want = choice.best if reservation.owner == OWNER and not self._kind.group(item) else choice.feasible
         assert name in want, f"FIT: {uid_of(item)} is reserved on {name}, the oracle says {sorted(want)}"
         self._judged_at[reservation.id] = self._replica.service.state.generation
+        if reservation.owner == OWNER and not self._kind.group(item):
+            check_priority(self._replica, reservation)
 
     def _held_all(self, held: list[Reservation]) -> None:
         self._coverage["trees of groups reserved"] += 1

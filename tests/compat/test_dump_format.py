@@ -27,6 +27,7 @@ from tools.compat.dump import surface as schema
 
 DUMPS = Path(__file__).with_name("dumps")
 NAMES = ["dump-1-group-reserved", "dump-1-quickstart-redacted", "dump-1-pod-features"]
+NOT_IN_THE_QUEUE = {"PENDING_STATE_OTHER_SCHEDULER", "PENDING_STATE_NOT_QUEUED"}
 
 
 def stored(name):
@@ -50,6 +51,9 @@ def test_format_1_lists_the_same_objects_use_and_reservations(name):
         result = berth("get", what, "-A", "-o", "json", "--cluster", "-", text=stored(name))
         assert result.exit_code == 0, result.output
         actual = json.loads(result.stdout)
+        if what == "pending":
+            # The queue is what the dump stores. The list now goes on with the items that are not in the queue.
+            actual["items"] = [each for each in actual["items"] if each["state"] not in NOT_IN_THE_QUEUE]
         assert restricted_to(expected, actual) == expected, what
         # JSON omits a use of zero, so a new `used` is a difference and not a new field.
         assert result.stdout.count('"used"') == json.dumps(expected).count('"used"'), what

@@ -1,0 +1,24 @@
+"""The invariant PRIORITY: the driver places no item on capacity that a woken item of higher priority could use."""
+
+from berth_server.queue.key import PendingState
+from berth_server.state.reservations import Reservation
+from testkit.machine.cluster import uid_of
+from testkit.machine.replica import Replica
+
+_WOKEN = (PendingState.ACTIVE, PendingState.BACKOFF)
+
+
+def check_priority(replica: Replica, taken: Reservation) -> None:
+    """Check a new reservation of a lone item. The promise does not cover errors, or a spent budget."""
+    queue, kind = replica.service.queue, replica.kind
+    if queue._places.precedence.budget(replica.clock.monotonic()) <= 0 or replica.standing_at is None:
+        return
+    items = {uid_of(each): each for each in replica.view(kind.items).values()}
+    others = [(item, seat) for item, seat in replica.reserved() if uid_of(item) != taken.item.uid]
+    for row in queue.rows():
+        is_woken = row.state in _WOKEN and row.attempts and not row.errors
+        if is_woken and not row.key.is_group and row.key.priority > taken.item.priority:
+            choice = kind.judge(items[row.key.uid], list(items.values()), list(replica.candidates().values()), others)
+            assert taken.candidate.name not in choice.feasible, (
+                f"PRIORITY: {taken.item.uid} takes {taken.candidate.name} from {row.key.uid}"
+            )
