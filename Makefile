@@ -254,6 +254,10 @@ soak-day: apiserver ## A day of churn in virtual time on a real API server; fail
 agree-groups: apiserver ## Compare WORLDS random worlds of groups with kube-scheduler 1.38
 	@$(NEW_SEED) BERTH_GROUP_WORLDS=$(WORLDS) $(BIN)/pytest -q -n 0 tests/cluster/test_group_agreement.py
 
+.PHONY: rules-docs
+rules-docs: venv ## Regenerate docs/reference/scheduler-rules.md from the table of kube-scheduler's rules
+	@$(BIN)/python -m testkit.generators.scheduler_rules
+
 .PHONY: fuzz
 fuzz: venv ## Send INPUTS that nobody would send on purpose to both ports of a server, and print what came back
 	@$(BIN)/python -m testkit.soaks.fuzz $(INPUTS)

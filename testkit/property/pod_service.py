@@ -7,7 +7,7 @@ from itertools import count
 
 from berth_server.api.ports import Listing
 from berth_server.api.requests import ExistingItem, FilterRequest, ScoreRequest
-from berth_server.api.results import FilterResult, FilterRow, ScoreResult
+from berth_server.api.results import Diagnosis, FilterResult, FilterRow, ScoreResult
 from berth_server.framework.engine import Engine
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import build
@@ -37,6 +37,7 @@ class PodService:
         kinds = Kinds([PodKind(Ownership())])
         self._decoder = kinds.decoder
         self._kinds = tuple(kinds.followed)
+        self.kinds = set(self._kinds)
         self._versions = count(1)
         self._ingest = Ingest(DeafStore(), ClusterState(), kinds, clock, NullLog())
         engines = {"default": {"Pod": Engine(build("default", (), PLUGINS))}}
@@ -56,7 +57,22 @@ class PodService:
         item = ExistingItem("Pod", namespace, name)
         filtered = await filter_candidates(self._reader, FilterRequest(item, page_size=ALL))
         scored = await score_candidates(self._reader, ScoreRequest(item, limit=ALL))
+        assert not filtered.diagnosis.caveats
         return _verdict(filtered, scored), scored.chosen.name if scored.chosen else ""
+
+    async def evaluate(self, namespace: str, name: str) -> tuple[Verdict, Diagnosis]:
+        """Return the verdict for a known Pod, and the diagnosis, which may have caveats."""
+        item = ExistingItem("Pod", namespace, name)
+        filtered = await filter_candidates(self._reader, FilterRequest(item, page_size=ALL))
+        scored = await score_candidates(self._reader, ScoreRequest(item, limit=ALL))
+        return _verdict(filtered, scored), filtered.diagnosis
+
+    def decide(self, namespace: str, name: str) -> str:
+        """Return the Node that the scheduling cycle chooses with its class cache, or "" if there is none."""
+        state = self._reader.state
+        cycle = self._reader.new_cycle(state.items[state.item_uids["Pod", namespace, name]])
+        row = self._reader.engine("", "Pod").decide(cycle).row
+        return "" if row < 0 else cycle.view.columns.names[row]
 
     def _listing(self, kind: str, objects: Sequence[Json], version: int) -> Listing:
         resources = []
@@ -76,7 +92,6 @@ def objects_of(world: World) -> Iterator[Json]:
 
 
 def _verdict(filtered: FilterResult, scored: ScoreResult) -> Verdict:
-    assert not filtered.diagnosis.caveats
     rejections = {row.candidate.name: _rejection(row) for row in filtered.rows if row.rejections}
     scores = {row.candidate.name: {each.plugin: each.normalized for each in row.scores} for row in scored.rows}
     assert set(scores) == {row.candidate.name for row in filtered.rows if not row.rejections}

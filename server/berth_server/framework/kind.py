@@ -142,6 +142,10 @@ class KindEligibility(Protocol):
         """Describe each constraint that Berth cannot evaluate, with a phrase from a fixed list."""
         return self.blockers(item, view)
 
+    def failure_caveats(self, item: Item, view: View, reasons: Sequence[str]) -> Sequence[str]:
+        """Return the additional caveats of an item for which every candidate was rejected, with these reasons."""
+        return ()
+
     def blockers(self, item: Item, view: View) -> Sequence[str]:
         """Return the caveats that keep Berth from placing the item."""
         return ()

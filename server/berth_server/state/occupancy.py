@@ -31,6 +31,7 @@ class Presence(Struct, frozen=True):
     place: Place
     requests: Requests
     target: Target
+    priority: int
 
 
 class Occupancy:
@@ -45,6 +46,7 @@ class Occupancy:
         "bearing",
         "ledger",
         "matched",
+        "priorities",
         "targets",
         "term_generation",
     )
@@ -59,6 +61,8 @@ class Occupancy:
         """Incremented when a distinct affinity term appears in or disappears from a namespace."""
         self.matched: dict[Hashable, tuple[int, list[tuple[str, Any]]]] = {}
         """A cache for `View.terms`: query -> (term generation, the matching (namespace, term) pairs)."""
+        self.priorities: dict[tuple[str, int], int] = {}
+        """The number of presences for each (kind, priority) that has any."""
         self._resolve = resolve
         self._touched = touched
         self._where: dict[str, dict[str, Presence]] = {}
@@ -132,10 +136,12 @@ class Occupancy:
             return
         if before is not None:
             self.ledger.discharge(candidate, uid)
+            self._count_priority(before, -1)
             gone = self.targets[before.place].remove(before.target, candidate)
             self.term_generation += gone
         if after is not None:
             self.ledger.charge(candidate, uid, after.requests)
+            self._count_priority(after, 1)
             if after.place not in self.targets:
                 self.targets[after.place] = Targets()
             new = self.targets[after.place].add(after.target, candidate)
@@ -146,6 +152,11 @@ class Occupancy:
         if before is not None and not self.targets[before.place]:
             del self.targets[before.place]
         self._touched(candidate, uid, before, after)
+
+    def _count_priority(self, presence: Presence, change: int) -> None:
+        key = presence.place[0], presence.priority
+        if count := self.priorities.pop(key, 0) + change:
+            self.priorities[key] = count
 
     def _follow_terms(self, place: Place) -> None:
         kind, namespace = place
@@ -158,7 +169,7 @@ class Occupancy:
 def presence_of(item: Item) -> Presence:
     """Return what an item contributes to any candidate that it occupies."""
     target = Target(frozenset(item.labels.items()), item.terms, item.terminating)
-    return Presence((item.kind, item.namespace), item.requests + item.tally, target)
+    return Presence((item.kind, item.namespace), item.requests + item.tally, target, item.priority)
 
 
 def _name_of(item: Item) -> Named:

@@ -266,6 +266,10 @@ class View:
         """Whether Berth may not list this kind of object, so that `related` finds none even if some exist."""
         return (self.pool.key.kind, FORBIDDEN, "", kind) in self._around.related
 
+    def has_lower_priority(self, priority: int) -> bool:
+        """Whether an assigned or reserved item of this kind has a lower priority. Ignores a trial's changes."""
+        return any(kind == self._place[0] and other < priority for kind, other in self._around.occupancy.priorities)
+
     def candidate_named(self, name: str) -> Candidate | None:
         """Return the candidate with that name in any pool of this kind and namespace, or None."""
         kind, namespace, _ = self.pool.key

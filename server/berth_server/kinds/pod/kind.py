@@ -20,6 +20,7 @@ from berth_server.kinds.pod.item import item_of, routing_of
 from berth_server.kinds.pod.messages import MESSAGES
 from berth_server.kinds.pod.objects import FOLLOWS, POD, Node, Pod
 from berth_server.kinds.pod.plugins import PLUGINS
+from berth_server.kinds.pod.preemption import preemption_caveats
 from berth_server.kinds.pod.related import related_of
 from berth_server.kinds.pod.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, MEMORY, written
 from berth_server.kinds.pod.spec import needs_of
@@ -116,6 +117,10 @@ class PodKind(Kind):
         """See Kind."""
         found, scheduler = (*caveats(item, view), *spread_caveats(item, view)), needs_of(item).scheduler_name
         return (*found, f"Extenders (of {scheduler})") if scheduler in self._claims.extended else found
+
+    def failure_caveats(self, item: Item, view: View, reasons: Sequence[str]) -> Sequence[str]:
+        """See Kind."""
+        return preemption_caveats(item, view, reasons)
 
     def blockers(self, item: Item, view: View) -> Sequence[str]:
         """See Kind."""

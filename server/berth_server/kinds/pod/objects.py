@@ -97,6 +97,7 @@ class PodSpec(resources.PodSpec, frozen=True, rename="camel"):
     scheduling_gates: Any = None
     scheduling_group: Any = None
     priority: int | None = None
+    preemption_policy: Any = None
     active_deadline_seconds: Any = None
     node_selector: Any = None
     affinity: Any = None

@@ -1,5 +1,6 @@
-"""What the choice of victims needs to know about Pods: their disruption budgets, and which Pods block others."""
+"""What preemption needs to know about Pods: when it might help, disruption budgets, and which Pods block others."""
 
+from collections.abc import Sequence
 from typing import Any, ClassVar, Final
 
 import msgspec
@@ -12,9 +13,33 @@ from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.objects.resources import Resource
 from berth_server.objects.selectors import NOTHING, compile_selector
+from berth_server.state.view import View
 
 UNRESOLVABLE: Final = frozenset({"PodAffinity", "ClaimNotFound", "VolumeNodeAffinity", "VolumeZone"})
 """The rejection reasons that no eviction removes, although the removal of a Pod is among their queueing hints."""
+_RESOLVABLE: Final = frozenset(
+    {
+        "PortsTaken",
+        "TooManyPods",
+        "InsufficientCPU",
+        "InsufficientMemory",
+        "InsufficientEphemeralStorage",
+        "InsufficientResource",
+        "TooManyVolumes",
+        "ClaimInUse",
+        "TopologySpread",
+        "PodAntiAffinity",
+        "ExistingPodAntiAffinity",
+    }
+)
+"""The rejection reasons for which kube-scheduler looks for victims on a Node."""
+
+
+def preemption_caveats(item: Item, view: View, reasons: Sequence[str]) -> tuple[str, ...]:
+    """Return a caveat if kube-scheduler might evict Pods for this Pod, which the Nodes reject with `reasons`."""
+    if needs_of(item).preempts and not _RESOLVABLE.isdisjoint(reasons) and view.has_lower_priority(item.priority):
+        return ("DefaultPreemption (Pods of lower priority are not evicted)",)
+    return ()
 
 
 class BudgetSpec(msgspec.Struct, frozen=True):

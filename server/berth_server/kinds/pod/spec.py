@@ -97,6 +97,8 @@ class PodNeeds:
     """The controller whose Pods default topology spreading counts."""
     features: frozenset[str] = frozenset()
     """The features that a Node must declare."""
+    preempts: bool = True
+    """False if the preemption policy is Never."""
 
     @property
     def requests(self) -> Requests:
@@ -194,6 +196,7 @@ def _parse(manifest: _Manifest) -> PodNeeds:
         scheduler_name=spec.scheduler_name or DEFAULT_SCHEDULER,
         gates=_gates(spec.scheduling_gates, faults),
         priority=spec.priority or 0,
+        preempts=spec.preemption_policy != "Never",
         fault=faults.first(),
         caveats=_caveats(spec),
         controller=controller_of(manifest.controller),

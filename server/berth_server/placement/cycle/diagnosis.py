@@ -29,7 +29,10 @@ def diagnose(cycle: Cycle, codes: Codes, kind: Kind, now: int | None = None) -> 
     stale heartbeat is.
     """
     diagnosis = diagnose_rows(cycle, np.arange(len(codes)), codes, kind, now)
-    return replace(diagnosis, caveats=tuple(kind.caveats(cycle.item, cycle.view)))
+    caveats = tuple(kind.caveats(cycle.item, cycle.view))
+    if not diagnosis.feasible:
+        caveats += tuple(kind.failure_caveats(cycle.item, cycle.view, [each.reason for each in diagnosis.reasons]))
+    return replace(diagnosis, caveats=caveats)
 
 
 def diagnose_rows(cycle: Cycle, rows: Rows, codes: Codes, kind: Kind, now: int | None = None) -> Diagnosis:

@@ -1,0 +1,139 @@
+"""The code does what the table of kube-scheduler's rules says. tests/cluster checks that the table is complete."""
+
+import msgspec
+import pytest
+
+from berth_server.kinds.pod import objects
+from testkit.builders import metadata
+from testkit.generators.scheduler_rules import PAGE, SCHEMAS, page, rules
+from testkit.pods import POD_PROFILE, claim_json, node_json, pod_json
+from testkit.property.pod_service import PodService
+
+PLUGINS = rules("plugins")
+NODE = node_json(labels={"topology.kubernetes.io/zone": "a"})
+WEB = {"labelSelector": {"matchLabels": {"app": "web"}}}
+PORT = [{"name": "main", "ports": [{"hostPort": 80}]}]
+DATA = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
+ELSEWHERE = {"nodeSelectorTerms": [{"matchExpressions": [{"key": "rack", "operator": "Exists"}]}]}
+
+
+def stored(labels=None, modes=("ReadWriteOnce",), **spec):
+    """Return the claim `data`, and the CSI volume that it is bound to."""
+    claim = claim_json("data", "pv")
+    claim["spec"]["accessModes"] = list(modes)
+    claim["metadata"]["annotations"] = {"pv.kubernetes.io/bind-completed": "yes"}
+    spec["csi"] = {"driver": "disk", "volumeHandle": "1"}
+    return [claim, {"kind": "PersistentVolume", "metadata": metadata("pv", "", "pv", 1, labels=labels), "spec": spec}]
+
+
+NO_SLOTS = {
+    "kind": "CSINode",
+    "metadata": metadata("n1", "", "csi", 1),
+    "spec": {"drivers": [{"name": "disk", "allocatable": {"count": 0}}]},
+}
+# For each filter of kube-scheduler: a cluster, a Pod, and the reason with which the filter rejects the Node n1.
+REJECTIONS = {
+    "NodeName": ([NODE, node_json("n2")], {"on": "n2", "phase": "Pending"}, "OtherNode"),
+    "NodeUnschedulable": ([node_json(unschedulable=True)], {}, "NodeUnschedulable"),
+    "TaintToleration": ([node_json(taints=[{"key": "k", "effect": "NoSchedule"}])], {}, "UntoleratedTaint"),
+    "NodeAffinity": ([NODE], {"nodeSelector": {"disk": "ssd"}}, "NodeAffinity"),
+    "NodePorts": ([NODE, pod_json("other", on="n1", containers=PORT)], {"containers": PORT}, "PortsTaken"),
+    "NodeResourcesFit": ([NODE], {"cpu": "3"}, "InsufficientCPU"),
+    "VolumeRestrictions": (
+        [NODE, *stored(modes=["ReadWriteOncePod"]), pod_json("other", on="n1", volumes=DATA)],
+        {"volumes": DATA},
+        "ClaimInUse",
+    ),
+    "NodeVolumeLimits": ([NODE, *stored(), NO_SLOTS], {"volumes": DATA}, "TooManyVolumes"),
+    "VolumeBinding": ([NODE, *stored(nodeAffinity={"required": ELSEWHERE})], {"volumes": DATA}, "VolumeNodeAffinity"),
+    "VolumeZone": ([NODE, *stored({"topology.kubernetes.io/zone": "b"})], {"volumes": DATA}, "VolumeZone"),
+    "PodTopologySpread": (
+        [NODE],
+        {
+            "topologySpreadConstraints": [
+                WEB | {"topologyKey": "rack", "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}
+            ]
+        },
+        "MissingTopologyLabel",
+    ),
+    "InterPodAffinity": (
+        [NODE],
+        {"affinity": {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [WEB | {"topologyKey": "k"}]}}},
+        "PodAffinity",
+    ),
+    "NodeDeclaredFeatures": ([NODE], {"hostNetwork": True, "hostUsers": False}, "MissingFeature"),
+}
+WAITING_CLAIM = claim_json("data") | {"spec": {"storageClassName": "late"}}
+LATE = {
+    "kind": "StorageClass",
+    "metadata": metadata("late", "", "late", 1),
+    "volumeBindingMode": "WaitForFirstConsumer",
+}
+# For each plugin that is a caveat: a cluster and a Pod that the plugin would act on.
+CAVEATS = {
+    "VolumeBinding": ([NODE, WAITING_CLAIM, LATE], {"volumes": DATA}),
+    "DynamicResources": ([NODE], {"resourceClaims": [{"name": "gpu", "resourceClaimName": "gpu"}]}),
+    "DefaultPreemption": ([NODE, pod_json("other", on="n1", cpu="2")], {"priority": 1}),
+}
+
+
+async def evaluate(cluster, spec):
+    service = PodService()
+    service.translate([each for each in (*cluster, pod_json(**spec)) if each["kind"] in service.kinds])
+    return await service.evaluate("ns", "a")
+
+
+def test_the_table_names_the_plugins_of_the_default_profile():
+    """Berth's filters, scores and weights are exactly those of the table."""
+    assert {each.NAME for each in POD_PROFILE.filters} == {rule.filter for rule in PLUGINS.values() if rule.filter}
+    scores = {rule.score: rule.weight for rule in PLUGINS.values() if rule.score}
+    assert {each.NAME: weight for each, weight in POD_PROFILE.scores} == scores
+
+
+@pytest.mark.parametrize("plugin", sorted({name for name, rule in PLUGINS.items() if rule.filter} | set(REJECTIONS)))
+async def test_each_filter_rejects_a_node(plugin):
+    """One filter of Berth may stand for several of kube-scheduler, so each of those has its own example."""
+    cluster, spec, want_reason = REJECTIONS[plugin]
+    verdict, diagnosis = await evaluate(cluster, spec)
+
+    assert (verdict.rejections["n1"].plugin, verdict.rejections["n1"].reason) == (PLUGINS[plugin].filter, want_reason)
+    assert not diagnosis.caveats
+
+
+@pytest.mark.parametrize("plugin", sorted({name for name, rule in PLUGINS.items() if rule.caveat} | set(CAVEATS)))
+async def test_each_caveat_is_in_the_answer(plugin):
+    _, diagnosis = await evaluate(*CAVEATS[plugin])
+
+    assert PLUGINS[plugin].caveat
+    assert [each.partition(" ")[0] for each in diagnosis.caveats] == [plugin]
+
+
+@pytest.mark.parametrize(
+    ("other", "spec", "want_caveat"),
+    [
+        pytest.param({"cpu": "2"}, {"priority": 1}, True, id="no capacity"),
+        pytest.param({"cpu": "2", "priority": -1}, {}, True, id="a negative priority"),
+        pytest.param({"containers": PORT}, {"priority": 1, "containers": PORT}, True, id="a host port"),
+        pytest.param({"cpu": "1"}, {"priority": 1}, False, id="the Pod fits"),
+        pytest.param({"cpu": "2", "priority": 1}, {"priority": 1}, False, id="equal priorities"),
+        pytest.param({"cpu": "2"}, {"priority": 1, "preemptionPolicy": "Never"}, False, id="the Pod never preempts"),
+        pytest.param({"cpu": "2"}, {"priority": 1, "nodeSelector": {"a": "b"}}, False, id="no eviction helps"),
+        pytest.param({"phase": "Succeeded"}, {"priority": 1, "cpu": "3"}, False, id="the other Pod has ended"),
+    ],
+)
+async def test_preemption_is_a_caveat_only_if_it_might_help(other, spec, want_caveat):
+    _, diagnosis = await evaluate([NODE, pod_json("other", on="n1", **other)], spec)
+
+    assert diagnosis.caveats == (("DefaultPreemption (Pods of lower priority are not evicted)",) if want_caveat else ())
+
+
+@pytest.mark.parametrize("schema", SCHEMAS)
+def test_exactly_the_relevant_fields_are_decoded(schema):
+    """A field that is not decoded cannot be evaluated, and cannot cause a caveat."""
+    decoded = {each.encode_name for each in msgspec.structs.fields(getattr(objects, schema))}
+
+    assert decoded == {name for name, rule in rules(schema).items() if not (rule.irrelevant or rule.admission)}
+
+
+def test_the_page_is_up_to_date():
+    assert PAGE.read_text() == page(), "run make rules-docs"
