@@ -22,6 +22,7 @@ from berth_server.groups.algorithm.scores import Load, best_of, load_of, scores
 from berth_server.groups.algorithm.search import search as search_for
 from berth_server.groups.algorithm.shapes import IncomparableError, shapes_of
 from berth_server.groups.algorithm.shortfall import failed, leaf_outcome, short
+from berth_server.groups.algorithm.surplus import merged, remainder
 from berth_server.groups.model.outcome import NOBODY, Outcome, Placed, Region, Tried, Verdict
 from berth_server.groups.model.tree import Composite, Leaf, Tree, seats
 
@@ -42,7 +43,10 @@ async def evaluate(
         outcome = await _Evaluation(context, explain).root(root)
         if search and outcome.verdict is Verdict.UNSCHEDULABLE:
             found = await search_for(context, root)
-            outcome = found if isinstance(found, Outcome) else replace(outcome, search=found)
+            if isinstance(found, Outcome):
+                outcome = merged(found, await _Evaluation(context, explain).group(remainder(found), (), keep=False))
+            else:
+                outcome = replace(outcome, search=found)
     except (PinnedError, PluginError) as error:
         return Outcome(root, Verdict.ERROR, message=str(error))
     finally:

@@ -2,8 +2,7 @@
 
 A layout selects the children that make up each minimum, and a domain for each selected group. For each layout, a
 depth-first search places one member at a time: the most constrained first, then the largest. A member whose affinity
-target is not placed yet has no feasible candidate, so it follows its target. Surplus members are left to the tree's
-next attempt.
+target is not placed yet has no feasible candidate, so it follows its target. Surplus members are added afterwards.
 
 The budget counts steps, not time, so that a replay reaches the same result.
 """
