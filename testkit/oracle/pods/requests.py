@@ -92,16 +92,8 @@ def asked(pod: Json, key: str) -> int:
 
 
 def assumed(pod: Json, key: str) -> int:
-    """Return the usage that scoring assumes for the incoming Pod. Pod-level requests are ignored."""
-    overhead = read(pod["spec"].get("overhead", {}))
-    return units(plus(of_containers(pod, {}, ASSUMED), overhead), key)
-
-
-def taken(pod: Json, key: str) -> int:
-    """Return the usage that scoring assumes for a bound Pod. With Pod-level requests, only unset resources default."""
-    found = requests(pod)
-    own = any(each in ("cpu", "memory") for each in pod["spec"].get("resources", {}).get("requests", {}))
-    return units(requests(pod, {each: value for each, value in ASSUMED.items() if not (own and each in found)}), key)
+    """Return the usage that scoring assumes for a Pod, whether it is incoming or bound."""
+    return units(requests(pod, ASSUMED), key)
 
 
 def allocatable(node: Json, key: str) -> int:

@@ -3,7 +3,7 @@
 import math
 
 from testkit.oracle.pods.filters import constraints, counted, included
-from testkit.oracle.pods.requests import allocatable, asked, assumed, taken
+from testkit.oracle.pods.requests import allocatable, asked, assumed
 from testkit.oracle.pods.terms import matches, terms, together, weighted
 from testkit.oracle.pods.world import HOST, Json, World, labels, name, node_affinity, taints, term_selects, tolerates
 
@@ -51,7 +51,7 @@ def least_allocated(world: World, pod: Json, node: Json) -> int:
     for key in ("cpu", "memory"):
         whole = allocatable(node, key)
         if whole:
-            use = assumed(pod, key) + sum(taken(other, key) for other in world.on(node))
+            use = assumed(pod, key) + sum(assumed(other, key) for other in world.on(node))
             found.append((whole - use) * 100 // whole if use <= whole else 0)
     return sum(found) // len(found) if found else 0
 

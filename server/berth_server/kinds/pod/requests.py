@@ -48,26 +48,22 @@ class Asked:
     requests: Requests
     """The requests that must fit on the Node, including `pods: 1`."""
     assumed: tuple[int, int]
-    """The cpu (millicores) and memory (bytes) that NodeResourcesFit assumes for this Pod while scoring Nodes for it.
-
-    As in kube-scheduler, these amounts ignore pod-level resources.
-    """
+    """The cpu (millicores) and memory (bytes) that NodeResourcesFit assumes for this Pod while scoring Nodes for it."""
     tally: Requests
-    """The usage that this Pod adds to its Node when later Pods are scored. It includes pod-level resources."""
+    """The same amounts, as the usage that this Pod adds to its Node when later Pods are scored."""
 
 
 def asked_by(spec: PodSpec, status: PodStatus | None, faults: Faults) -> Asked:
     """Compute the requests of a Pod. `status` is None if no kubelet has reported resources for it."""
     own = _Declared(spec, status, faults)
     requests = own.total({})
-    missing = {name: amount for name, amount in _ASSUMED.items() if not own.pod_level or name not in requests}
-    assumed, counted = own.of_containers(_ASSUMED), own.total(missing)
+    assumed = own.total(_ASSUMED)
     whole = {**{name: ceil(amount) for name, amount in requests.items() if is_counted(name)}, PODS: 1}
     for name, amount in whole.items():
         if amount > MAX_REQUEST:
             faults.invalid(INVALID_RESOURCES, "spec.containers", f"{name} adds up to more than {MAX_REQUEST}")
             whole[name] = MAX_REQUEST
-    tally = ((ASSUMED_CPU, _bounded(CPU, counted)), (ASSUMED_MEMORY, _bounded(MEMORY, counted)))
+    tally = ((ASSUMED_CPU, _bounded(CPU, assumed)), (ASSUMED_MEMORY, _bounded(MEMORY, assumed)))
     return Asked(
         tuple(sorted((name, amount) for name, amount in whole.items() if amount)),
         (_bounded(CPU, assumed), _bounded(MEMORY, assumed)),
@@ -128,12 +124,10 @@ class _Declared:
         self._sidecars = [None] * len(containers) + [one.restart_policy == "Always" for one in init]
         whole = _requests_of(spec.resources, "spec.resources", faults)
         self._pod = {name: amount for name, amount in whole.items() if _is_pod_level(name)}
-        self.pod_level = bool(self._pod)
         self._overhead = amounts(spec.overhead, "spec.overhead", faults)
         self._status = status
         self._infeasible = status is not None and _is_infeasible(status)
         statuses = {} if status is None else _by_name(status)
-        self._wanted = wanted
         self._lists = [wanted]
         self._reported = _of_the_whole(status)
         if self._reported:
@@ -145,16 +139,12 @@ class _Declared:
             every = (allocated, actuated) if self._infeasible else (wanted, allocated, actuated)
             self._lists = [each for index, each in enumerate(every) if each not in every[:index]]
 
-    def of_containers(self, missing: Mapping[str, Amount]) -> Amounts:
-        """Return the containers' requests plus overhead. `missing` holds defaults for requests that are not set."""
-        return added(self._aggregate([{**missing, **own} for own in self._wanted]), self._overhead)
-
     def total(self, missing: Mapping[str, Amount]) -> Amounts:
         """Return the Pod's effective requests. `missing` holds defaults for container requests that are not set."""
         total = largest(
             *self._reported, *(self._aggregate([{**missing, **own} for own in each]) for each in self._lists)
         )
-        if self.pod_level:
+        if self._pod:
             total = {**total, **self._of_pod()}
         return added(total, self._overhead)
 

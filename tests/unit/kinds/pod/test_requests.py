@@ -132,15 +132,22 @@ def test_what_is_reported_of_the_whole_pod_takes_the_containers_place(status: di
     assert found.get("cpu", 0) == want_cpu
 
 
-def test_the_score_of_room_looks_at_containers_alone() -> None:
-    """As in kube-scheduler, an incoming Pod is scored by its containers. Fit and later use count Pod-level requests."""
-    spec = msgspec.convert({"containers": [container(cpu="1")], "resources": {"requests": {"cpu": "4"}}}, PodSpec)
+@pytest.mark.parametrize(
+    ("containers", "want_memory"),
+    [
+        pytest.param([container(cpu="1")], 200 * MIB, id="no memory request"),
+        pytest.param([container(cpu="1"), container(memory="1Gi")], 1224 * MIB, id="one container has none"),
+    ],
+)
+def test_scores_count_pod_level_requests(containers, want_memory) -> None:
+    """As in kube-scheduler 1.38, a Pod-level request replaces the containers'. Other resources keep their defaults."""
+    spec = msgspec.convert({"containers": containers, "resources": {"requests": {"cpu": "4"}}}, PodSpec)
 
     found = asked_by(spec, None, Faults())
 
-    assert found.assumed == (1000, 200 * MIB)
-    assert found.tally == (("assumed:cpu", 4000), ("assumed:memory", 200 * MIB))
-    assert found.requests == (("cpu", 4000), ("pods", 1))
+    assert found.assumed == (4000, want_memory)
+    assert found.tally == (("assumed:cpu", 4000), ("assumed:memory", want_memory))
+    assert dict(found.requests)["cpu"] == 4000
 
 
 def test_a_container_that_asks_for_nothing_is_assumed_to_use_a_little() -> None:
