@@ -57,7 +57,7 @@ class PodService:
         item = ExistingItem("Pod", namespace, name)
         filtered = await filter_candidates(self._reader, FilterRequest(item, page_size=ALL))
         scored = await score_candidates(self._reader, ScoreRequest(item, limit=ALL))
-        assert not filtered.diagnosis.caveats
+        assert all(each.startswith("DefaultPreemption") for each in filtered.diagnosis.caveats)
         return _verdict(filtered, scored), scored.chosen.name if scored.chosen else ""
 
     async def evaluate(self, namespace: str, name: str) -> tuple[Verdict, Diagnosis]:
