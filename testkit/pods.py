@@ -72,10 +72,26 @@ def node_json(
 
 
 def claim_json(name: str, volume: str = "", namespace: str = "ns") -> Json:
-    """Build a PersistentVolumeClaim, which is bound if `volume` is given."""
+    """Build a PersistentVolumeClaim of the class `standard`. It is bound if it has a volume, also one set later."""
     meta = metadata(name, namespace, f"claim/{namespace}/{name}", 1)
-    spec = {"volumeName": volume} if volume else {}
+    meta["annotations"] = {"pv.kubernetes.io/bind-completed": "yes"}
+    spec = {"storageClassName": "standard"} | ({"volumeName": volume} if volume else {})
     return {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": meta, "spec": spec}
+
+
+def storage_json(kind: str, name: str, **content: object) -> Json:
+    """Build an object of the API group storage.k8s.io."""
+    return {
+        "apiVersion": "storage.k8s.io/v1",
+        "kind": kind,
+        "metadata": metadata(name, "", f"{kind}/{name}", 1),
+        **content,
+    }
+
+
+def class_json(name: str = "standard", mode: str = "WaitForFirstConsumer", provisioner: str = "disk") -> Json:
+    """Build a StorageClass."""
+    return storage_json("StorageClass", name, provisioner=provisioner, volumeBindingMode=mode)
 
 
 async def stage(*things: Json, claims: Ownership = SCHEDULING, held: bool = False) -> Harness:

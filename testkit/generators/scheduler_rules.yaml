@@ -18,9 +18,9 @@ plugins:
     irrelevant: It acts only on bound Pods whose resize is deferred. Berth does not preempt to make a resize fit.
   NodeResourcesFit: {evaluated: Resource requests., filter: NodeResourcesFit, score: NodeResourcesFit, weight: 1}
   VolumeRestrictions: {evaluated: ReadWriteOncePod claims and conflicts of inline disks., filter: NodeVolumes}
-  NodeVolumeLimits: {evaluated: The attach limits of CSI drivers., filter: NodeVolumes}
+  NodeVolumeLimits: {evaluated: Attach limits and required CSI drivers., filter: NodeVolumes}
   VolumeBinding:
-    caveat: Bound claims are evaluated. Berth does not bind or provision volumes for the others.
+    caveat: Berth does not bind or provision volumes for claims that wait for their first consumer.
     filter: NodeVolumes
   VolumeZone: {evaluated: The zone and region labels of volumes., filter: NodeVolumes}
   PodTopologySpread:

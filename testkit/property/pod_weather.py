@@ -7,7 +7,7 @@ from typing import Any, Final
 from berth_server.api.ports import ConflictError, ObjectRef
 from testkit.builders import Json, ago
 from testkit.harness import Harness
-from testkit.pods import OURS, claim_json, node_json, pod_json
+from testkit.pods import OURS, claim_json, class_json, node_json, pod_json
 
 CPUS: Final = ("500m", "1", "2")
 HOST: Final = "kubernetes.io/hostname"
@@ -67,7 +67,7 @@ def related() -> list[Json]:
     ]
     namespace = _object("v1", "Namespace", "ns")
     namespace["metadata"]["labels"] = {"team": "x"}
-    return [namespace, *volumes, claim_json("c0", "v0"), claim_json("c1", "v1"), *limits]
+    return [namespace, class_json(), *volumes, claim_json("c0", "v0"), claim_json("c1", "v1"), *limits]
 
 
 def _object(version: str, kind: str, name: str, **rest: Any) -> Json:

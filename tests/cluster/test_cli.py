@@ -27,6 +27,7 @@ PODS = "/api/v1/namespaces/{}/pods"
 NO_FIT = "1  InsufficientCPU  cpu: needs 2, free 1 (n1)"
 EVERYTHING = ["*"]
 ADMISSION = ["limitranges", "resourcequotas", "runtimeclasses", "priorityclasses"]
+STORAGE = ["storageclasses", "csidrivers", "volumeattachments", "deviceclasses"]
 SPREAD = ["services", "replicationcontrollers", "replicasets", "statefulsets"]
 
 
@@ -129,7 +130,9 @@ def test_the_wheel_explains_a_pod_and_writes_nothing(bare_cluster_of, release, i
 
     # RBAC answers 403 for an API that does not exist, which must not be reported as a missing right.
     narrow = kubeconfig_of(
-        cluster, ["pods", "nodes", "namespaces", "csinodes", "persistentvolumes", *SPREAD, *ADMISSION], EVERYTHING
+        cluster,
+        ["pods", "nodes", "namespaces", "csinodes", "persistentvolumes", *STORAGE, *SPREAD, *ADMISSION],
+        EVERYTHING,
     )
     assert "kruntimes" not in ask("top", narrow).stderr
     no_runs = "error: this cluster has no Runs: it does not serve runs.kruntimes.io; for a Pod, write pod/NAME\n"
@@ -209,6 +212,7 @@ FOR_PODS = [
     "csinodes",
     "persistentvolumes",
     "persistentvolumeclaims",
+    *STORAGE,
     *SPREAD,
     *ADMISSION,
 ]

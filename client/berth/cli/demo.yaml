@@ -1059,6 +1059,12 @@ kind: PersistentVolumeClaim
 metadata: {name: archive, namespace: shop}
 spec: {accessModes: [ReadWriteOnce], storageClassName: standard}
 ---
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata: {name: standard}
+provisioner: disk.example.com
+volumeBindingMode: WaitForFirstConsumer
+---
 # Somebody has to open its gate first (SchedulingGated).
 apiVersion: v1
 kind: Pod

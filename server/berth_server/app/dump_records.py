@@ -17,13 +17,14 @@ from berth_server.inspection.replay.dump import Header
 from berth_server.inspection.replay.registry import Record, Registry
 from berth_server.kinds.pod.admission.policies import Policy
 from berth_server.kinds.pod.candidate import NodeFacts, Unavailable
+from berth_server.kinds.pod.disks import InlineDisk
 from berth_server.kinds.pod.item import Routing
-from berth_server.kinds.pod.related import RestrictedClaim, VolumeFacts
 from berth_server.kinds.pod.requests import Asked
 from berth_server.kinds.pod.selection import NodeOperator, NodeRequirement, NodeTerm
 from berth_server.kinds.pod.spec import ClaimUse, HostPort, PodNeeds
 from berth_server.kinds.pod.taints import Taint, Toleration
 from berth_server.kinds.pod.terms import Affinities, PlacedTerm, Spread, Term, TermRole
+from berth_server.kinds.pod.volumes.facts import Attachment, ClaimFacts, ClassFacts, NodeDrivers, VolumeFacts
 from berth_server.kinds.pod.workloads import Controller
 from berth_server.kinds.run.item import Retry
 from berth_server.kinds.run.messages import Availability
@@ -34,7 +35,7 @@ from berth_server.objects.candidate import Candidate, CandidateRef, PoolKey
 from berth_server.objects.faults import Fault, InvalidSpec, UnsupportedField
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item, Stage
-from berth_server.objects.related import Related
+from berth_server.objects.related import Referring, Related
 from berth_server.objects.selectors import Operator, Requirement, Selector
 from berth_server.queue.key import PendingRow, PendingState, QueueKey, Rank
 from berth_server.state.journal import Table
@@ -56,6 +57,7 @@ RECORDS: Final = Registry(
     Record("Pool", PoolKey),
     Record("Group", Group),
     Record("RelatedObject", Related),
+    Record("Reference", Referring),
     Record("LabelSelector", Selector),
     Record("LabelRequirement", Requirement),
     Record("LabelOperator", Operator),
@@ -80,7 +82,11 @@ RECORDS: Final = Registry(
     Record("HostPort", HostPort),
     Record("VolumeClaimRef", ClaimUse),
     Record("PersistentVolume", VolumeFacts),
-    Record("RestrictedClaim", RestrictedClaim),
+    Record("PersistentVolumeClaim", ClaimFacts),
+    Record("CSINode", NodeDrivers),
+    Record("StorageClass", ClassFacts),
+    Record("VolumeAttachment", Attachment),
+    Record("InlineDisk", InlineDisk),
     Record("AdmissionPolicy", Policy),
     Record("Toleration", Toleration),
     Record("Taint", Taint),

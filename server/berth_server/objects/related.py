@@ -20,6 +20,13 @@ and is part of dumps, replays and simulations.
 
 
 @dataclass(frozen=True, slots=True)
+class Referring:
+    """The value of a related object that plugins find by the name it refers to, with `View.referring`."""
+
+    target: str
+
+
+@dataclass(frozen=True, slots=True)
 class Related:
     """A related object as last observed."""
 

@@ -27,6 +27,7 @@ from berth_server.state.nominations import Nominations
 from berth_server.state.occupancy import Named, Occupancy, Presence
 from berth_server.state.overcommits import Overcommits
 from berth_server.state.pool import Pool
+from berth_server.state.referring import ReferenceIndex
 from berth_server.state.selecting import SelectorIndex
 from berth_server.state.view import SharedState, View
 
@@ -49,6 +50,7 @@ class ClusterState:
         self.candidate_uids: dict[Named, str] = {}
         self.related: dict[RelatedKey, Related] = {}
         self.selectors = SelectorIndex()
+        self.references = ReferenceIndex()
         self.groups = Groups()
         self.pools: dict[PoolKey, Pool] = {}
         self.heartbeats = Heartbeats(standing_at, schedule_wakeup)
@@ -68,6 +70,7 @@ class ClusterState:
             self.related,
             self.nominations,
             self.selectors,
+            self.references,
             self.assumed,
         )
         self._events: list[StateEvent] = []
@@ -144,6 +147,7 @@ class ClusterState:
         self._changing(Table.RELATED, related.key, before)
         self.related[related.key] = related
         self.selectors.put(related)
+        self.references.put(related)
         if before is not None and isinstance(related.value, Selector) and before.value == related.value:
             return  # only the status of a controller changed, which must not wake any item
         if related.kind == Node.kind and (before is None or before.value != related.value):
@@ -156,6 +160,7 @@ class ClusterState:
         if related is not None:
             self._changing(Table.RELATED, key, related)
             self.selectors.remove(key)
+            self.references.remove(key)
             if related.kind == Node.kind:
                 self._relabelled(related.near.kind)
             self._events.append(StateEvent(ChangeKind.RELATED_CHANGED, related.near, related.uid))

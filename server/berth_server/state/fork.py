@@ -61,6 +61,7 @@ class Fork(ClusterState):
                 yield
             for each in related:
                 self.selectors.put(each)
+                self.references.put(each)
                 yield
             for group in groups:
                 self.groups.put(group)

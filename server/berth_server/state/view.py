@@ -9,7 +9,7 @@ is read-only and valid only until the next await.
 """
 
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 from types import MappingProxyType
@@ -29,6 +29,7 @@ from berth_server.state.domains import Domains, domains_by, domains_of, topology
 from berth_server.state.nominations import Nominations, Nominee, held_capacity
 from berth_server.state.occupancy import Named, Occupancy, Place
 from berth_server.state.pool import Columns, Int64s, Pool
+from berth_server.state.referring import ReferenceIndex
 from berth_server.state.row_counts import Having, Query, Selected, row_counts
 from berth_server.state.selecting import SelectorIndex
 from berth_server.state.targets import Target, Targets
@@ -51,6 +52,7 @@ class SharedState:
     related: Mapping[RelatedKey, Related]
     nominations: Nominations
     selectors: SelectorIndex
+    references: ReferenceIndex
     assumed: Assumed[str]
 
 
@@ -255,6 +257,10 @@ class View:
     def selecting(self, kind: str, namespace: str, labels: Mapping[str, str]) -> list[Selector]:
         """Return the selectors of the related objects of this kind that select `labels`. See SelectorIndex."""
         return list(self._around.selectors.matching((self.pool.key.kind, kind, namespace), labels))
+
+    def referring(self, kind: str, target: str) -> Collection[Any]:
+        """Return the values of the related objects of this kind that refer to `target`. See Referring."""
+        return self._around.references.to(self.pool.key.kind, kind, target)
 
     def assumed(self, plugin: str) -> Mapping[ClaimKey, Assumption]:
         """Return a plugin's assumptions by claim, except the item's own. `related` may already show some of them."""

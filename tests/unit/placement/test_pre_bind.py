@@ -14,7 +14,7 @@ from berth_server.objects.assumptions import Assumption
 from berth_server.objects.writes import PatchObject
 from berth_server.placement.binding.pre_bind import TIMEOUT_SECONDS
 from testkit.harness import Harness
-from testkit.pods import SCHEDULING, claim_json, condition_of, node_json, node_of, pod_json
+from testkit.pods import SCHEDULING, claim_json, class_json, condition_of, node_json, node_of, pod_json
 
 CLAIM = "PersistentVolumeClaim"
 
@@ -40,7 +40,7 @@ class Provisioning(Flat):
         if claim.version == assumed[0].value:
             patch = {"metadata": {"annotations": {"node": candidate.name}}}
             return Send([PatchObject(CLAIM, "ns", item.name, claim.uid, claim.version, patch)])
-        return None if claim.value else Wait("a volume", [claim.uid])
+        return None if claim.value.volume else Wait("a volume", [claim.uid])
 
     def roll_back(self, item, assumed, view):
         return ()
@@ -49,7 +49,7 @@ class Provisioning(Flat):
 @pytest.fixture
 async def harness():
     engines = {"Pod": Engine(build("default", (), (Provisioning,)))}
-    objects = node_json(), claim_json("a"), pod_json("a")
+    objects = node_json(), claim_json("a"), class_json(), pod_json("a")
     started = await Harness(*objects, kinds=Kinds([PodKind(SCHEDULING)]), engines=engines).start()
     yield started
     await started.service.stop()

@@ -35,6 +35,9 @@ _EFFECTS: Final = {
     **dict.fromkeys(
         ("Service", "ReplicationController", "ReplicaSet", "StatefulSet"), "default topology spreading is incomplete"
     ),
+    "StorageClass": "unbound claims are not evaluated",
+    **dict.fromkeys(("CSIDriver", "VolumeAttachment"), "the checks of CSI volumes are incomplete"),
+    "DeviceClass": "answers do not say whether devices back an extended resource",
     "PersistentWorkspace": "Runs that use a workspace appear not to fit",
     "Pod": "the members of groups are not counted",
     "Run": "the members of groups are not counted",

@@ -3,12 +3,14 @@
 Berth either does not implement such a constraint, or lacks the permission to list the objects that it depends on.
 """
 
-from collections.abc import Iterator
 from typing import Any, Final
 
-from berth_server.kinds.pod.related import CLAIM, CSI_NODE, NAMESPACE, VOLUME, is_missing, volume_of
-from berth_server.kinds.pod.spec import VOLUME_BINDING, needs_of
+from berth_server.kinds.pod.extended import extended_caveats
+from berth_server.kinds.pod.related import NAMESPACE
+from berth_server.kinds.pod.spec import needs_of
 from berth_server.kinds.pod.terms import PlacedTerm, Term, TermRole
+from berth_server.kinds.pod.volumes.claims import binding_caveats
+from berth_server.kinds.pod.volumes.limits import limit_blockers, limit_caveats
 from berth_server.objects.item import Item
 from berth_server.objects.selectors import EVERYTHING, NOTHING
 from berth_server.state.view import View
@@ -19,7 +21,9 @@ _NO_NAMESPACES: Final = "InterPodAffinity (cannot list namespaces)"
 def blockers(item: Item, view: View) -> tuple[str, ...]:
     """Return the caveats that could make a Node look feasible when it is not. Berth does not bind a Pod with any."""
     needs = needs_of(item)
-    found = (*needs.caveats, *_of_claims(item, view)) if needs.claims else needs.caveats
+    found = needs.caveats
+    if needs.claims or needs.disks:
+        found = (*found, *binding_caveats(item, view), *limit_blockers(item, view))
     if view.is_forbidden(NAMESPACE):
         own = (*needs.affinities.required, *needs.affinities.repelled)
         if any(map(_needs_namespaces, own)) or _selected_by_others(item, view, {TermRole.REPELS}):
@@ -28,27 +32,13 @@ def blockers(item: Item, view: View) -> tuple[str, ...]:
 
 
 def caveats(item: Item, view: View) -> tuple[str, ...]:
-    """Return the blockers, and the caveats that only affect scores."""
-    found = blockers(item, view)
+    """Return the blockers, and the caveats that do not stop a binding."""
+    found = (*blockers(item, view), *limit_caveats(item, view), *extended_caveats(item, view))
     if view.is_forbidden(NAMESPACE) and _NO_NAMESPACES not in found:
         own = (term for _, term in needs_of(item).affinities.preferred)
         if any(map(_needs_namespaces, own)) or _selected_by_others(item, view, {TermRole.REQUIRES, TermRole.PREFERS}):
             return (*found, "InterPodAffinity (cannot list namespaces; affects scores only)")
     return found
-
-
-def _of_claims(item: Item, view: View) -> Iterator[str]:
-    volumes = [volume_of(view, claim) for claim in needs_of(item).claims if not is_missing(view, claim)]
-    if not volumes:
-        return
-    if view.is_forbidden(CLAIM):
-        yield f"{VOLUME_BINDING} (cannot list persistentvolumeclaims)"
-    elif view.is_forbidden(VOLUME):
-        yield f"{VOLUME_BINDING} (cannot list persistentvolumes)"
-    elif unbound := volumes.count(None):
-        yield f"{VOLUME_BINDING} ({unbound} unbound claim{'' if unbound == 1 else 's'})"
-    if view.is_forbidden(CSI_NODE) and any(volume and volume.driver for volume in volumes):
-        yield "NodeVolumeLimits (cannot list csinodes)"
 
 
 def _needs_namespaces(term: Term) -> bool:

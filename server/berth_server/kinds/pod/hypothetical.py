@@ -14,11 +14,12 @@ from berth_server.kinds.pod.admission.values import fill
 from berth_server.kinds.pod.candidate import NodeFacts, facts_of
 from berth_server.kinds.pod.objects import POD
 from berth_server.kinds.pod.plugins.nodes import selected, tolerated
-from berth_server.kinds.pod.related import CSI_NODE, NAMESPACE
+from berth_server.kinds.pod.related import NAMESPACE
 from berth_server.kinds.pod.requests import amounts, is_counted
 from berth_server.kinds.pod.spec import needs_of
 from berth_server.kinds.pod.taints import NO_SCHEDULE, Taint
 from berth_server.kinds.pod.terms import HOSTNAME
+from berth_server.kinds.pod.volumes.facts import CLAIM, CSI_NODE, UNSUBMITTED
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.faults import Faults
 from berth_server.objects.item import Item
@@ -68,11 +69,13 @@ def daemon_nodes(item: Item, view: View) -> list[int]:
 
 
 def admit_related(resource: str, manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
-    """See Kind.admit. A Namespace gets a label with its name."""
+    """See Kind.admit. A Namespace gets a label with its name. A claim is marked, because no controller has seen it."""
     del related
     content = msgspec.json.decode(manifest)
     if resource == NAMESPACE:
         fill(content, ("metadata", "labels"), {"kubernetes.io/metadata.name": content["metadata"]["name"]})
+    elif resource == CLAIM:
+        fill(content, ("metadata", "annotations"), {UNSUBMITTED: ""})
     return Admitted(msgspec.json.encode(content))
 
 

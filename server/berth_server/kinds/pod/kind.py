@@ -16,6 +16,7 @@ from berth_server.kinds.pod.caveats import blockers, caveats
 from berth_server.kinds.pod.culprits import culprit
 from berth_server.kinds.pod.default_spread import spread_caveats
 from berth_server.kinds.pod.eligibility import Ownership
+from berth_server.kinds.pod.extended import DEVICE_CLASSES
 from berth_server.kinds.pod.item import item_of, routing_of
 from berth_server.kinds.pod.messages import MESSAGES
 from berth_server.kinds.pod.objects import FOLLOWS, POD, Node, Pod
@@ -24,6 +25,7 @@ from berth_server.kinds.pod.preemption import preemption_caveats
 from berth_server.kinds.pod.related import related_of
 from berth_server.kinds.pod.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, MEMORY, written
 from berth_server.kinds.pod.spec import needs_of
+from berth_server.kinds.pod.volumes.objects import STORAGE
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.followed import Followed
 from berth_server.objects.item import Item, Stage
@@ -38,7 +40,7 @@ class PodKind(Kind):
 
     NAME: ClassVar[str] = POD
     MESSAGES: ClassVar[Messages] = MESSAGES
-    follows: Sequence[Followed] = (*policies.FOLLOWS, *FOLLOWS)
+    follows: Sequence[Followed] = (*policies.FOLLOWS, DEVICE_CLASSES, *STORAGE, *FOLLOWS)
     PLUGINS: ClassVar[Sequence[Factory]] = PLUGINS
 
     def __init__(self, claims: Ownership) -> None:

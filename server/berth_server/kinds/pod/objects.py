@@ -69,6 +69,8 @@ class Volume(msgspec.Struct, frozen=True, rename="camel"):
     gce_persistent_disk: Any = None
     aws_elastic_block_store: Any = None
     azure_disk: Any = None
+    cinder: Any = None
+    portworx_volume: Any = None
     iscsi: Any = None
     rbd: Any = None
     projected: Projection | None = None
@@ -86,8 +88,16 @@ class Volume(msgspec.Struct, frozen=True, rename="camel"):
         return any(each is not None for each in (*sources, *(getattr(self, disk) for disk in INLINE_DISKS)))
 
 
-INLINE_DISKS: Final = ("gce_persistent_disk", "aws_elastic_block_store", "azure_disk", "iscsi", "rbd")
-"""The Volume fields that declare a disk inline. Such a disk can be attached to only one Node."""
+INLINE_DISKS: Final = (
+    "gce_persistent_disk",
+    "aws_elastic_block_store",
+    "azure_disk",
+    "cinder",
+    "portworx_volume",
+    "iscsi",
+    "rbd",
+)
+"""The Volume fields that declare a disk inline."""
 
 
 class PodSpec(resources.PodSpec, frozen=True, rename="camel"):
@@ -221,6 +231,7 @@ class PersistentVolumeClaimSpec(msgspec.Struct, frozen=True, rename="camel"):
 
     volume_name: str | None = None
     access_modes: list[str] | None = None
+    storage_class_name: str | None = None
 
 
 class PersistentVolumeClaimStatus(msgspec.Struct, frozen=True):
@@ -229,10 +240,24 @@ class PersistentVolumeClaimStatus(msgspec.Struct, frozen=True):
     phase: str | None = None
 
 
+class ClaimOwner(msgspec.Struct, frozen=True):
+    """One entry of a claim's `metadata.ownerReferences`."""
+
+    uid: str | None = None
+    controller: bool | None = None
+
+
+class ClaimMeta(resources.ObjectMeta, frozen=True, rename="camel"):
+    """The fields of a claim's `metadata` that Berth reads."""
+
+    owner_references: list[ClaimOwner] | None = None
+
+
 class PersistentVolumeClaim(Resource, frozen=True, rename="camel"):
-    """A claim. It is bound if it names a volume."""
+    """A claim. It is bound if it names a volume and the volume controller has completed the binding."""
 
     kind: ClassVar[str] = "PersistentVolumeClaim"
+    metadata: ClaimMeta
     spec: PersistentVolumeClaimSpec | None = None
     status: PersistentVolumeClaimStatus | None = None
 
@@ -249,6 +274,11 @@ class PersistentVolumeSpec(msgspec.Struct, frozen=True, rename="camel"):
 
     node_affinity: Any = None
     csi: CSIVolumeSource | None = None
+    gce_persistent_disk: Any = None
+    aws_elastic_block_store: Any = None
+    azure_disk: Any = None
+    cinder: Any = None
+    portworx_volume: Any = None
 
 
 class PersistentVolume(Resource, frozen=True, rename="camel"):
@@ -272,7 +302,7 @@ class CSINodeSpec(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class CSINode(Resource, frozen=True, rename="camel"):
-    """The volume attach limits of the Node with the same name."""
+    """The CSI drivers and attach limits of the Node with the same name."""
 
     kind: ClassVar[str] = "CSINode"
     spec: CSINodeSpec | None = None

@@ -15,7 +15,20 @@ from berth_server.objects.resources import Resource
 from berth_server.objects.selectors import NOTHING, compile_selector
 from berth_server.state.view import View
 
-UNRESOLVABLE: Final = frozenset({"PodAffinity", "ClaimNotFound", "VolumeNodeAffinity", "VolumeZone"})
+UNRESOLVABLE: Final = frozenset(
+    {
+        "PodAffinity",
+        "ClaimNotFound",
+        "ClaimLost",
+        "ClaimDeleting",
+        "ClaimNotOwned",
+        "ClaimUnbound",
+        "VolumeNotFound",
+        "VolumeNodeAffinity",
+        "VolumeZone",
+        "DriverNotInstalled",
+    }
+)
 """The rejection reasons that no eviction removes, although the removal of a Pod is among their queueing hints."""
 _RESOLVABLE: Final = frozenset(
     {
@@ -27,6 +40,7 @@ _RESOLVABLE: Final = frozenset(
         "InsufficientResource",
         "TooManyVolumes",
         "ClaimInUse",
+        "DiskConflict",
         "TopologySpread",
         "PodAntiAffinity",
         "ExistingPodAntiAffinity",

@@ -11,8 +11,9 @@ from typing import Any, Final
 
 import msgspec
 
+from berth_server.kinds.pod.disks import InlineDisk, inline_disks
 from berth_server.kinds.pod.features import required_features
-from berth_server.kinds.pod.objects import INLINE_DISKS, Container, PodSpec, PodStatus
+from berth_server.kinds.pod.objects import Container, PodSpec, PodStatus, Volume
 from berth_server.kinds.pod.requests import Asked, asked_by
 from berth_server.kinds.pod.selection import NodeTerm, compile_node_selector, compile_term
 from berth_server.kinds.pod.taints import Toleration, parse_tolerations
@@ -34,7 +35,6 @@ INVALID_PORTS: Final = "InvalidPorts"
 INVALID_SPEC: Final = "InvalidSpec"
 DEFAULT_SCHEDULER: Final = "default-scheduler"
 DYNAMIC_RESOURCES: Final = "DynamicResources"
-VOLUME_RESTRICTIONS: Final = "VolumeRestrictions"
 VOLUME_BINDING: Final = "VolumeBinding"
 
 _MAX_CONTAINERS: Final = 512
@@ -99,6 +99,9 @@ class PodNeeds:
     """The features that a Node must declare."""
     preempts: bool = True
     """False if the preemption policy is Never."""
+    ephemeral: tuple[ClaimUse, ...] = ()
+    """The claims of ephemeral volumes, which the Pod must own. They are also in `claims`."""
+    disks: tuple[InlineDisk, ...] = ()
 
     @property
     def requests(self) -> Requests:
@@ -112,8 +115,8 @@ class PodNeeds:
 
     @property
     def terms(self) -> tuple[Hashable, ...]:
-        """The affinity terms, host ports and claims through which the Pod affects other Pods. See `Item.terms`."""
-        return (*self.affinities.bearings, *self.host_ports, *self.claims)
+        """The affinity terms, host ports and volumes through which the Pod affects other Pods. See `Item.terms`."""
+        return (*self.affinities.bearings, *self.host_ports, *self.claims, *self.disks)
 
 
 def needs_of(item: Item) -> PodNeeds:
@@ -177,6 +180,7 @@ def _parse(manifest: _Manifest) -> PodNeeds:
     path = "spec.affinity.nodeAffinity"
     node_affinity = mapping(affinity.get("nodeAffinity"), path, faults)
     hard, soft = parse_spreads(spec.topology_spread_constraints, owner, faults)
+    volumes = manifest.spec.volumes or []
     return PodNeeds(
         asked=asked_by(spec, manifest.kubelet, faults),
         selector=_node_selector(spec.node_selector, faults),
@@ -192,7 +196,7 @@ def _parse(manifest: _Manifest) -> PodNeeds:
         preferred_spreads=soft,
         host_ports=_host_ports(spec, faults),
         images=_images(spec, containers),
-        claims=_claims(manifest),
+        claims=_claims(manifest, volumes),
         scheduler_name=spec.scheduler_name or DEFAULT_SCHEDULER,
         gates=_gates(spec.scheduling_gates, faults),
         priority=spec.priority or 0,
@@ -201,6 +205,8 @@ def _parse(manifest: _Manifest) -> PodNeeds:
         caveats=_caveats(spec),
         controller=controller_of(manifest.controller),
         features=required_features(spec),
+        ephemeral=_claims(manifest, [each for each in volumes if each.ephemeral is not None]),
+        disks=inline_disks(volumes),
     )
 
 
@@ -277,9 +283,9 @@ def _images(spec: PodSpec, containers: tuple[Container, ...]) -> tuple[str, ...]
     return tuple(image_name(name) if isinstance(name, str) else "" for name in names)
 
 
-def _claims(manifest: _Manifest) -> tuple[ClaimUse, ...]:
+def _claims(manifest: _Manifest, volumes: list[Volume]) -> tuple[ClaimUse, ...]:
     found: dict[ClaimUse, None] = {}
-    for volume in manifest.spec.volumes or ():
+    for volume in volumes:
         claim = volume.persistent_volume_claim
         name = claim.get("claimName") if isinstance(claim, dict) else None
         if volume.ephemeral is not None:
@@ -305,9 +311,6 @@ def _caveats(spec: PodSpec) -> tuple[str, ...]:
     found = []
     if isinstance(spec.resource_claims, list) and spec.resource_claims:
         found.append(f"{DYNAMIC_RESOURCES} ({_many(len(spec.resource_claims), 'resource claim')})")
-    disks = sum(any(getattr(volume, disk) is not None for disk in INLINE_DISKS) for volume in spec.volumes or ())
-    if disks:
-        found.append(f"{VOLUME_RESTRICTIONS} ({_many(disks, 'inline disk')})")
     # A claim without a name occurs in a manifest that has not been submitted yet.
     unmade = sum(
         isinstance(volume.persistent_volume_claim, dict) and not volume.persistent_volume_claim.get("claimName")

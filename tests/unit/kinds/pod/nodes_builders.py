@@ -15,6 +15,7 @@ from berth_server.kinds.pod.related import related_of
 from berth_server.kinds.pod.spec import parse_pod
 from berth_server.objects.item import Item, Stage
 from berth_server.state.cluster import ClusterState
+from testkit.pods import claim_json
 
 PROFILE = build("default", (), PLUGINS)
 ROOM = {"cpu": "4", "memory": "8Gi", "pods": "10"}
@@ -54,8 +55,7 @@ def pod(name: str = "asked", *, on: str = "", cpu: str = "1", **spec: Any) -> It
 
 def claim(name: str, volume: str = "") -> PersistentVolumeClaim:
     """Build a claim, bound if it names a volume."""
-    whole = {"metadata": {"name": name, "namespace": "ns"}, "spec": {"volumeName": volume}}
-    return msgspec.convert(whole, PersistentVolumeClaim)
+    return msgspec.convert(claim_json(name, volume), PersistentVolumeClaim)
 
 
 def volume(name: str, *, labels: Mapping[str, str] | None = None, zone: str = "", driver: str = "") -> PersistentVolume:

@@ -9,7 +9,7 @@ from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.kube.memory.mergepatch import merge_patch
 from testkit.builders import Json, ago
 from testkit.harness import Harness
-from testkit.pods import claim_json, named, node_json, node_of, pod_json, stage
+from testkit.pods import claim_json, class_json, named, node_json, node_of, pod_json, stage
 
 HOST: Final = "kubernetes.io/hostname"
 DB: Final = {"labelSelector": {"matchLabels": {"app": "db"}}, "topologyKey": HOST}
@@ -19,6 +19,8 @@ APART: Final = SPREAD | {"labelSelector": {"matchLabels": {"app": "web"}}}
 PORT: Final = [{"name": "main", "image": "main:1", "ports": [{"hostPort": 80}]}]
 TAINTS: Final = [{"key": "a", "effect": "NoSchedule"}]
 CLAIM: Final = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
+DISK: Final = [{"name": "disk", "iscsi": {"iqn": "disk"}}]
+OWNER: Final = {"uid": named("waits").uid, "controller": True}
 
 
 def required(side: str, term: Json) -> Json:
@@ -130,6 +132,31 @@ CASES: Final = [
         changed("CSINode", "n1", csi_node(1)),
     ),
     ("ClaimNotFound", [node_json(), volume()], {"volumes": CLAIM}, made(claim_json("data", "v1"))),
+    (
+        "ClaimUnbound",
+        [node_json(), volume(), claim_json("data"), class_json(mode="Immediate")],
+        {"volumes": CLAIM},
+        changed("PersistentVolumeClaim", "data", {"spec": {"volumeName": "v1"}}, "ns"),
+    ),
+    ("VolumeNotFound", [node_json(), claim_json("data", "v1")], {"volumes": CLAIM}, made(volume())),
+    (
+        "ClaimNotOwned",
+        [node_json(), volume(), claim_json("waits-tmp", "v1")],
+        {"volumes": [{"name": "tmp", "ephemeral": {}}]},
+        changed("PersistentVolumeClaim", "waits-tmp", {"metadata": {"ownerReferences": [OWNER]}}, "ns"),
+    ),
+    ("DiskConflict", [node_json(), pod_json("there", on="n1", volumes=DISK)], {"volumes": DISK}, gone()),
+    (
+        "DriverNotInstalled",
+        [
+            node_json(),
+            claim_json("data", "v1"),
+            volume(csi={"driver": "disk", "volumeHandle": "1"}),
+            thing("CSIDriver", "disk", group="storage.k8s.io/v1", preventPodSchedulingIfMissing=True),
+        ],
+        {"volumes": CLAIM},
+        made(csi_node(1)),
+    ),
     (
         "ClaimLost",
         [node_json(), volume(), claim_json("data", "v1") | {"status": {"phase": "Lost"}}],

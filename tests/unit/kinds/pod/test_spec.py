@@ -168,9 +168,9 @@ def test_a_malformed_spec_is_named(spec: dict[str, Any], want_reason: str, want_
         pytest.param({}, (), id="nothing"),
         pytest.param({"resourceClaims": [{}, {}]}, ("DynamicResources (2 resource claims)",), id="resource claims"),
         pytest.param(
-            {"volumes": [{"name": "v", "awsElasticBlockStore": {}}]},
-            ("VolumeRestrictions (1 inline disk)",),
-            id="an inline disk",
+            {"volumes": [{"name": "v", "persistentVolumeClaim": {}}]},
+            ("VolumeBinding (1 claim to be made)",),
+            id="a claim without a name",
         ),
     ],
 )

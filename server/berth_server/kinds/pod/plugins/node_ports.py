@@ -8,7 +8,7 @@ import numpy as np
 from berth_server.framework.contracts import Codes
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import GONE
-from berth_server.kinds.pod.plugins.nodes import Mask
+from berth_server.kinds.pod.plugins.nodes import Mask, conflicting
 from berth_server.kinds.pod.spec import HostPort, needs_of
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
@@ -33,12 +33,7 @@ class NodePorts(Flat):
         def conflicts(term: Hashable) -> bool:
             return isinstance(term, HostPort) and any(term.conflicts(port) for port in wanted)
 
-        taken = np.zeros(len(view.columns), np.bool_)
-        for _, counts in view.terms(conflicts, wanted):
-            taken |= counts > 0
-        for row, other in view.nominees:
-            taken[row] |= any(map(conflicts, other.terms))
-        return taken
+        return conflicting(view, conflicts, wanted)
 
     def class_key(self, item: Item) -> Hashable:
         """Return the host ports."""

@@ -1,97 +1,143 @@
-"""Filters Nodes by a Pod's bound claims: the volumes' node affinity and zones, and the Nodes' attach limits.
+"""Filters Nodes by a Pod's claims and inline disks.
 
-The checks are kube-scheduler's NodeVolumeLimits, VolumeBinding (for bound claims) and VolumeZone, in that order. An
-unbound claim is not evaluated here; it is reported as a caveat.
+The checks are kube-scheduler's VolumeRestrictions, NodeVolumeLimits, VolumeBinding (for bound claims) and VolumeZone,
+in that order. Berth does not bind volumes, so a claim that waits for its first consumer is reported as a caveat.
 """
 
-from collections.abc import Hashable
+from collections.abc import Hashable, Mapping
+from dataclasses import dataclass
 from typing import ClassVar, Final
 
 import numpy as np
 
 from berth_server.framework.contracts import Codes
+from berth_server.kinds.pod.disks import BETA_REGION, BETA_ZONE, REGION, ZONE, InlineDisk
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import VOLUMES
-from berth_server.kinds.pod.plugins.nodes import Mask, any_term
-from berth_server.kinds.pod.related import VolumeFacts, attach_limits, is_missing, restrictions_of, volume_of
+from berth_server.kinds.pod.plugins.nodes import Mask, any_term, conflicting
+from berth_server.kinds.pod.selection import NodeTerm
 from berth_server.kinds.pod.spec import ClaimUse, needs_of
+from berth_server.kinds.pod.volumes.claims import UNBOUND_IMMEDIATE, refusal
+from berth_server.kinds.pod.volumes.facts import VolumeFacts, claim_of, drivers_on, volume_of
+from berth_server.kinds.pod.volumes.limits import crowded, missing_drivers, slots_of
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
 from berth_server.state.view import Rows, View
 
-_LIMIT, _MISSING, _AFFINITY, _ZONE, _LOST, _DELETING, _IN_USE = range(1, 8)
-_GA_LABELS: Final = {
-    "failure-domain.beta.kubernetes.io/zone": "topology.kubernetes.io/zone",
-    "failure-domain.beta.kubernetes.io/region": "topology.kubernetes.io/region",
+_MESSAGES: Final = {
+    "TooManyVolumes": "node(s) exceed max volume count",
+    "ClaimNotFound": "persistentvolumeclaim not found",
+    "VolumeNodeAffinity": "node(s) didn't match PersistentVolume's node affinity",
+    "VolumeZone": "node(s) had no available volume zone",
+    "ClaimLost": "persistentvolumeclaim bound to non-existent persistentvolume",
+    "ClaimDeleting": "persistentvolumeclaim is being deleted",
+    "ClaimInUse": (
+        "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode"
+        " already in-use by another pod"
+    ),
+    "ClaimNotOwned": "PVC was not created for pod (pod is not owner)",
+    "ClaimUnbound": UNBOUND_IMMEDIATE,
+    "VolumeNotFound": "persistentvolume not found",
+    "DiskConflict": "node(s) had no available disk",
+    "DriverNotInstalled": "CSI driver is not installed on the node",
 }
+_CODES: Final = {reason: code for code, reason in enumerate(_MESSAGES, 1)}
+_GA_LABELS: Final = {BETA_ZONE: ZONE, BETA_REGION: REGION}
+
+
+@dataclass(frozen=True, slots=True)
+class _Verdict:
+    """The filter result for all Nodes, and the names for its messages."""
+
+    codes: Codes
+    missing_drivers: Mapping[int, str]
+    refusal: str = ""
+    """The message for all Nodes, if a claim is refused."""
 
 
 class NodeVolumes(Flat):
-    """Filter: Nodes on which all bound volumes of the Pod can be attached."""
+    """Filter: Nodes on which all volumes of the Pod can be attached."""
 
     NAME: ClassVar[str] = "NodeVolumes"
     ROW_LOCAL: ClassVar[bool] = False
-    REASONS: ClassVar[tuple[str, ...]] = (
-        "TooManyVolumes",
-        "ClaimNotFound",
-        "VolumeNodeAffinity",
-        "VolumeZone",
-        "ClaimLost",
-        "ClaimDeleting",
-        "ClaimInUse",
-    )
-    MESSAGES: ClassVar[tuple[str, ...]] = (
-        "node(s) exceed max volume count",
-        "persistentvolumeclaim not found",
-        "node(s) didn't match PersistentVolume's node affinity",
-        "node(s) had no available volume zone",
-        "persistentvolumeclaim bound to non-existent persistentvolume",
-        "persistentvolumeclaim is being deleted",
-        (
-            "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode"
-            " already in-use by another pod"
-        ),
-    )
+    REASONS: ClassVar[tuple[str, ...]] = tuple(_MESSAGES)
+    MESSAGES: ClassVar[tuple[str, ...]] = tuple(_MESSAGES.values())
     HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, VOLUMES)
 
-    def prepare(self, item: Item, view: View) -> Codes | None:
-        """Compute the filter result for all Nodes."""
-        claims = needs_of(item).claims
-        if not claims:
+    def prepare(self, item: Item, view: View) -> _Verdict | None:
+        """Compute the filter result for all Nodes. The checks run backwards, so that the first failure remains."""
+        needs = needs_of(item)
+        if not needs.claims and not needs.disks:
             return None
         codes = np.zeros(len(view.columns), np.uint8)
-        if refusals := [code for claim in claims if (code := _refusal(view, claim))]:
-            codes[:] = min(refusals)
-            return codes
-        volumes = [volume for volume in (volume_of(view, claim) for claim in claims) if volume is not None]
-        for volume in volumes:
-            codes[~_zoned(view, volume)] = _ZONE
-        for volume in volumes:
-            if volume.nodes is not None:
-                codes[~any_term(view, volume.nodes)] = _AFFINITY
-        codes[_crowded(view, volumes)] = _LIMIT
-        return codes
+        if refused := refusal(item, view):
+            codes[:] = _CODES[refused.reason]
+            return _Verdict(codes, {}, refused.message)
+        volumes = {use: volume for use in needs.claims if (volume := volume_of(view, claim_of(view, use)))}
+        for use, volume in volumes.items():
+            if use not in needs.ephemeral:  # kube-scheduler's VolumeZone skips ephemeral volumes
+                codes[~_zoned(view, volume)] = _CODES["VolumeZone"]
+        for volume in volumes.values():
+            codes[~_reachable(view, volume)] = _CODES["VolumeNodeAffinity"]
+        wanted = slots_of(view, needs.terms)
+        codes[list(crowded(view, wanted))] = _CODES["TooManyVolumes"]
+        missing = missing_drivers(view, wanted)
+        codes[list(missing)] = _CODES["DriverNotInstalled"]
+        for use in needs.claims:
+            codes[_in_use(view, use)] = _CODES["ClaimInUse"]
+        if needs.disks:
+            codes[_conflicting(view, needs.disks)] = _CODES["DiskConflict"]
+        return _Verdict(codes, missing)
 
     def class_key(self, item: Item) -> Hashable:
-        """Return the claims."""
-        return needs_of(item).claims
+        """Return the claims and disks, and the Pod's UID if it must own a claim."""
+        needs = needs_of(item)
+        return needs.claims, needs.disks, item.uid if needs.ephemeral else ""
 
-    def filter(self, prepared: Codes, view: View, rows: Rows | slice) -> Codes:
+    def filter(self, prepared: _Verdict, view: View, rows: Rows | slice) -> Codes:
         """See Filter."""
         del view
-        return prepared[rows]
+        return prepared.codes[rows]
+
+    def words(self, prepared: _Verdict, view: View, row: int, code: int) -> tuple[str, ...]:
+        """Return kube-scheduler's message, with the name of the claim, volume or driver."""
+        del view
+        if code == _CODES["DriverNotInstalled"]:
+            return (f"{prepared.missing_drivers[row]} {self.MESSAGES[code - 1]}",)
+        return (prepared.refusal or self.MESSAGES[code - 1],)
 
 
-def _refusal(view: View, claim: ClaimUse) -> int:
-    """Return the code with which a claim rejects every Node, or 0. A reserved Pod also counts as a user."""
-    found = restrictions_of(view, claim)
-    if found is None:
-        return _MISSING if is_missing(view, claim) else 0
-    if found.is_lost:
-        return _LOST
-    if found.is_deleting:
-        return _DELETING
-    return _IN_USE if found.is_once_pod and view.terms(lambda term: term == claim, claim) else 0
+def _in_use(view: View, use: ClaimUse) -> list[int] | slice:
+    """Return the rows that a ReadWriteOncePod claim rules out: all if a Pod uses it, or else those of its nominees."""
+    claim = claim_of(view, use)
+    if claim is None or not claim.is_once_pod:
+        return []
+    if view.terms(lambda term: term == use, use):
+        return slice(None)
+    return [row for row, other in view.nominees if use in other.terms]
+
+
+def _conflicting(view: View, disks: tuple[InlineDisk, ...]) -> Mask:
+    """Return the Nodes on which another Pod uses one of the disks in a way that cannot be shared."""
+
+    def conflicts(term: Hashable) -> bool:
+        return isinstance(term, InlineDisk) and any(map(term.conflicts, disks))
+
+    return conflicting(view, conflicts, disks)
+
+
+def _reachable(view: View, volume: VolumeFacts) -> Mask:
+    """Return the Nodes that match a volume's node affinity, in its translated form where the plugin is migrated."""
+    fits = _matching(view, volume.nodes)
+    if volume.plugin and volume.migrated_nodes != volume.nodes:
+        nodes = (drivers_on(view, name) for name in view.columns.names)
+        migrated = [each is not None and volume.plugin in each.migrated for each in nodes]
+        return np.where(migrated, _matching(view, volume.migrated_nodes), fits)
+    return fits
+
+
+def _matching(view: View, terms: tuple[NodeTerm, ...] | None) -> Mask:
+    return np.ones(len(view.columns), np.bool_) if terms is None else any_term(view, terms)
 
 
 def _zoned(view: View, volume: VolumeFacts) -> Mask:
@@ -111,27 +157,3 @@ def _zoned(view: View, volume: VolumeFacts) -> Mask:
             np.isin(stable_.codes, [stable_.values[each] for each in values if each in stable_.values]),
         )
     return fits | ~labelled
-
-
-def _crowded(view: View, volumes: list[VolumeFacts]) -> Mask:
-    """Return the Nodes on which the Pod's volumes would exceed a driver's attach limit."""
-    full = np.zeros(len(view.columns), np.bool_)
-    wanted = {(volume.driver, volume.handle) for volume in volumes if volume.driver}
-    if not wanted:
-        return full
-    there: dict[int, set[tuple[str, str]]] = {}
-    for claim, counts in view.terms(lambda term: isinstance(term, ClaimUse), ClaimUse):
-        volume = volume_of(view, claim)
-        if volume is not None and volume.driver:
-            for row in np.flatnonzero(counts > 0).tolist():
-                there.setdefault(row, set()).add((volume.driver, volume.handle))
-    for row, name in enumerate(view.columns.names):
-        limits = attach_limits(view, name)
-        if limits:
-            attached = there.get(row, set())
-            full[row] = any(
-                len({each for each in attached | wanted if each[0] == driver}) > limits[driver]
-                for driver in {driver for driver, _ in wanted - attached}
-                if driver in limits
-            )
-    return full

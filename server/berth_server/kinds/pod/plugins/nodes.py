@@ -5,7 +5,7 @@ distinct value or list is evaluated once. Tolerations are the only Pod field tha
 have the same tolerations.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import dataclass
 
 import numpy as np
@@ -70,6 +70,16 @@ def selected(view: View, needs: PodNeeds) -> Mask:
     if needs.nodes is not None:
         mask &= any_term(view, needs.nodes)
     return mask
+
+
+def conflicting(view: View, conflicts: Callable[[Hashable], bool], asker: Hashable) -> Mask:
+    """Return the rows on which a placed or nominated Pod has a conflicting term. See `View.terms` for `asker`."""
+    taken = np.zeros(len(view.columns), np.bool_)
+    for _, counts in view.terms(conflicts, asker):
+        taken |= counts > 0
+    for row, other in view.nominees:
+        taken[row] |= any(map(conflicts, other.terms))
+    return taken
 
 
 def any_term(view: View, terms: Iterable[NodeTerm]) -> Mask:

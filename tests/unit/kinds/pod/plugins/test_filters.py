@@ -5,7 +5,6 @@ import pytest
 from berth_server.framework.contracts import Lack
 from berth_server.framework.engine import Engine
 from berth_server.kinds.pod.candidate import Unavailable, candidate_of, facts_of
-from berth_server.kinds.pod.caveats import caveats
 from berth_server.state.trial import Trial
 from tests.unit.kinds.pod.nodes_builders import (
     PROFILE,
@@ -96,9 +95,7 @@ def test_volumes_decide_where_a_pod_can_be() -> None:
     assert reasons(state, pod(volumes=uses("data"))) == {"n1": "", "n2": "VolumeNodeAffinity", "n3": ""}
     assert reasons(state, pod(volumes=uses("zoned"))) == {"n1": "VolumeZone", "n2": "", "n3": ""}
     assert set(reasons(state, pod(volumes=uses("gone"))).values()) == {"ClaimNotFound"}
-    unbound = pod(volumes=uses("open"))
-    assert set(reasons(state, unbound).values()) == {""}
-    assert caveats(unbound, state.view(unbound)) == ("VolumeBinding (1 unbound claim)",)
+    assert set(reasons(state, pod(volumes=uses("open"))).values()) == {"ClaimUnbound"}
 
 
 def test_a_node_attaches_only_so_many_volumes() -> None:

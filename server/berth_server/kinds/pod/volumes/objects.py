@@ -1,0 +1,62 @@
+"""StorageClasses, CSIDrivers and VolumeAttachments, as msgspec structs. This module only decodes."""
+
+from typing import ClassVar, Final
+
+import msgspec
+
+from berth_server.objects.followed import Api, Followed, Role
+from berth_server.objects.resources import Resource
+
+
+class StorageClass(Resource, frozen=True, rename="camel"):
+    """Says which driver provisions the volume of a claim, and when."""
+
+    kind: ClassVar[str] = "StorageClass"
+    provisioner: str | None = None
+    volume_binding_mode: str | None = None
+
+
+class CSIDriverSpec(msgspec.Struct, frozen=True, rename="camel"):
+    """The field that Berth reads from the `spec` of a CSIDriver."""
+
+    prevent_pod_scheduling_if_missing: bool | None = None
+
+
+class CSIDriver(Resource, frozen=True, rename="camel"):
+    """A CSI driver. It can demand to be installed on the Nodes of the Pods that use its volumes."""
+
+    kind: ClassVar[str] = "CSIDriver"
+    spec: CSIDriverSpec | None = None
+
+
+class AttachmentSource(msgspec.Struct, frozen=True, rename="camel"):
+    """The volume of a VolumeAttachment."""
+
+    persistent_volume_name: str | None = None
+
+
+class AttachmentSpec(msgspec.Struct, frozen=True, rename="camel"):
+    """`spec` of a VolumeAttachment."""
+
+    attacher: str | None = None
+    node_name: str | None = None
+    source: AttachmentSource | None = None
+
+
+class VolumeAttachment(Resource, frozen=True, rename="camel"):
+    """A volume that is attached to a Node. It can outlive the Pod that used it."""
+
+    kind: ClassVar[str] = "VolumeAttachment"
+    spec: AttachmentSpec | None = None
+
+
+def _followed(struct: type[Resource], plural: str, limitation: str, *, has_status: bool = False) -> Followed:
+    api = Api(struct.kind, "storage.k8s.io", "v1", plural, namespaced=False, has_status=has_status)
+    return Followed(api, struct, Role.RELATED, limitation=limitation)
+
+
+STORAGE: Final = (
+    _followed(StorageClass, "storageclasses", "unbound claims are not evaluated"),
+    _followed(CSIDriver, "csidrivers", "a Pod may be bound to a Node that lacks its CSI driver"),
+    _followed(VolumeAttachment, "volumeattachments", "attach limits count only the volumes of Pods", has_status=True),
+)
