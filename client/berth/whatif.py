@@ -61,6 +61,11 @@ def cordon(candidate: pb.CandidateKey) -> pb.ClusterChange:
     return pb.ClusterChange(cordon=candidate)
 
 
+def drain(candidate: pb.CandidateKey) -> pb.ClusterChange:
+    """Cordon a candidate, and place its Runs or Pods elsewhere. DaemonSet Pods and static Pods stay."""
+    return pb.ClusterChange(drain=candidate)
+
+
 def without(what: ItemLike | PlanGroupRequest | pb.CandidateKey) -> pb.ClusterChange:
     """Remove an item, a group with its members, or a candidate with all that runs on it."""
     if isinstance(what, pb.CandidateKey):

@@ -13,14 +13,17 @@ from berth.cli import options
 
 _SPEC: Final = re.compile(
     r"(?:(?P<pool>pod|candidate|node)s|(?P<kind>pod|candidate|node)/(?P<name>[^=:]+))"
-    r"(?:=(?P<count>[1-9][0-9]{0,8}))?(?::(?P<capacity>[^=,]+=[^=,]+(?:,[^=,]+=[^=,]+)*))?"
+    r"(?:=(?P<count>[1-9][0-9]{0,8}|auto))?(?::(?P<capacity>[^=,]+=[^=,]+(?:,[^=,]+=[^=,]+)*))?"
 )
 _ONE: Final = "node/NAME or candidate/NAME"
 
 
 @dataclass(frozen=True, slots=True)
 class CandidateSpec:
-    """A Node or a Runtime Pod. If the name is empty, the server picks one that has the most common capacity."""
+    """A Node or a Runtime Pod. If the name is empty, the server picks one that has the most common capacity.
+
+    A count of 0 stands for `auto`.
+    """
 
     is_node: bool
     name: str
@@ -33,7 +36,8 @@ def _parsed(value: str, syntax: str, *, needs: tuple[str, ...] = (), refuses: tu
     if found is None or not all(map(found.group, needs)) or any(map(found.group, refuses)):
         raise click.BadParameter(f"{value!r}: write {syntax}")
     capacity = dict(each.split("=") for each in found["capacity"].split(",")) if found["capacity"] else {}
-    return CandidateSpec("node" in found.group("pool", "kind"), found["name"] or "", int(found["count"] or 1), capacity)
+    count = 0 if found["count"] == "auto" else int(found["count"] or 1)
+    return CandidateSpec("node" in found.group("pool", "kind"), found["name"] or "", count, capacity)
 
 
 def added(value: str) -> CandidateSpec:
@@ -48,7 +52,7 @@ def resized(value: str) -> CandidateSpec:
 
 
 def candidate(value: str) -> CandidateSpec:
-    """Parse a value of --cordon."""
+    """Parse a value of --cordon or --drain."""
     return _parsed(value, _ONE, needs=("name",), refuses=("count", "capacity"))
 
 

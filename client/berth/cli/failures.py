@@ -1,6 +1,7 @@
 """The errors of the CLI. Each prints one line on standard error and sets the exit code.
 
-The exit codes are 0 for success, 1 for failure, 2 for a usage error, and 3 if nothing fits and --exit-code is set.
+The exit codes are 0 for success, 1 for failure, 2 for a usage error, 3 if nothing fits and --exit-code is set,
+and 4 if the answer has a caveat and --strict is set.
 """
 
 from typing import TYPE_CHECKING, Final
@@ -11,6 +12,7 @@ if TYPE_CHECKING:
     from berth.errors import BerthError
 
 UNSCHEDULABLE: Final = 3
+UNCERTAIN: Final = 4
 
 
 class CliError(click.ClickException):

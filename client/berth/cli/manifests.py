@@ -11,6 +11,7 @@ from berth.cli.printing import fields_of
 from berth.cli.session import Session
 
 if TYPE_CHECKING:
+    from berth.application import Application
     from berth.v1 import resources_pb2 as pb
     from berth.v1.group_service_pb2 import PlanGroupRequest
 
@@ -22,12 +23,27 @@ def one_item(session: Session, item: tuple[str, str] | None, filename: str | Non
     return _only(_given(session, item, filename), filename)
 
 
-def one_item_or_tree(
-    session: Session, item: tuple[str, str] | None, filename: str | None
-) -> "pb.Item | PlanGroupRequest":
-    """Like `one_item`, but if the file defines a group, return a request to plan all its manifests together."""
-    found = _given(session, item, filename)
-    return tree_of(found) or _only(found, filename)
+def single_items(application: "Application") -> "list[pb.Item] | None":
+    """Return the manifests as items, or None if calls other than Simulate would miss part of the input."""
+    from berth.items import manifest  # noqa: PLC0415 - imports protobuf
+
+    if application.applied or any(each.origin.translated for each in application.entries):
+        return None
+    found = [manifest(each.manifest) for each in application.entries]
+    return None if len(application.workloads) > 1 and tree_of(found) else found
+
+
+def needs_simulation(application: "Application") -> bool:
+    """Whether a call about one tree, or about one Pod of each manifest, would give an incomplete answer."""
+    from berth.application.values import get, pod_count  # noqa: PLC0415 - imports yaml
+
+    found = single_items(application)
+    if found is None or any(each.origin.caveats for each in application.entries):
+        return True
+    return tree_of(found) is None and any(
+        body["kind"] == "DaemonSet" or pod_count(body) != 1 or get(body, "spec", "volumeClaimTemplates")
+        for body in (each.manifest for each in application.entries)
+    )
 
 
 def subjects_of(*asked: "pb.Item | PlanGroupRequest | tuple[str, str] | Mapping[str, Any]") -> list[str]:
@@ -89,11 +105,11 @@ def items_of(session: Session, filename: str) -> "list[pb.Item]":
     """
     from berth.items import manifest  # noqa: PLC0415 - imports protobuf
     from berth.manifests.faults import Fault  # noqa: PLC0415 - imports yaml
-    from berth.manifests.files import read  # noqa: PLC0415 - imports yaml
+    from berth.manifests.files import MANIFEST_LIMIT, read  # noqa: PLC0415 - imports yaml
     from berth.manifests.objects import objects  # noqa: PLC0415 - imports yaml
 
     found = []
-    for document in read(filename, getattr(sys.stdin, "buffer", None)):
+    for document in read(filename, getattr(sys.stdin, "buffer", None), limit=MANIFEST_LIMIT):
         if isinstance(document, Fault):
             raise CliError(str(document))
         for each in objects(document):

@@ -3,19 +3,20 @@
 With --dry-run, the command reserves nothing and also accepts manifests.
 """
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from berth.cli import options
+from berth.cli import inputs, options
 from berth.cli.failures import UNSCHEDULABLE, CliError, ServerError
 from berth.cli.item_text import violation
 from berth.cli.lookup import with_uid
-from berth.cli.manifests import items_of, subjects_of, tree_of
-from berth.cli.printing import fields_of, print_data
+from berth.cli.manifests import needs_simulation, single_items, subjects_of, tree_of
+from berth.cli.printing import fields_of, print_data, print_lines
 from berth.cli.session import Session
 
 if TYPE_CHECKING:
+    from berth.application import Application
     from berth.client import Client
     from berth.v1 import placement_service_pb2 as placement_pb
     from berth.v1 import resources_pb2 as pb
@@ -32,7 +33,7 @@ _FORMS: Final = ("text", "json", "yaml", "name")
 
 @click.command(epilog=_EXAMPLES)
 @click.argument("items", type=options.item_or_group, nargs=-1, metavar="[[run/|pod/|group/]NAME]...")
-@options.file_option
+@inputs.workload_options
 @options.namespaced
 @click.option(
     "--dry-run", is_flag=True, help="Reserve nothing; plan each Run or Pod as if the earlier ones were placed."
@@ -46,7 +47,8 @@ _FORMS: Final = ("text", "json", "yaml", "name")
 def plan(
     session: Session,
     items: tuple[tuple[str, str], ...],
-    filename: str | None,
+    files: tuple[str, ...],
+    kinds: str,
     hold: float | None,
     owner_token: str,
     profile: str,
@@ -54,15 +56,25 @@ def plan(
     *,
     dry_run: bool,
     exit_code: bool,
+    strict: bool,
 ) -> None:
     """Choose where Runs, Pods or a whole group go, and reserve the capacity."""
-    if bool(items) == (filename is not None):
+    if bool(items) == bool(files):
         raise click.UsageError("name items, or give manifests with -f")
-    if filename is not None and not dry_run:
+    if files and not dry_run:
         raise click.UsageError("-f: a manifest is for --dry-run only; to reserve capacity, create the object first")
     if not dry_run and (session := session.without_fallback()).cluster:
         raise click.UsageError("--cluster is read-only: add --dry-run, or reserve on a Berth server with --server")
-    asked = [session.item(*each) for each in items] if filename is None else items_of(session, filename)
+    if strict and not files:
+        raise click.UsageError("--strict needs manifests: give them with -f")
+    asked = [session.item(*each) for each in items]
+    if files:
+        application = inputs.application_of(session, files, kinds)
+        asked = single_items(application) or []
+        if strict or needs_simulation(application):
+            data, fits = _simulated(session, application, asked, profile, form)
+            inputs.finish(data, blocked=not fits, exit_code=exit_code, strict=strict, warned=bool(application.warnings))
+            return
     named = next(filter(options.is_group, items), None)
     if named is not None and len(items) > 1:
         raise click.UsageError("a group is planned by itself: leave out the other names")
@@ -93,6 +105,28 @@ def plan(
         raise CliError(f"{len(failed)} of {len(results)} could not be planned")
     if exit_code and any(each.response.WhichOneof("result") == "unschedulable" for each in results):
         raise click.exceptions.Exit(UNSCHEDULABLE)
+
+
+def _simulated(
+    session: Session, application: "Application", asked: "list[pb.Item]", profile: str, form: str
+) -> tuple[dict[str, Any], bool]:
+    """Print the simulation of all replicas. In JSON, `results` has the plan of one Pod of each manifest in `asked`."""
+    from berth.cli.scenario import Scenario  # noqa: PLC0415 - imports gRPC
+
+    plans = [_request(each, dry_run=True, hold=None, owner_token="", profile=profile) for each in asked]
+
+    async def ask(client: "Client") -> tuple[list[str], dict[str, Any], bool]:
+        verdict = await Scenario(session, application).ask(client, profile)
+        results = (await client.plan_batch(plans)).results if plans and form != "text" and not tree_of(asked) else []
+        data = {"results": [fields_of(each) for each in results], "simulation": verdict.data()}
+        return verdict.lines(), data, verdict.answer.fits
+
+    lines, data, fits = session.about(*subjects_of(*(each.manifest for each in application.entries))).call(ask)
+    if form in ("json", "yaml"):
+        print_data(data, form)
+    elif form == "text":
+        print_lines(lines)
+    return data, fits
 
 
 def _request(

@@ -1,77 +1,93 @@
-"""Builds the request of `berth simulate`: divides the manifests into steps, and orders the cluster changes.
+"""Builds the requests of a simulation from parsed arguments, and searches for the number of candidates to add."""
 
-A step is one thing to place: a Run, a Pod, a workload such as a Deployment, or a whole tree of groups.
-"""
-
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
-from typing import Any, Final, Literal
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, replace
+from typing import Final, Literal
 
 import click
 
 from berth import items, whatif
+from berth.application import Application
 from berth.cli.candidate_specs import CandidateSpec
-from berth.cli.failures import CliError
 from berth.cli.groups import Named, listed
-from berth.cli.manifests import items_of, subjects_of
+from berth.cli.inputs import located
+from berth.cli.manifests import subjects_of
 from berth.cli.options import ANY_GROUP
-from berth.cli.printing import fields_of
 from berth.cli.session import Session
+from berth.cli.simulation_text import LIMIT_REACHED
+from berth.cli.verdict import Verdict
 from berth.client import Client
+from berth.errors import InvalidArgumentError
 from berth.v1 import simulation_pb2 as pb
 from berth.v1.group_service_pb2 import PlanGroupRequest
 from berth.v1.resources_pb2 import Item
 
-Manifest = dict[str, Any]
-_Group = tuple[str, str, str]
-"""(kind, namespace, name)."""
 _GROUPS: Final = {"PodGroup": items.pod_group, "CompositePodGroup": items.composite_pod_group}
-_APPLIED_KINDS: Final = (
-    *("Namespace", "Service", "PersistentVolumeClaim", "PersistentVolume", "StorageClass", "PriorityClass"),
-    *("RuntimeClass", "LimitRange", "ResourceQuota", "ResourceClaim", "ResourceClaimTemplate", "DeviceClass"),
-)
-"""Kinds that create no Pods but affect their placement. They are laid over the cluster."""
-_SKIPPED_KINDS: Final = (
-    *("Workload", "Ingress", "NetworkPolicy", "ConfigMap", "Secret"),
-    *("ServiceAccount", "Role", "RoleBinding", "ClusterRole", "ClusterRoleBinding"),
-    *("PodDisruptionBudget", "HorizontalPodAutoscaler", "ServiceMonitor", "CustomResourceDefinition"),
-)
-"""Kinds that create no Pods and are never sent. The server refuses any other kind that it does not know."""
+_MAX_ADDED: Final = 5000
 
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """The parsed arguments of `berth simulate`."""
+    """What to place, and how to change the cluster first."""
 
     session: Session
-    names: Sequence[Named]
-    files: Sequence[str]
-    count: int | Literal["max"] | None
-    add: Sequence[CandidateSpec]
-    resize: Sequence[CandidateSpec]
-    cordon: Sequence[CandidateSpec]
-    without: Sequence[CandidateSpec | Named]
+    application: Application
+    names: Sequence[Named] = ()
+    count: int | Literal["max"] | None = None
+    copies: int | Literal["max"] | None = None
+    add: Sequence[CandidateSpec] = ()
+    resize: Sequence[CandidateSpec] = ()
+    cordon: Sequence[CandidateSpec] = ()
+    drain: Sequence[CandidateSpec] = ()
+    without: Sequence[CandidateSpec | Named] = ()
 
-    def run(self, profile: str) -> pb.SimulateResponse:
-        """Read the files and ask the server. Raises UsageError and CliError."""
-        if not self.names and not self.files:
-            raise click.UsageError("name items or groups, or give manifests with -f")
-        manifests = [fields_of(each.manifest) for name in self.files for each in items_of(self.session, name)]
-        given, applied = list(_steps(manifests)), [each for each in manifests if each.get("kind") in _APPLIED_KINDS]
-        if not self.names and not given:
-            raise CliError(f"{', '.join(self.files)}: found no objects to place")
+    def run(self, profile: str) -> Verdict:
+        """Ask the server. Raises UsageError and CliError."""
+        workloads = self.application.workloads
+        if self.count and self.copies:
+            raise click.UsageError("give --count or --copies, not both")
+        if self.count and (title := next((each.title for each in workloads if each.title), "")):
+            if self.names or len(workloads) > 1:
+                raise click.UsageError(f"--count cannot copy {title} separately; use --copies for the whole input")
+            return replace(self, count=None, copies=self.count).run(profile)
+        automatic = sum(not each.count for each in self.add)
+        if automatic > 1 or (automatic and "max" in (self.count, self.copies)):
+            raise click.UsageError("--add: give `auto` once, and not together with `max`")
+        manifests = [each.manifest for each in self.application.entries]
+        drained = ["Pod" if each.is_node else "Run" for each in self.drain]
+        session = self.session.about(*subjects_of(*self.names, *manifests), *drained)
+        return session.call(lambda client: self.ask(client, profile))
+
+    async def ask(self, client: Client, profile: str) -> Verdict:
+        """Like `run`, with an open client and valid arguments."""
+        application = self.application
+        try:
+            if all(each.count for each in self.add):
+                return await self._once(client, profile, 0)
+            room = _MAX_ADDED - sum(each.count for each in self.add)
+            return await _fewest(lambda added: self._once(client, profile, added), room, int(self.copies or 1))
+        except InvalidArgumentError as error:
+            loose = application.without_gangs() if "does not watch" in error.message else application
+            if len(loose.entries) < len(application.entries):
+                return await replace(self, application=loose).ask(client, profile)
+            raise located(application, error, len(self.names)) from None
+
+    async def _once(self, client: Client, profile: str, automatic: int) -> Verdict:
+        application = self.application
         # If no existing object is named, `--add pods=2` adds Runtime Pods to the namespace of the first manifest.
-        namespace = self.session.settings.namespace if self.names else given[0][0]
+        first = application.entries[0].origin if application.entries and not self.names else self.session.settings
+        named = [whatif.step(await self._named(client, each), self.count) for each in self.names]
+        answer = await client.simulate(
+            *named,
+            *application.steps(self.count),
+            changes=await self._changes(client, first.namespace, automatic),
+            objects=application.objects,
+            copies=self.copies,
+            profile=profile,
+        )
+        return Verdict(application, answer, counting=self.count == "max", copies=bool(self.copies))
 
-        async def ask(client: Client) -> pb.SimulateResponse:
-            subjects = [*[await self._named(client, each) for each in self.names], *(each for _, each in given)]
-            steps = [whatif.step(each, self.count) for each in subjects]
-            changes = await self._changes(client, namespace)
-            return await client.simulate(*steps, changes=changes, objects=applied, profile=profile)
-
-        return self.session.about(*subjects_of(*self.names, *(each for _, each in given))).call(ask)
-
-    async def _changes(self, client: Client, pool_namespace: str) -> list[pb.ClusterChange]:
+    async def _changes(self, client: Client, pool_namespace: str, automatic: int) -> list[pb.ClusterChange]:
         def key(spec: CandidateSpec) -> pb.CandidateKey:
             namespace = self.session.settings.namespace if spec.name else pool_namespace
             return whatif.node(spec.name) if spec.is_node else whatif.runtime_pod(spec.name, namespace=namespace)
@@ -80,9 +96,11 @@ class Scenario:
             key(each) if isinstance(each, CandidateSpec) else await self._named(client, each) for each in self.without
         ]
         return [
-            *(whatif.add(key(each), each.count, each.capacity) for each in self.add),
+            *(whatif.add(key(each), each.count, each.capacity) for each in self.add if each.count),
+            *(whatif.add(key(each), automatic, each.capacity) for each in self.add if automatic and not each.count),
             *(whatif.resize(key(each), each.capacity) for each in self.resize),
             *(whatif.cordon(key(each)) for each in self.cordon),
+            *(whatif.drain(key(each)) for each in self.drain),
             *map(whatif.without, gone),
         ]
 
@@ -95,47 +113,25 @@ class Scenario:
         return self.session.item(kind, name)
 
 
-def _steps(manifests: Sequence[Manifest]) -> Iterator[tuple[str, Manifest | PlanGroupRequest]]:
-    """Yield each step's namespace and what it places. A tree of groups is one step, ordered by its first manifest."""
-    manifests = [each for each in manifests if each.get("kind") not in (*_SKIPPED_KINDS, *_APPLIED_KINDS)]
-    parents = {own: _parent(each) for each in manifests if (own := _own(each))}
-    steps: dict[_Group | int, list[Manifest]] = {}
-    for number, each in enumerate(manifests):
-        at, chain = _own(each) or _parent(each), list[_Group]()
-        while at is not None and at not in chain:
-            chain.append(at)
-            at = parents.get(at)
-        steps.setdefault(chain[-1] if chain else number, []).append(each)
-    for first, *others in steps.values():
-        yield _namespace(first), items.inline_group(first, *others) if others or _own(first) else first
-
-
-def _own(manifest: Manifest) -> _Group | None:
-    match manifest:
-        case {"kind": str(kind), "metadata": {"name": str(name)}} if kind in _GROUPS:
-            return kind, _namespace(manifest), name
-    return None
-
-
-def _parent(manifest: Manifest) -> _Group | None:
-    """Return the group that a manifest belongs to, looking inside Pod and Job templates, or None."""
-    part: Any = manifest
-    while True:
-        match part:
-            case {"spec": {"parentCompositePodGroupName": str(name)}} if name:
-                return "CompositePodGroup", _namespace(manifest), name
-            case {"spec": {"schedulingGroup": {"podGroupName": str(name)}}}:
-                return "PodGroup", _namespace(manifest), name
-            case {"kind": "Run", "metadata": {"annotations": {"berth.dev/pod-group-name": str(name)}}}:
-                return "PodGroup", _namespace(manifest), name
-            case {"spec": {"template": inner} | {"jobTemplate": inner}} | {"template": inner}:
-                part = inner
-            case _:
-                return None
-
-
-def _namespace(manifest: Manifest) -> str:
-    match manifest:
-        case {"metadata": {"namespace": str(namespace)}}:
-            return namespace
-    return ""
+async def _fewest(attempt: Callable[[int], Awaitable[Verdict]], room: int, copies: int) -> Verdict:
+    """Find the fewest added candidates with which everything fits, by doubling and then by bisection."""
+    best = await attempt(0)
+    if best.answer.fits:
+        return replace(best, conclusion="nothing needs to be added")
+    # More than one candidate for each Pod or Run cannot help.
+    most = max(min(room, copies * sum(each.items_requested for each in best.results())), 1)
+    low = high = 0
+    while not best.answer.fits:
+        if any(each.reason == LIMIT_REACHED for each in best.results()):
+            return replace(best, conclusion=f"the search reached a limit after adding {high}")
+        if high == most:
+            return replace(best, conclusion=f"adding {high} like {best.answer.added[-1].like} is not enough")
+        low, high = high, min(high * 2 or 1, most)
+        best = await attempt(high)
+    while high - low > 1:
+        middle = (low + high) // 2
+        if (tried := await attempt(middle)).answer.fits:
+            best, high = tried, middle
+        else:
+            low = middle
+    return replace(best, conclusion=f"add {high} like {best.answer.added[-1].like}")

@@ -1,6 +1,6 @@
 """`berth simulate`: tests placements on a copy of the cluster, with optional changes.
 
-This module parses the command line. `scenario` builds the request, and `simulation_text` formats the response.
+This module parses the command line. `scenario` builds the request, and `verdict` formats the response.
 """
 
 import re
@@ -9,15 +9,16 @@ from typing import Any, Literal
 import click
 
 from berth.cli import candidate_specs as specs
-from berth.cli import options
-from berth.cli.failures import UNSCHEDULABLE
-from berth.cli.printing import fields_of, print_data, print_lines
+from berth.cli import inputs, options
+from berth.cli.printing import print_data, print_lines
 from berth.cli.session import Session
 
 _EXAMPLES = """\b
 Examples:
   berth simulate -f job.yaml --exit-code         exit with 3 if it does not fit
   berth simulate -f run.yaml --count max         count how many copies fit
+  berth simulate -f app/ --add nodes=auto        find how many more Nodes it needs
+  berth simulate --drain node/n1                 check that its Pods fit elsewhere
   berth simulate train-7 --add pods=2:gpu=8      add two Runtime Pods with 8 GPUs
   berth simulate -f web.yaml --add node/n1=3 --cordon node/n2 --without group/old
 """
@@ -31,18 +32,17 @@ def _count(value: str) -> int | Literal["max"]:
 
 @click.command(epilog=_EXAMPLES)
 @click.argument("names", type=options.item_or_group, nargs=-1, metavar="[[run/|pod/|group/]NAME]...")
-@click.option(
-    "-f", "--filename", "files", multiple=True, metavar="FILE|-", help="Manifests to place after any named objects."
-)
+@inputs.workload_options
 @options.namespaced
 @click.option("--count", type=_count, metavar="N|max", help="Place this many new copies of each Run, Pod or group.")
+@click.option("--copies", type=_count, metavar="N|max", help="Place this many copies of the whole input.")
 @click.option(
     "--add",
     type=specs.added,
     multiple=True,
     metavar="WHAT=N[:CAPACITY]",
     help="Add N Runtime Pods (pods=N), N Nodes (nodes=N), or N copies of node/NAME or candidate/NAME."
-    " CAPACITY sets their resources, as in gpu=8,runs=4.",
+    " CAPACITY sets their resources, as in gpu=8,runs=4. N=auto finds the fewest that are enough.",
 )
 @click.option(
     "--resize",
@@ -55,6 +55,13 @@ def _count(value: str) -> int | Literal["max"]:
     "--cordon", type=specs.candidate, multiple=True, metavar="WHAT", help="Cordon node/NAME or candidate/NAME."
 )
 @click.option(
+    "--drain",
+    type=specs.candidate,
+    multiple=True,
+    metavar="WHAT",
+    help="Cordon node/NAME, and place its Pods elsewhere.",
+)
+@click.option(
     "--without",
     type=specs.removed,
     multiple=True,
@@ -65,15 +72,29 @@ def _count(value: str) -> int | Literal["max"]:
 @options.output("text", "wide", "json", "yaml", default="text")
 @click.option("--exit-code", is_flag=True, help="Exit with 3 unless everything fits.")
 @options.reads
-def simulate(session: Session, profile: str, form: str, *, exit_code: bool, **given: Any) -> None:
+def simulate(
+    session: Session,
+    files: tuple[str, ...],
+    kinds: str,
+    profile: str,
+    form: str,
+    *,
+    exit_code: bool,
+    strict: bool,
+    **given: Any,
+) -> None:
     """Place Runs, Pods and groups one after another on a copy of the cluster."""
     from berth.cli.scenario import Scenario  # noqa: PLC0415 - imports gRPC
-    from berth.cli.simulation_text import lines  # noqa: PLC0415 - imports protobuf
 
-    answer = Scenario(session, **given).run(profile)
+    if not (files or given["names"] or given["drain"]):
+        raise click.UsageError("name items or groups, or give manifests with -f")
+    application = inputs.application_of(session, files, kinds, required=not (given["names"] or given["drain"]))
+    verdict = Scenario(session, application, **given).run(profile)
+    data = verdict.data()
     if form in ("json", "yaml"):
-        print_data(fields_of(answer), form)
+        print_data(data, form)
     else:
-        print_lines(line for result in answer.results for line in lines(result, wide=form == "wide"))
-    if exit_code and not answer.fits:
-        raise click.exceptions.Exit(UNSCHEDULABLE)
+        print_lines(verdict.lines(wide=form == "wide"))
+    inputs.finish(
+        data, blocked=not verdict.answer.fits, exit_code=exit_code, strict=strict, warned=bool(application.warnings)
+    )

@@ -8,7 +8,7 @@ from berth.cli.item_text import caveat, reasons_of
 from berth.v1 import simulation_pb2 as pb
 
 MOST_CANDIDATES: Final = 8
-_LIMIT_REACHED: Final = "LimitReached"
+LIMIT_REACHED: Final = "LimitReached"
 
 
 def lines(result: pb.SimulationResult, *, wide: bool) -> Iterator[str]:
@@ -19,7 +19,7 @@ def lines(result: pb.SimulationResult, *, wide: bool) -> Iterator[str]:
 
 
 def _verdict(result: pb.SimulationResult) -> str:
-    least = "at least " if result.reason == _LIMIT_REACHED else ""
+    least = "at least " if result.reason == LIMIT_REACHED else ""
     if result.per_node:
         return f"fits on {least}{result.placed} of {group_text.counted(result.requested, 'Node')}"
     if result.requested == 1 and not least:
@@ -40,7 +40,7 @@ def _details(result: pb.SimulationResult, *, wide: bool) -> Iterator[str]:
         yield f"on {names}" + (f" and {hidden} more; see -o wide" if hidden else "")
     if result.group.HasField("root") and group_text.is_blocked(result.group):
         needs = group_text.needs(result.group.root)
-        yield "The next copy does not fit." if result.placed else needs.replace(result.title, "It")
+        yield "The next copy does not fit." if result.placed else "It needs " + needs.partition(" needs ")[2]
         yield from group_text.outcome(result.group, most=None if wide else group_text.MOST_DOMAINS)
         yield from group_text.caveats(result.group)
         return

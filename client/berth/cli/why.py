@@ -4,14 +4,15 @@ from typing import TYPE_CHECKING
 
 import click
 
-from berth.cli import options, subjects
-from berth.cli.failures import UNSCHEDULABLE
-from berth.cli.manifests import one_item_or_tree, subjects_of
+from berth.cli import inputs, options, subjects
+from berth.cli.manifests import needs_simulation, single_items, subjects_of, tree_of
 from berth.cli.printing import print_data, print_lines
 from berth.cli.session import Session
 
 if TYPE_CHECKING:
+    from berth.application import Application
     from berth.cli.explanation import Explanation
+    from berth.client import Client
 
 _EXAMPLES = """\b
 Examples:
@@ -20,13 +21,13 @@ Examples:
   berth why deployment/web                   the Pending Pods of a workload
   berth why pod/web-1 --cluster kubernetes   without a server
   berth why group/training                   a PodGroup or a CompositePodGroup
-  berth why -f run.yaml --exit-code          a manifest; exit with 3 if nothing fits
+  berth why -f run.yaml --exit-code          manifests; exit with 3 unless all fit
 """
 
 
 @click.command(epilog=_EXAMPLES)
 @click.argument("item", type=subjects.subject, metavar="[[KIND/]NAME]", required=False)
-@options.file_option
+@inputs.workload_options
 @options.namespaced
 @options.all_namespaces
 @click.option("-l", "--selector", default="", metavar="SELECTOR", help="Without a name: select by labels.")
@@ -37,13 +38,15 @@ Examples:
 def why(
     session: Session,
     item: tuple[str, str] | None,
-    filename: str | None,
+    files: tuple[str, ...],
+    kinds: str,
     selector: str,
     profile: str,
     form: str,
     *,
     everywhere: bool,
     exit_code: bool,
+    strict: bool,
 ) -> None:
     """Show why a Run, Pod or group is pending, what would help, and its position in the queue.
 
@@ -52,19 +55,24 @@ def why(
 
     Berth does not preempt, so the answer assumes that nothing is evicted.
     """
-    is_overview = filename is None and (item is None or subjects.is_workload(item))
+    is_overview = not files and (item is None or subjects.is_workload(item))
     if (everywhere or selector) and not is_overview:
         raise click.UsageError("-A and -l cannot be used with -f or the name of one Run, Pod or group")
-    if is_overview:
+    if files and item is not None:
+        raise click.UsageError("name one item, or give its manifest with -f")
+    application = inputs.application_of(session, files, kinds) if files else None
+    if application is not None:
+        answer = _of_files(session, application, profile)
+    elif item is None or is_overview:
         answer = _overview(session, "" if everywhere else session.settings.namespace, selector, item, profile)
     else:
-        answer = _one(session, item, filename, profile)
+        answer = _one(session, item, profile)
     if form == "text":
         print_lines(answer.lines)
     else:
         print_data(answer.data, form)
-    if exit_code and answer.blocked:
-        raise click.exceptions.Exit(UNSCHEDULABLE)
+    warned = application is not None and bool(application.warnings)
+    inputs.finish(answer.data, blocked=answer.blocked, exit_code=exit_code, strict=strict, warned=warned)
 
 
 def _overview(
@@ -78,11 +86,32 @@ def _overview(
     )
 
 
-def _one(session: Session, item: tuple[str, str] | None, filename: str | None, profile: str) -> "Explanation":
+def _one(session: Session, item: tuple[str, str], profile: str) -> "Explanation":
     from berth.cli.explanation import explained, explained_name  # noqa: PLC0415 - imports gRPC
 
-    if item is not None and filename is None and item[0] == subjects.ANY_KIND:
+    if item[0] == subjects.ANY_KIND:
         return session.call(lambda client: explained_name(client, session, item[1], profile))
-    named = item if item is not None and filename is None and options.is_group(item) else None
-    asked = named or one_item_or_tree(session, item, filename)
+    asked = item if options.is_group(item) else session.item(*item)
     return session.about(*subjects_of(asked)).call(lambda client: explained(client, session, asked, profile))
+
+
+def _of_files(session: Session, application: "Application", profile: str) -> "Explanation":
+    """Explain one Pod, Run or tree in full. Simulate anything larger, and keep the JSON fields of its first Pod."""
+    from berth.cli.explanation import Explanation, explained  # noqa: PLC0415 - imports gRPC
+    from berth.cli.scenario import Scenario  # noqa: PLC0415 - imports gRPC
+    from berth.errors import InvalidArgumentError  # noqa: PLC0415 - imports gRPC
+
+    found = single_items(application) if len(application.workloads) == 1 else None
+    single = (tree_of(found) or found[0]) if found else None
+
+    async def ask(client: "Client") -> Explanation:
+        if single is not None and not needs_simulation(application):
+            try:
+                return await explained(client, session, single, profile)
+            except InvalidArgumentError as error:
+                raise inputs.located(application, error) from None
+        verdict = await Scenario(session, application).ask(client, profile)
+        first = {} if single is None else (await explained(client, session, single, profile)).data
+        return Explanation(verdict.lines(remedies=True), verdict.data() | first, not verdict.answer.fits)
+
+    return session.about(*subjects_of(*(each.manifest for each in application.entries))).call(ask)

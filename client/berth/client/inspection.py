@@ -4,7 +4,7 @@ An item is a Run or a Pod. A candidate is where an item can go: a Runtime Pod fo
 """
 
 from collections.abc import AsyncGenerator, Mapping, Sequence
-from typing import Any
+from typing import Any, Literal
 
 from berth import whatif
 from berth.client.transport import Transport, read_options
@@ -67,6 +67,7 @@ class InspectionCalls(Transport):
         *steps: whatif.StepLike,
         changes: Sequence[simulation_pb.ClusterChange] = (),
         objects: Sequence[Mapping[str, Any]] = (),
+        copies: int | Literal["max"] | None = None,
         profile: str = "",
         max_view_age: float | None = None,
         any_replica: bool = False,
@@ -75,10 +76,13 @@ class InspectionCalls(Transport):
 
         `changes` are applied to the copy first. Use `berth.whatif` to build them, and to build a step that places
         several copies of an item or group. `objects` are manifests that affect placement, such as claims and classes.
+        `copies` repeats all steps. `berth.application` turns files and lists of manifests into steps and objects.
         """
         request = simulation_pb.SimulateRequest(
             steps=[each if isinstance(each, simulation_pb.SimulationStep) else whatif.step(each) for each in steps],
             changes=changes,
+            copies=0 if copies == "max" else copies or 0,
+            fill_copies=copies == "max",
             objects=[to_item(each).manifest for each in objects],
             read=read_options(profile, max_view_age, any_replica=any_replica),
         )

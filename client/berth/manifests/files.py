@@ -12,17 +12,21 @@ from berth.manifests.documents import Document, documents
 from berth.manifests.faults import Fault, shown
 
 STDIN: Final = "-"
+MANIFEST_LIMIT: Final = 64 * 2**20
+"""The most bytes in one file of manifests to place."""
 _SUFFIXES: Final = (".yaml", ".yml", ".json")
 
 
-def read(source: str, stdin: BinaryIO | None, *, recursive: bool = True) -> Iterator[Document | Fault]:
+def read(
+    source: str, stdin: BinaryIO | None, *, recursive: bool = True, limit: int | None = None
+) -> Iterator[Document | Fault]:
     """Yield the documents of a file, of a folder's manifests in path order, or of standard input (`-`).
 
     In a folder it reads *.yaml, *.yml and *.json, ignoring case, and skips hidden files and folders. `stdin` may be
-    closed or None.
+    closed or None. A file of more than `limit` bytes is a Fault.
     """
     if source == STDIN:
-        yield from _from_stdin(stdin)
+        yield from _from_stdin(stdin, limit)
         return
     paths: list[str | Fault] = [source]
     if Path(source).is_dir():
@@ -32,16 +36,27 @@ def read(source: str, stdin: BinaryIO | None, *, recursive: bool = True) -> Iter
             yield path
             continue
         try:
-            data = Path(path).read_bytes()
+            with Path(path).open("rb") as file:
+                data = _bounded(file, limit)
         except OSError as error:
             yield Fault(shown(path), 0, str(error.strerror))
+        except ValueError as error:
+            yield Fault(shown(path), 0, str(error))
         else:
             yield from documents(path, data, json_only=path.lower().endswith(".json"))
 
 
-def _from_stdin(stdin: BinaryIO | None) -> Iterator[Document | Fault]:
+def _bounded(file: BinaryIO, limit: int | None) -> bytes:
+    if limit is None:
+        return file.read()
+    if len(data := file.read(limit + 1)) > limit:
+        raise ValueError(f"is larger than the limit of {limit // 2**20} MiB")
+    return data
+
+
+def _from_stdin(stdin: BinaryIO | None, limit: int | None) -> Iterator[Document | Fault]:
     try:
-        data = stdin.read() if stdin is not None else None
+        data = _bounded(stdin, limit) if stdin is not None else None
     except (OSError, ValueError) as error:  # a closed stream raises ValueError
         yield Fault("stdin", 0, str(error))
         return

@@ -51,7 +51,7 @@ def test_wrong_command_lines(arguments: list[str], want: str) -> None:
             ["why", "-f", "-"], "- 1", "error: stdin: document 1: must be an object with kind", id="no-object"
         ),
         pytest.param(
-            ["why", "-f", "-"],
+            ["score", "-f", "-"],
             "kind: Run\n---\nkind: Run",
             "error: -: has 2 objects; give one, or use",
             id="two-objects",

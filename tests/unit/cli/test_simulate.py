@@ -50,6 +50,13 @@ def test_a_file_with_several_trees_and_items(cluster: Cluster) -> None:
         "Pod ns/big: does not fit",
         "  No candidate fits: 1 considered",
         "    1  InsufficientCPU  cpu: needs 3, free 2 (n1)",
+        "",
+        "KIND                NAME      PLACED   FITS",
+        "CompositePodGroup   ns/top    1/1      yes",
+        "PodGroup            ns/runs   1/1      yes",
+        "Pod                 ns/big    0/1      no",
+        "",
+        "2 of 3 workloads fit (2 of 3 Pods and Runs)",
     ]
     assert result.exit_code == 3
 

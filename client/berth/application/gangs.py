@@ -1,0 +1,140 @@
+"""Expresses Pod sets as Jobs, and the gangs and topologies of other projects as PodGroups."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from berth.application.kinds import KindRule
+from berth.application.model import Entry, Origin
+from berth.application.pod_sets import PodSet, Scope
+from berth.application.values import JSON, TEMPLATES, get, mapping, pod_count, put, sequence, text
+
+FOREIGN_GROUPS: Final = ("scheduling.x-k8s.io", "scheduling.sigs.k8s.io", "scheduling.volcano.sh")
+"""The API groups of other projects' PodGroups, whose minimum is `spec.minMember`."""
+_LINKS: Final = (
+    ("labels", "scheduling.x-k8s.io/pod-group"),
+    ("labels", "pod-group.scheduling.sigs.k8s.io"),
+    ("annotations", "scheduling.k8s.io/group-name"),
+    ("annotations", "scheduling.volcano.sh/group-name"),
+)
+_KUEUE: Final = "kueue.x-k8s.io/"
+_REQUIRED: Final = f"{_KUEUE}podset-required-topology"
+_MAX_DOMAINS: Final = 1000
+
+
+@dataclass(slots=True)
+class _Gang:
+    topology: str
+    members: list[Entry] = field(default_factory=list)
+
+
+def expanded(whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str) -> Iterator[Entry]:
+    """Yield Jobs and PodGroups that need the same capacity as the Pod sets of an object. Raises InputError."""
+    copies = whole.number(kind.copies, 1)
+    sets = [each for each in sets if each.replicas * each.size * copies]
+    gangs: dict[str, _Gang] = {}
+    loose: list[Entry] = []
+    for number, each in enumerate(sets):
+        own, template = f"{name}-{each.name}-{number}", _labelled(each, kind, name)
+        annotations = mapping(template, "metadata", "annotations")
+        key = ("metadata", "annotations", kind.exclusive.annotation if kind.exclusive else "")
+        exclusive = text(each.parent, *key) or text(whole.value, *key)
+        if not (topology := exclusive or text(annotations, _REQUIRED)):
+            loose.append(_job(whole.origin, own, template, each, copies * each.replicas * each.size))
+            continue
+        # A copy is a unit of its own. Without copies, an exclusive topology applies to each replica.
+        per_replica = bool(exclusive) and not kind.copies
+        units, size = (each.replicas, each.size) if per_replica else (copies, each.replicas * each.size)
+        if units > _MAX_DOMAINS:
+            raise whole.error(f"has {units} replicas with a topology; at most {_MAX_DOMAINS} can be simulated")
+        shared = "group" if exclusive and kind.copies else text(annotations, f"{_KUEUE}podset-group-name")
+        for unit in range(units):
+            group = f"{name}-{shared}-{unit}" if shared else f"{own}-{unit}"
+            made = _apart(template, kind.exclusive.label, group, topology) if kind.exclusive and exclusive else template
+            job = _job(whole.origin, f"{own}-{unit}", made, each, size)
+            gangs.setdefault(group, _Gang(topology)).members.append(job)
+    total = copies * sum(each.replicas * each.size for each in sets)
+    is_gang = kind.gang or get(whole.value, "metadata", "labels", kind.gang_label) is not None
+    minimum = whole.number(kind.minimum, 0) or (total if is_gang else 0)
+    for group, gang in gangs.items():
+        size = sum(pod_count(each.manifest) for each in gang.members)
+        minimum -= size
+        yield from _grouped(group, size, gang.topology, gang.members, whole.origin)
+    yield from _grouped(name, minimum, "", loose, whole.origin) if minimum > 0 and loose else loose
+
+
+def linked(entries: Sequence[Entry], foreign: Sequence[Entry]) -> list[Entry]:
+    """Join Pods to the other projects' PodGroups that they name, and apply Kueue's topology to built-in kinds."""
+    known = {(each.origin.namespace, each.origin.source.name): each for each in foreign}
+    found: list[Entry] = []
+    made: set[tuple[str, str]] = set()
+    for each in entries:
+        manifest, origin = each.manifest, each.origin
+        template = mapping(manifest, *TEMPLATES[manifest["kind"]]) if manifest["kind"] in TEMPLATES else {}
+        metadata = mapping(template, "metadata")
+        _note_kueue(origin, metadata)
+        name = next(filter(None, (text(metadata, *path) for path in _LINKS)), "")
+        topology, minimum, owner = text(metadata, "annotations", _REQUIRED), 0, origin
+        if get(template, "spec", "schedulingGroup") or get(manifest, "spec", "scheduling"):
+            name = ""
+        elif group := known.get((origin.namespace, name)):
+            owner = group.origin
+            minimum = max(Scope(group.manifest, (), owner).number("spec.minMember", 1), 1)
+        elif name:
+            origin.caveats.append(f"its PodGroup {name}, which is not in the input")
+        elif topology and manifest["kind"] in ("Job", "CronJob", "StatefulSet"):
+            name, minimum = text(manifest, "metadata", "name") or "hypothetical", pod_count(manifest)
+        elif topology and (total := text(metadata, "annotations", f"{_KUEUE}pod-group-total-count")).isdecimal():
+            name, minimum = text(metadata, "labels", f"{_KUEUE}pod-group-name"), int(total[:9])
+        if not name or minimum < 1:
+            found.append(each)
+            continue
+        head, member = _grouped(name, minimum, topology, [each], owner)
+        found += [member] if (origin.namespace, name) in made else [head, member]
+        made.add((origin.namespace, name))
+    return found
+
+
+def _note_kueue(origin: Origin, metadata: JSON) -> None:
+    if queue := text(origin.source.body, "metadata", "labels", f"{_KUEUE}queue-name"):
+        origin.caveats.append(f"the quota and flavors of the Kueue queue {queue}")
+    if get(metadata, "annotations", f"{_KUEUE}podset-slice-required-topology"):
+        origin.caveats.append("the topology of Kueue's slices")
+
+
+def _grouped(name: str, minimum: int, topology: str, members: Sequence[Entry], origin: Origin) -> Iterator[Entry]:
+    origin.translated = True
+    spec: JSON = {"schedulingPolicy": {"gang": {"minCount": minimum}}}
+    if topology:
+        spec["schedulingConstraints"] = {"topology": [{"key": topology}]}
+    first = members[0].manifest
+    if priority_class := text(first, *TEMPLATES[first["kind"]], "spec", "priorityClassName"):
+        spec["priorityClassName"] = priority_class
+    yield Entry({"kind": "PodGroup", "metadata": {"name": name, "namespace": origin.namespace}, "spec": spec}, origin)
+    for each in members:
+        path = (*TEMPLATES[each.manifest["kind"]], "spec", "schedulingGroup")
+        yield replace(each, manifest=put(each.manifest, path, {"podGroupName": name}))
+
+
+def _job(origin: Origin, name: str, template: JSON, source: PodSet, count: int) -> Entry:
+    metadata, spec = {"name": name, "namespace": origin.namespace}, {"parallelism": count, "template": template}
+    return Entry({"kind": "Job", "metadata": metadata, "spec": spec}, origin, source.path)
+
+
+def _labelled(pods: PodSet, kind: KindRule, name: str) -> JSON:
+    added = {key: value.replace("{name}", name).replace("{set}", pods.name) for key, value in kind.labels.items()}
+    return _with_labels(pods.template, added)
+
+
+def _with_labels(template: JSON, added: dict[str, str]) -> JSON:
+    changed: JSON = put(template, ("metadata", "labels"), {**mapping(template, "metadata", "labels"), **added})
+    return changed
+
+
+def _apart(template: JSON, label: str, value: str, topology: str) -> JSON:
+    """Keep the Pods out of every domain that has a Pod with another value of the label."""
+    value = value[-63:].lstrip("-.")
+    others = [{"key": label, "operator": "Exists"}, {"key": label, "operator": "NotIn", "values": [value]}]
+    term = {"labelSelector": {"matchExpressions": others}, "topologyKey": topology, "namespaceSelector": {}}
+    path = ("spec", "affinity", "podAntiAffinity", "requiredDuringSchedulingIgnoredDuringExecution")
+    return _with_labels(put(template, path, [*sequence(template, *path), term]), {label: value})

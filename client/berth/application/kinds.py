@@ -1,0 +1,102 @@
+"""Loads the descriptions of custom kinds: the built-in ones from kinds.yaml, and a user's from a file like it."""
+
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from berth.application.model import InputError
+from berth.manifests import files
+from berth.manifests.faults import Fault, shown
+
+
+class _Strict(msgspec.Struct, frozen=True, kw_only=True, rename="camel", forbid_unknown_fields=True):
+    pass
+
+
+class PodSetRule(_Strict, frozen=True, kw_only=True):
+    """Where a kind describes Pods that are alike. Paths are dotted, and relative to each element of `each`."""
+
+    each: str = ""
+    name: str = ""
+    name_from: str = "name"
+    template: tuple[str, ...] = ()
+    default_template: dict[str, Any] | None = None
+    pod_fields: str = ""
+    replicas: str = ""
+    default_replicas: int = 1
+    min_replicas: str = ""
+    max_replicas: str = ""
+    size: str = ""
+    max_size: str = ""
+    size_offset: int = 0
+    when: dict[str, list[Any]] = {}
+    unless: str = ""
+    caveats: dict[str, str] = {}
+
+    def __post_init__(self) -> None:
+        if not (self.template or self.pod_fields or self.default_template):
+            raise ValueError("a Pod set needs a template")
+
+
+class Exclusive(_Strict, frozen=True, kw_only=True):
+    """The annotation that gives each replica a topology domain of its own, and the label that tells replicas apart."""
+
+    annotation: str
+    label: str
+
+
+class Embeds(_Strict, frozen=True, kw_only=True):
+    """Where a kind contains whole objects or, if `kind` is set, the spec of an object of that kind."""
+
+    path: str
+    each: str = ""
+    group: str = ""
+    kind: str = ""
+
+
+class KindRule(_Strict, frozen=True, kw_only=True):
+    """The description of one kind."""
+
+    group: str
+    kind: str
+    pod_sets: tuple[PodSetRule, ...] = ()
+    embeds: Embeds | None = None
+    copies: str = ""
+    gang: bool = False
+    gang_label: str = ""
+    minimum: str = ""
+    exclusive: Exclusive | None = None
+    labels: dict[str, str] = {}
+    caveats: dict[str, str] = {}
+
+
+class _File(_Strict, frozen=True, kw_only=True):
+    kinds: list[KindRule]
+
+
+Rules = dict[tuple[str, str], KindRule]
+"""By API group and kind."""
+
+
+def load(filename: str = "") -> Rules:
+    """Return the built-in descriptions, with those of a file added or replacing them. Raises InputError."""
+    return {**_built_in(), **(_read(filename) if filename else {})}
+
+
+@cache
+def _built_in() -> Rules:
+    return _read(str(Path(__file__).with_name("kinds.yaml")))
+
+
+def _read(filename: str) -> Rules:
+    found: Rules = {}
+    for document in files.read(filename, None, limit=files.MANIFEST_LIMIT):
+        if isinstance(document, Fault):
+            raise InputError(str(document))
+        try:
+            found |= {(each.group, each.kind): each for each in msgspec.convert(document.value, _File).kinds}
+        except msgspec.ValidationError as error:
+            raise InputError(shown(f"{document.source}: {error}")) from None
+    return found

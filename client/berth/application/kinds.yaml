@@ -1,0 +1,97 @@
+# Where custom kinds keep their Pod templates, counts and minimum. docs/tasks/simulate.md describes the format.
+kinds:
+  - group: jobset.x-k8s.io
+    kind: JobSet
+    labels: {jobset.sigs.k8s.io/jobset-name: "{name}", jobset.sigs.k8s.io/replicatedjob-name: "{set}"}
+    exclusive: {annotation: alpha.jobset.sigs.k8s.io/exclusive-topology, label: jobset.sigs.k8s.io/job-key}
+    caveats: {spec.scheduling: the scheduling policy of the JobSet}
+    podSets:
+      - each: spec.replicatedJobs
+        template: [template.spec.template]
+        replicas: replicas
+        size: template.spec.parallelism
+        maxSize: template.spec.completions
+        caveats:
+          dependsOn: the order of its Jobs; all are placed at once
+          template.spec.scheduling: the scheduling policy of its Jobs
+  - group: leaderworkerset.x-k8s.io
+    kind: LeaderWorkerSet
+    copies: spec.replicas
+    labels: {leaderworkerset.sigs.k8s.io/name: "{name}"}
+    exclusive: {annotation: leaderworkerset.sigs.k8s.io/exclusive-topology, label: leaderworkerset.sigs.k8s.io/group-key}
+    caveats:
+      spec.leaderWorkerTemplate.subGroupPolicy: its subgroups
+      spec.leaderWorkerTemplate.volumeClaimTemplates: its volume claim templates
+    podSets:
+      - name: leader
+        template: [spec.leaderWorkerTemplate.leaderTemplate, spec.leaderWorkerTemplate.workerTemplate]
+      - {name: worker, template: [spec.leaderWorkerTemplate.workerTemplate], size: spec.leaderWorkerTemplate.size, sizeOffset: -1}
+  - group: ray.io
+    kind: RayCluster
+    labels: {ray.io/cluster: "{name}", ray.io/group: "{set}"}
+    gangLabel: ray.io/gang-scheduling-enabled
+    caveats: {spec.enableInTreeAutoscaling: the autoscaler's container and the workers that it adds}
+    podSets:
+      - {name: headgroup, template: [spec.headGroupSpec.template]}
+      - each: spec.workerGroupSpecs
+        nameFrom: groupName
+        template: [template]
+        replicas: replicas
+        defaultReplicas: 0
+        minReplicas: minReplicas
+        maxReplicas: maxReplicas
+        size: numOfHosts
+        unless: suspend
+  - group: ray.io
+    kind: RayJob
+    embeds: {path: spec.rayClusterSpec, group: ray.io, kind: RayCluster}
+    caveats: {spec.clusterSelector: the existing RayCluster that it runs on}
+    podSets:
+      - name: submitter
+        when: {spec.submissionMode: [null, K8sJobMode]}
+        template: [spec.submitterPodTemplate]
+        defaultTemplate: {spec: {containers: [{name: submitter, resources: {requests: {cpu: 500m, memory: 200Mi}}}]}}
+  - group: ray.io
+    kind: RayService
+    embeds: {path: spec.rayClusterConfig, group: ray.io, kind: RayCluster}
+  - &training
+    group: kubeflow.org
+    kind: PyTorchJob
+    labels: {training.kubeflow.org/job-name: "{name}", training.kubeflow.org/replica-type: "{set}"}
+    minimum: spec.runPolicy.schedulingPolicy.minAvailable
+    podSets: [{each: spec.pytorchReplicaSpecs, template: [template], size: replicas}]
+  - {<<: *training, kind: TFJob, podSets: [{each: spec.tfReplicaSpecs, template: [template], size: replicas}]}
+  - {<<: *training, kind: XGBoostJob, podSets: [{each: spec.xgbReplicaSpecs, template: [template], size: replicas}]}
+  - {<<: *training, kind: PaddleJob, podSets: [{each: spec.paddleReplicaSpecs, template: [template], size: replicas}]}
+  - {<<: *training, kind: JAXJob, podSets: [{each: spec.jaxReplicaSpecs, template: [template], size: replicas}]}
+  - {<<: *training, kind: MXJob, podSets: [{each: spec.mxReplicaSpecs, template: [template], size: replicas}]}
+  - {<<: *training, kind: MPIJob, podSets: [{each: spec.mpiReplicaSpecs, template: [template], size: replicas}]}
+  - group: batch.volcano.sh
+    kind: Job
+    labels: {volcano.sh/job-name: "{name}", volcano.sh/task-spec: "{set}"}
+    gang: true
+    minimum: spec.minAvailable
+    caveats: {spec.networkTopology: its network topology, spec.volumes: the volumes of the Job}
+    podSets:
+      - each: spec.tasks
+        template: [template]
+        replicas: replicas
+        defaultReplicas: 0
+        caveats:
+          minAvailable: the minAvailable of single tasks
+          dependsOn: the order of its tasks; all are placed at once
+          partitionPolicy: the partitions of its tasks
+  - group: workload.codeflare.dev
+    kind: AppWrapper
+    embeds: {each: spec.components, path: template}
+  - group: kruntimes.io
+    kind: Runtime
+    labels: {runtime: "{name}"}
+    caveats: {spec: the containers that the Runtime controller adds}
+    podSets: [{template: [spec.template], podFields: spec, replicas: spec.replicas}]
+  - &monitoring
+    group: monitoring.coreos.com
+    kind: Prometheus
+    caveats: {spec: the containers and volumes that the operator adds}
+    podSets: [{podFields: spec, replicas: spec.replicas, size: spec.shards}]
+  - {<<: *monitoring, kind: Alertmanager}

@@ -1,0 +1,174 @@
+"""The result of reading manifests: workloads, the steps that place them, and where each came from."""
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final, Literal
+
+from berth import items, whatif
+from berth.application.values import GROUPS, JSON, TEMPLATES, dotted, get, mapping, put, text
+from berth.manifests.faults import shown
+from berth.manifests.objects import Object
+from berth.manifests.places import Path
+from berth.v1.simulation_pb2 import SimulationStep
+
+_FIELD: Final = re.compile(
+    r"\b(?:(?:steps\[(?P<step>\d+)\]\.)?(?:item(?=\.manifest)|inline_group)(?:\.objects(?:\[(?P<member>\d+)\])?)?"
+    r"|objects\[(?P<object>\d+)\])(?:\.manifest)?\.?(?P<path>[\w.\[\]/-]*):?"
+)
+_Key = tuple[str, str, str]
+"""The kind, namespace and name of a group."""
+
+
+class InputError(ValueError):
+    """A file or a manifest is invalid. The message names the file, the line and the object."""
+
+
+@dataclass(eq=False, slots=True)
+class Origin:
+    """An object of the input. `translated` is true if other manifests stand in for it."""
+
+    source: Object
+    namespace: str
+    translated: bool = False
+    caveats: list[str] = field(default_factory=list)
+
+    def say(self, path: Path, problem: str) -> str:
+        """Format a message about a field of the object."""
+        source = self.source
+        where = f"{source.document.source}: line {source.line_of(path)}: " if source.document.text else ""
+        return shown(f"{where}{source.label}: {f'{dotted(path)}: ' if path else ''}{problem}")
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """A manifest that is sent to the server. `template` is where its Pod template is in the original object."""
+
+    manifest: JSON
+    origin: Origin
+    template: Path = ()
+
+    def locate(self, path: Path) -> Path:
+        """Translate a path in the manifest, or in one of its Pods, to a path in the original object."""
+        own = TEMPLATES.get(self.manifest["kind"], ())
+        if own and path[: len(own)] == own:
+            return (*self.template, *path[len(own) :])
+        if own and get(self.manifest, *path[:2]) is None and get(self.manifest, *own, *path[:2]) is not None:
+            return (*self.template, *path)
+        return path
+
+
+@dataclass(frozen=True, slots=True)
+class Workload:
+    """One thing that fits or does not: an object that creates Pods or Runs, or a tree of groups with its members."""
+
+    parts: list[list[Entry]]
+    """The manifests of each step."""
+    title: str = ""
+    """`Kind namespace/name`. It is empty if the server's title is the right one."""
+
+    @property
+    def caveats(self) -> list[str]:
+        """What the manifests ask for that the steps do not express."""
+        return list(dict.fromkeys(each for part in self.parts for entry in part for each in entry.origin.caveats))
+
+
+@dataclass(frozen=True, slots=True)
+class Application:
+    """All objects of the input, sorted by what they mean for placement."""
+
+    entries: Sequence[Entry] = ()
+    """The groups, and the objects that create Pods or Runs."""
+    applied: Sequence[Entry] = ()
+    skipped: Counter[str] = field(default_factory=Counter)
+    """The number of objects that need no capacity, by kind."""
+    warnings: Sequence[str] = ()
+
+    @property
+    def objects(self) -> list[JSON]:
+        """The manifests that affect placement, such as claims and classes."""
+        return [each.manifest for each in self.applied]
+
+    @property
+    def workloads(self) -> list[Workload]:
+        """The workloads in the order of the input."""
+        found: dict[Origin | int, Workload] = {}
+        for number, part in enumerate(_parts(self.entries)):
+            owners = {each.origin for each in part if each.manifest["kind"] not in GROUPS}
+            if len(owners) == 1 and (owner := owners.pop()).translated:
+                title = shown(f"{owner.source.kind} {owner.namespace}/{owner.source.name or 'hypothetical'}")
+                found.setdefault(owner, Workload([], title)).parts.append(part)
+            else:
+                found[number] = Workload([part])
+        return list(found.values())
+
+    def steps(self, count: int | Literal["max"] | None = None) -> list[SimulationStep]:
+        """Return the steps of all workloads, in order. `count` is that of `whatif.step`."""
+        parts = ([each.manifest for each in part] for workload in self.workloads for part in workload.parts)
+        return [whatif.step(items.inline_group(*each) if is_tree(each) else each[0], count) for each in parts]
+
+    def without_gangs(self) -> "Application":
+        """Drop the PodGroups that stand in for other kinds of gangs, for a cluster without the PodGroup API."""
+        made = {_own(each.manifest) for each in self.entries if each.origin.translated} - {None}
+        entries = []
+        for each in self.entries:
+            if _parent(each.manifest) in made:
+                path = (*TEMPLATES[each.manifest["kind"]], "spec")
+                spec = {key: value for key, value in mapping(each.manifest, *path).items() if key != "schedulingGroup"}
+                each.origin.caveats.append("its gang and topology, because the server does not watch PodGroups")
+                entries.append(replace(each, manifest=put(each.manifest, path, spec)))
+            elif _own(each.manifest) not in made:
+                entries.append(each)
+        return replace(self, entries=entries)
+
+    def located(self, message: str, first_step: int = 0) -> str:
+        """Replace the request fields in an error from the server with files, lines and objects."""
+        parts = [part for workload in self.workloads for part in workload.parts]
+
+        def place(found: re.Match[str]) -> str:
+            if found["object"]:
+                entry = self.applied[int(found["object"])]
+            elif 0 <= (step := int(found["step"] or 0) - first_step) < len(parts):
+                entry = parts[step][int(found["member"] or 0)]
+            else:
+                return found[0]
+            path = tuple(int(each) if each.isdigit() else each for each in re.findall(r"[^.\[\]]+", found["path"]))
+            return entry.origin.say(entry.locate(path), "").rstrip()
+
+        return _FIELD.sub(place, message)
+
+
+def is_tree(manifests: Sequence[JSON]) -> bool:
+    """Whether the manifests of a step must be sent as an inline group."""
+    return len(manifests) > 1 or manifests[0]["kind"] in GROUPS
+
+
+def _parts(entries: Sequence[Entry]) -> Iterator[list[Entry]]:
+    """Yield the manifests of each step. A tree of groups is one step, ordered by its first manifest."""
+    parents = {own: _parent(each.manifest) for each in entries if (own := _own(each.manifest))}
+    steps: dict[_Key | int, list[Entry]] = {}
+    for number, each in enumerate(entries):
+        at, chain = _own(each.manifest) or _parent(each.manifest), list[_Key]()
+        while at is not None and at not in chain:
+            chain.append(at)
+            at = parents.get(at)
+        steps.setdefault(chain[-1] if chain else number, []).append(each)
+    yield from steps.values()
+
+
+def _own(manifest: JSON) -> _Key | None:
+    name = text(manifest, "metadata", "name")
+    return (manifest["kind"], text(manifest, "metadata", "namespace"), name) if manifest["kind"] in GROUPS else None
+
+
+def _parent(manifest: JSON) -> _Key | None:
+    """Return the group that a manifest belongs to, or None."""
+    namespace = text(manifest, "metadata", "namespace")
+    if name := text(manifest, "spec", "parentCompositePodGroupName"):
+        return "CompositePodGroup", namespace, name
+    if manifest["kind"] == "Run":
+        name = text(manifest, "metadata", "annotations", "berth.dev/pod-group-name")
+    else:
+        name = text(manifest, *TEMPLATES.get(manifest["kind"], ()), "spec", "schedulingGroup", "podGroupName")
+    return ("PodGroup", namespace, name) if name else None

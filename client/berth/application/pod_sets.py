@@ -1,0 +1,112 @@
+"""Finds the Pod templates of a custom object and their counts, by the description of its kind or else by guessing."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any, Final
+
+from berth.application.kinds import KindRule, PodSetRule
+from berth.application.model import InputError, Origin
+from berth.application.values import JSON, get, mapping, sequence, text
+from berth.manifests.places import Path
+
+_POD_FIELDS: Final = ("nodeSelector", "affinity", "tolerations", "topologySpreadConstraints", "priorityClassName")
+_MAX_COUNT: Final = 2**31 - 1
+_MAX_DEPTH: Final = 16
+
+
+@dataclass(frozen=True, slots=True)
+class PodSet:
+    """`replicas` times `size` Pods of one template. `parent` is the object that has the template in its spec."""
+
+    name: str
+    template: JSON
+    path: Path
+    replicas: int
+    size: int = 1
+    parent: Any = None
+
+
+@dataclass(frozen=True, slots=True)
+class Scope:
+    """A part of an input object, with its path for messages."""
+
+    value: Any
+    path: Path
+    origin: Origin
+
+    def at(self, dotted: str) -> "Scope":
+        """Return the part at a dotted path. An empty path has no value."""
+        steps = dotted.split(".")
+        return Scope(get(self.value, *steps), (*self.path, *steps), self.origin)
+
+    def error(self, problem: str) -> InputError:
+        """Return an error about this part."""
+        return InputError(self.origin.say(self.path, problem))
+
+    def number(self, dotted: str, default: int) -> int:
+        """Return a count. Raises InputError."""
+        found = self.at(dotted)
+        if found.value is None:
+            return default
+        if type(found.value) is not int or not 0 <= found.value <= _MAX_COUNT:
+            raise found.error(f"must be an integer from 0 to {_MAX_COUNT}")
+        return found.value
+
+    def elements(self, dotted: str) -> "list[Scope]":
+        """Return the objects in a list or a map, or this part itself if the path is empty. Raises InputError."""
+        if not dotted:
+            return [self]
+        found = self.at(dotted)
+        if not isinstance(found.value, list | dict | None):
+            raise found.error("must be a list or a map")
+        keys: list[str | int] = [*mapping(found.value), *range(len(sequence(found.value)))]
+        return [Scope(get(found.value, key), (*found.path, key), self.origin) for key in keys]
+
+    def note(self, caveats: dict[str, str]) -> None:
+        """Record the caveat of each field that is set."""
+        self.origin.caveats += [caveat for path, caveat in caveats.items() if self.at(path).value]
+
+
+def described(whole: Scope, kind: KindRule) -> Iterator[PodSet]:
+    """Yield the Pod sets of an object of a known kind. Raises InputError."""
+    whole.note(kind.caveats)
+    for rule in kind.pod_sets:
+        for each in whole.elements(rule.each):
+            if each.at(rule.unless).value or any(each.at(path).value not in one for path, one in rule.when.items()):
+                continue
+            each.note(rule.caveats)
+            replicas = max(each.number(rule.replicas, rule.default_replicas), each.number(rule.min_replicas, 0))
+            replicas = min(replicas, each.number(rule.max_replicas, replicas))
+            size = min(each.number(rule.size, 1), each.number(rule.max_size, _MAX_COUNT)) + rule.size_offset
+            name = rule.name or text(each.at(rule.name_from).value) or (str(each.path[-1]) if rule.each else "pods")
+            template = _template(each, rule)
+            parent = get(each.value, *template.path[len(each.path) : -2])
+            yield PodSet(name.lower(), template.value, template.path, replicas, max(size, 0), parent)
+
+
+def _template(scope: Scope, rule: PodSetRule) -> Scope:
+    given = next((found for path in rule.template if (found := scope.at(path)).value is not None), None)
+    if given is None and rule.default_template:
+        return Scope(rule.default_template, scope.path, scope.origin)
+    if given is None and rule.pod_fields:
+        fields = mapping(scope.at(rule.pod_fields).value)
+        spec = {key: fields[key] for key in _POD_FIELDS if key in fields}
+        containers = [{"name": "main", "resources": fields.get("resources") or {}}]
+        return Scope({"spec": {**spec, "containers": containers}}, scope.path, scope.origin)
+    given = given or scope.at(rule.template[-1])
+    if not mapping(given.value, "spec"):
+        raise given.error("must be a Pod template with a spec")
+    return given
+
+
+def guessed(value: Any, path: Path, replicas: int = 1) -> Iterator[PodSet]:
+    """Yield all that looks like a Pod template. Its count is the product of the `replicas` fields above it."""
+    if any(isinstance(each, dict) for each in sequence(value, "spec", "containers")):
+        yield PodSet("pods", value, path, replicas)
+    elif len(path) < _MAX_DEPTH:
+        if type(count := get(value, "replicas")) is int and count >= 0:
+            replicas = min(replicas * count, _MAX_COUNT)
+        keys: list[str | int] = [*mapping(value), *range(len(sequence(value)))]
+        for key in keys:
+            if isinstance(value[key], dict | list) and key != "status":
+                yield from guessed(value[key], (*path, key), replicas)

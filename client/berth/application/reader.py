@@ -1,0 +1,161 @@
+"""Sorts the objects of the input into workloads, objects that affect placement, and objects that are skipped."""
+
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, BinaryIO, Final
+
+import msgspec
+
+from berth import items
+from berth.application import gangs, pod_sets, trainer
+from berth.application.kinds import KindRule, Rules, load
+from berth.application.model import Application, Entry, InputError, Origin
+from berth.application.pod_fields import unknown_fields
+from berth.application.pod_sets import PodSet, Scope
+from berth.application.values import GROUPS, JSON, TEMPLATES, api_group, get, mapping, put, text
+from berth.manifests import files
+from berth.manifests.documents import Document
+from berth.manifests.faults import Fault
+from berth.manifests.objects import Object, objects
+from berth.manifests.places import Path
+
+_APPLIED: Final = (
+    *("Namespace", "Service", "PersistentVolumeClaim", "PersistentVolume", "StorageClass", "PriorityClass"),
+    *("RuntimeClass", "LimitRange", "ResourceQuota", "ResourceClaim", "ResourceClaimTemplate", "DeviceClass"),
+)
+"""Kinds that create no Pods but affect their placement."""
+_OWN_GROUPS: Final = (
+    *("", "apps", "batch", "extensions", "kruntimes.io"),
+    *("scheduling.k8s.io", "storage.k8s.io", "node.k8s.io", "resource.k8s.io"),
+)
+"""The API groups in which the kinds above and the server's kinds have their usual meaning."""
+_MAX_NESTING: Final = 8
+
+
+def read(*sources: str, namespace: str = "default", kinds: str = "", stdin: BinaryIO | None = None) -> Application:
+    """Read files, directories with their subdirectories, and `stdin` (`-`). Raises InputError.
+
+    `namespace` is for objects without one. `kinds` is a file that describes more kinds.
+    """
+    found: list[Object] = []
+    for source in sources:
+        for document in files.read(source, stdin, limit=files.MANIFEST_LIMIT):
+            if isinstance(document, Fault):
+                raise InputError(str(document))
+            found += objects(document)
+    if sources and not found:
+        raise InputError(f"{', '.join(sources)}: the file has no objects")
+    return _Reader(found, namespace, load(kinds)).read()
+
+
+def of_manifests(manifests: Iterable[Mapping[str, Any]], *, namespace: str = "default", kinds: str = "") -> Application:
+    """Like `read`, for manifests that are already parsed."""
+    given = (Document("manifests", number, 0, dict(each), "") for number, each in enumerate(manifests, 1))
+    return _Reader([each for document in given for each in objects(document)], namespace, load(kinds)).read()
+
+
+class _Reader:
+    def __init__(self, found: Sequence[Object], namespace: str, rules: Rules) -> None:
+        for each in found:
+            if not isinstance(each.body, dict):
+                raise InputError(f"{each.document.where}: must be an object with kind, metadata and spec")
+        self._origins = [Origin(each, text(each.body, "metadata", "namespace") or namespace) for each in found]
+        self._runtimes = [each.body for each in found if each.kind in trainer.RUNTIMES]
+        self._rules = rules
+        self._entries: list[Entry] = []
+        self._applied: list[Entry] = []
+        self._foreign: list[Entry] = []
+        self._skipped = Counter[str]()
+        self._warnings: list[str] = []
+
+    def read(self) -> Application:
+        for origin in self._origins:
+            self._add(Scope(origin.source.body, (), origin), origin.source.name or "hypothetical", 0)
+        if not self._entries:  # The user asks about the runtimes themselves, so run each with its defaults.
+            for origin in (each for each in self._origins if each.source.kind in trainer.RUNTIMES):
+                source = origin.source
+                origin.caveats.append("a runtime creates no Pods; this is a TrainJob with the runtime's defaults")
+                reference = {"spec": {"runtimeRef": {"kind": source.kind, "name": source.name}}}
+                self._train_job(Scope(reference, (), origin), source.name, 0)
+                self._skipped[source.kind] -= 1
+        entries = gangs.linked(self._entries, self._foreign)
+        self._skipped.update(each.origin.source.kind for each in self._foreign if not each.origin.translated)
+        for each in (*entries, *self._applied):
+            try:
+                items.manifest(each.manifest)
+            except ValueError as error:
+                raise InputError(each.origin.say((), str(error))) from None
+        return Application(entries, self._applied, +self._skipped, list(dict.fromkeys(self._warnings)))
+
+    def _add(self, whole: Scope, name: str, depth: int) -> None:
+        body, origin = whole.value, whole.origin
+        group, kind = api_group(body), text(body, "kind")
+        if not kind or depth > _MAX_NESTING:
+            raise whole.error("is nested too deeply" if kind else "must be an object with kind, metadata and spec")
+        if rule := self._rules.get((group, kind)):
+            self._described(whole, rule, name, depth)
+        elif (group, kind) == (trainer.GROUP, "TrainJob"):
+            self._train_job(whole, name, depth)
+        elif group in _OWN_GROUPS and kind in (*TEMPLATES, *GROUPS, "Run"):
+            path = (*whole.path, *TEMPLATES.get(kind, ()))
+            if kind in TEMPLATES:
+                self._check(get(body, *TEMPLATES[kind]), path, origin)
+            self._entries.append(Entry(_in_namespace(body, origin), origin, path))
+        elif group in _OWN_GROUPS and kind in _APPLIED:
+            self._applied.append(Entry(_in_namespace(body, origin), origin))
+        elif group in gangs.FOREIGN_GROUPS and kind == "PodGroup":
+            self._foreign.append(Entry(body, origin))
+        elif group != trainer.GROUP and (sets := list(pod_sets.guessed(body, whole.path))):
+            origin.caveats.append(f"the kind {kind} is unknown, so its Pod counts are guessed; describe it in --kinds")
+            self._expand(whole, KindRule(group=group, kind=kind), sets, name)
+        else:
+            self._skipped[kind] += 1
+            if get(body, "spec", "replicas") or kind.lower() in map(str.lower, (*TEMPLATES, "Run")):
+                self._warnings.append(origin.say(whole.path, "skipped, but it may create Pods; describe it in --kinds"))
+
+    def _described(self, whole: Scope, rule: KindRule, name: str, depth: int) -> None:
+        before = len(self._entries)
+        if embeds := rule.embeds:
+            for number, each in enumerate(whole.elements(embeds.each)):
+                inner = each.at(embeds.path)
+                if inner.value is None:
+                    continue
+                if embeds.kind:
+                    head = {"apiVersion": f"{embeds.group}/v1", "kind": embeds.kind}
+                    body = {**head, "metadata": get(whole.value, "metadata"), "spec": inner.value}
+                    inner = _Spec(body, inner.path, whole.origin)
+                self._add(inner, text(inner.value, "metadata", "name") or f"{name}-{number}", depth + 1)
+        self._expand(whole, rule, list(pod_sets.described(whole, rule)), name)
+        if len(self._entries) == before:
+            self._skipped[rule.kind] += 1
+            self._warnings.append(whole.origin.say(whole.path, "skipped, because it asks for no Pods"))
+
+    def _train_job(self, job: Scope, name: str, depth: int) -> None:
+        job_set, is_gang = trainer.job_set(job, self._runtimes)
+        rule = msgspec.structs.replace(self._rules["jobset.x-k8s.io", "JobSet"], gang=is_gang)
+        self._described(Scope(job_set, job.path, job.origin), rule, name, depth)
+
+    def _expand(self, whole: Scope, rule: KindRule, sets: Sequence[PodSet], name: str) -> None:
+        whole.origin.translated = True
+        for each in sets:
+            self._check(each.template, each.path, whole.origin)
+        self._entries += gangs.expanded(whole, rule, sets, name)
+
+    def _check(self, template: Any, path: Path, origin: Origin) -> None:
+        for where, problem in unknown_fields(template, path):
+            self._warnings.append(origin.say(where, problem))
+
+
+class _Spec(Scope):
+    """An object that was built around a spec. `path` is that of the spec in the input."""
+
+    def at(self, dotted: str) -> Scope:
+        found = super().at(dotted)
+        return Scope(found.value, (*self.path, *dotted.split(".")[1:]), self.origin)
+
+
+def _in_namespace(body: JSON, origin: Origin) -> Any:
+    metadata = body.get("metadata") or {}
+    if not isinstance(metadata, dict) or mapping(metadata).get("namespace"):
+        return body
+    return put(body, ("metadata", "namespace"), origin.namespace)

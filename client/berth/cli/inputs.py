@@ -1,0 +1,77 @@
+"""The options that `simulate`, `why` and `plan` share for reading workloads, and the exit code of their answers."""
+
+import os
+import sys
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+
+from berth.cli.failures import UNCERTAIN, UNSCHEDULABLE, CliError, ServerError
+from berth.cli.session import Session
+from berth.cli.settings import config_path
+from berth.cli.table import printable, some
+
+if TYPE_CHECKING:
+    from berth.application import Application
+    from berth.errors import BerthError
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+def workload_options(command: F) -> F:
+    """Add -f, -R, --kinds and --strict."""
+    for option in (
+        click.option("--strict", is_flag=True, help="Exit with 4 if the answer has a caveat or the input a warning."),
+        click.option("--kinds", default="", metavar="FILE", help="Descriptions of your own workload kinds."),
+        click.option("-R", "--recursive", is_flag=True, expose_value=False, help="Read subdirectories (the default)."),
+        click.option(
+            "-f", "--filename", "files", multiple=True, metavar="FILE|DIR|-", help="Manifests to place. Repeatable."
+        ),
+    ):
+        command = option(command)
+    return command
+
+
+def application_of(session: Session, files: Sequence[str], kinds: str, *, required: bool = True) -> "Application":
+    """Read the files, and print the warnings and the count of skipped objects. Raises CliError."""
+    from berth import application  # noqa: PLC0415 - imports protobuf and yaml
+
+    if not files:
+        return application.Application()
+    usual = config_path(os.environ).with_name("kinds.yaml")
+    kinds = kinds or (str(usual) if usual.is_file() else "")
+    stdin = getattr(sys.stdin, "buffer", None)
+    try:
+        found = application.read(*files, namespace=session.settings.namespace, kinds=kinds, stdin=stdin)
+    except application.InputError as error:
+        raise CliError(str(error)) from None
+    for warning in found.warnings:
+        click.echo(f"warning: {warning}", err=True)
+    if total := found.skipped.total():
+        counts = some([f"{count} {kind}" for kind, count in found.skipped.most_common()], 100)
+        what = "object that needs" if total == 1 else "objects that need"
+        click.echo(printable(f"note: skipped {total} {what} no capacity: {counts}"), err=True)
+    if required and not found.entries:
+        raise CliError(f"{', '.join(files)}: found no objects to place")
+    return found
+
+
+def located(application: "Application", error: "BerthError", first_step: int = 0) -> ServerError:
+    """Convert an error about the request into one that names the file, the line and the object."""
+    message = application.located(" ".join(error.message.split()), first_step)
+    return ServerError(error.reason or error.code.name, printable(message))
+
+
+def finish(data: Any, *, blocked: bool, exit_code: bool, strict: bool, warned: bool = False) -> None:
+    """Exit with the code that the flags ask for. `data` is the answer as JSON."""
+    if exit_code and blocked:
+        raise click.exceptions.Exit(UNSCHEDULABLE)
+    if strict and (warned or _has_caveats(data)):
+        raise click.exceptions.Exit(UNCERTAIN)
+
+
+def _has_caveats(data: Any) -> bool:
+    if isinstance(data, dict):
+        return isinstance(data.get("caveats"), list) or any(map(_has_caveats, data.values()))
+    return isinstance(data, list) and any(map(_has_caveats, data))

@@ -1,0 +1,112 @@
+"""Sums up a simulation by workload, as text and as JSON. It must not call a server or print."""
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from itertools import islice
+from typing import Any
+
+from berth.application import Application, Workload
+from berth.cli import group_text, simulation_text
+from berth.cli.printing import fields_of
+from berth.cli.table import Table, printable
+from berth.v1 import simulation_pb2 as pb
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """The response to a simulation of an application, after any objects that were named.
+
+    `counting` is true for `--count max`. `copies` is true if the whole input was repeated. `conclusion` is the result
+    of a search for the number of Nodes to add.
+    """
+
+    application: Application
+    answer: pb.SimulateResponse
+    counting: bool = False
+    copies: bool = False
+    conclusion: str = ""
+
+    def results(self) -> list[pb.SimulationResult]:
+        """Return one result for each workload, then one for each owner of evicted items."""
+        workloads, left = self.application.workloads, iter(self.answer.results)
+        named = list(islice(left, len(self.answer.results) - sum(len(each.parts) for each in workloads)))
+        return [
+            *named,
+            *(_merged(each, list(islice(left, len(each.parts)))) for each in workloads),
+            *self.answer.evicted,
+        ]
+
+    def data(self) -> dict[str, Any]:
+        """Return the response as JSON, with the totals of each workload and the last line of the text."""
+        results = self.results()
+        workloads = [
+            {"title": each.title, "fits": each.fits, "itemsRequested": each.items_requested}
+            | {"itemsPlaced": each.items_placed}
+            | ({"caveats": found} if (found := _caveats(each)) else {})
+            for each in results
+        ]
+        return {**fields_of(self.answer), "workloads": workloads, "verdict": self._last_line(results)}
+
+    def lines(self, *, wide: bool = False, remedies: bool = False) -> list[str]:
+        """Return the details of each workload, a table if there are several, and the verdict."""
+        results, found = self.results(), list[str]()
+        for each in results:
+            found += simulation_text.lines(each, wide=wide)
+            if remedies and each.would_fit_if:
+                found += ["  It would fit with:", *(f"    - {remedy}" for remedy in each.would_fit_if)]
+        if not self.counting:
+            found += ["", *_table(results), ""] if len(results) > 1 else []
+            found.append(self._last_line(results))
+        return list(map(printable, found))
+
+    def _last_line(self, results: Sequence[pb.SimulationResult]) -> str:
+        if self.copies:
+            least = "at least " if any(each.reason == simulation_text.LIMIT_REACHED for each in results) else ""
+            line = f"{least}{self.answer.copies} whole {'copy fits' if self.answer.copies == 1 else 'copies fit'}"
+        else:
+            placed, wanted = sum(each.items_placed for each in results), sum(each.items_requested for each in results)
+            nouns = sorted({"Run" if _is_runs(each) else "Pod" for each in results}) or ["Pod"]
+            noun = " and ".join(each + "s" * (wanted != 1) for each in nouns)
+            workloads = f"{group_text.counted(len(results), 'workload')} {'fits' if len(results) == 1 else 'fit'}"
+            line = f"{sum(each.fits for each in results)} of {workloads}"
+            line += "" if self.counting else f" ({placed} of {wanted} {noun})"
+        if uncertain := sum(bool(_caveats(each)) for each in results):
+            line += f", {uncertain} with caveats"
+        return f"{line}; {self.conclusion}" if self.conclusion else line
+
+
+def _merged(workload: Workload, results: Sequence[pb.SimulationResult]) -> pb.SimulationResult:
+    """Add up the steps of a workload. The explanation is that of the first step that does not fit."""
+    merged = pb.SimulationResult()
+    merged.CopyFrom(next((each for each in results if not each.fits), results[0]))
+    merged.title = workload.title or merged.title
+    if len(results) > 1:
+        merged.requested = merged.items_requested = min(sum(each.items_requested for each in results), 2**31 - 1)
+        merged.placed = merged.items_placed = sum(each.items_placed for each in results)
+        places = Counter[str]()
+        for each in results:
+            places.update({place.candidate: place.count for place in each.placements})
+        del merged.placements[:]
+        merged.placements.extend(pb.CandidateCount(candidate=name, count=n) for name, n in sorted(places.items()))
+    shown = _caveats(merged)
+    others = dict.fromkeys([*workload.caveats, *(caveat for each in results for caveat in _caveats(each))])
+    merged.caveats.extend(each for each in others if each not in shown)
+    return merged
+
+
+def _caveats(result: pb.SimulationResult) -> list[str]:
+    members = (each for member in group_text.members_of(result.group) for each in member.caveats)
+    return list(dict.fromkeys([*result.caveats, *result.diagnosis.caveats, *members]))
+
+
+def _is_runs(result: pb.SimulationResult) -> bool:
+    return result.title.startswith("Run ") or any(each.kind == "Run" for each in group_text.members_of(result.group))
+
+
+def _table(results: Sequence[pb.SimulationResult]) -> Iterator[str]:
+    rows = [
+        [*each.title.partition(" ")[::2], f"{each.items_placed}/{each.items_requested}", "yes" if each.fits else "no"]
+        for each in results
+    ]
+    return Table(["KIND", "NAME", "PLACED", "FITS"], rows).lines()

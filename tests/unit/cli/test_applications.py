@@ -1,0 +1,210 @@
+"""Whole applications and custom kinds in `simulate`, `why -f` and `plan --dry-run -f`."""
+
+import json
+
+import pytest
+import yaml
+
+from berth import application
+from berth.manifests import files
+from testkit.pods import node_json, pod_json
+from tests.unit.cli.asking import Cluster
+
+POD = {"spec": {"containers": [{"name": "node", "resources": {"requests": {"cpu": "1"}}}]}}
+ONE_ZONE = {"metadata": {"annotations": {"kueue.x-k8s.io/podset-required-topology": "zone"}}, **POD}
+MEMBER = {"metadata": {"labels": {"scheduling.x-k8s.io/pod-group": "x"}}, **POD}
+RAY = {
+    "headGroupSpec": {"template": POD},
+    "workerGroupSpecs": [{"replicas": 9, "maxReplicas": 2, "numOfHosts": 2, "template": POD}],
+}
+
+
+def made(version, kind, spec, **metadata):
+    """Return a manifest named x."""
+    return {"apiVersion": version, "kind": kind, "metadata": {"name": "x", **metadata}, "spec": spec}
+
+
+def deployment(replicas, **metadata):
+    """Return a Deployment whose Pods need one CPU each."""
+    return made("apps/v1", "Deployment", {"replicas": replicas, "template": POD}, **metadata)
+
+
+def job_set(replicas, size, **metadata):
+    """Return a JobSet with one replicated Job."""
+    jobs = [{"name": "node", "replicas": replicas, "template": {"spec": {"parallelism": size, "template": POD}}}]
+    return made("jobset.x-k8s.io/v1alpha2", "JobSet", {"replicatedJobs": jobs}, **metadata)
+
+
+def leader_workers(replicas, size, **metadata):
+    """Return a LeaderWorkerSet without a leader template."""
+    spec = {"replicas": replicas, "leaderWorkerTemplate": {"size": size, "workerTemplate": POD}}
+    return made("leaderworkerset.x-k8s.io/v1", "LeaderWorkerSet", spec, **metadata)
+
+
+def volcano(replicas, **spec):
+    """Return a Volcano Job with one task."""
+    return made("batch.volcano.sh/v1alpha1", "Job", {"tasks": [{"replicas": replicas, "template": POD}], **spec})
+
+
+def job(size, template):
+    """Return a Job."""
+    return made("batch/v1", "Job", {"parallelism": size, "template": template})
+
+
+TORCH = made(
+    "kubeflow.org/v1",
+    "PyTorchJob",
+    {"pytorchReplicaSpecs": {"Master": {"template": POD}, "Worker": {"replicas": 2, "template": POD}}},
+)
+TRAIN = made("trainer.kubeflow.org/v1alpha1", "TrainJob", {"runtimeRef": {"name": "x"}, "trainer": {"numNodes": 9}})
+RUNTIME = made("trainer.kubeflow.org/v1alpha1", "ClusterTrainingRuntime", {"template": {"spec": job_set(1, 1)["spec"]}})
+UNKNOWN = made("example.com/v1", "Render", {"pools": [{"count": 3, "pod": POD}]})
+JOB_APART = {"alpha.jobset.sigs.k8s.io/exclusive-topology": "zone"}
+GROUP_APART = {"leaderworkerset.sigs.k8s.io/exclusive-topology": "zone"}
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    """Two zones, each with one Node of four CPUs."""
+    return Cluster(tmp_path, *(node_json(f"n{zone}", cpu="4", labels={"zone": zone}) for zone in "12"))
+
+
+def ask(cluster, command, *manifests):
+    """Run a command with the manifests on standard input."""
+    return cluster.ask(*command.split(), "-f", "-", text="\n".join(map(json.dumps, manifests)))
+
+
+@pytest.mark.parametrize(
+    ("manifests", "fits", "pods"),
+    [
+        pytest.param([job_set(2, 3)], 1, "6 of 6 Pods)", id="jobset"),
+        pytest.param([job_set(3, 2, annotations=JOB_APART)], 0, "4 of 6 Pods)", id="exclusive-jobs"),
+        pytest.param([leader_workers(2, 3)], 1, "6 of 6 Pods)", id="leader-workers"),
+        pytest.param([leader_workers(3, 2, annotations=GROUP_APART)], 0, "4 of 6 Pods)", id="exclusive-groups"),
+        pytest.param([made("ray.io/v1", "RayService", {"rayClusterConfig": RAY})], 1, "5 of 5 Pods)", id="ray"),
+        pytest.param([made("ray.io/v1", "RayJob", {"rayClusterSpec": RAY})], 1, "6 of 6 Pods)", id="submitter"),
+        pytest.param(
+            [made("workload.codeflare.dev/v1beta2", "AppWrapper", {"components": [{"template": TORCH}]})],
+            1,
+            "3 of 3 Pods)",
+            id="wrapped",
+        ),
+        pytest.param([TRAIN, RUNTIME], 0, "8 of 9 Pods)", id="runtime"),
+        pytest.param([TRAIN], 1, "9 of 9 Pods), 1 with caveats", id="no-runtime"),
+        pytest.param([volcano(9)], 0, "0 of 9 Pods)", id="gang"),
+        pytest.param([volcano(9, minAvailable=8)], 1, "8 of 9 Pods)", id="minimum"),
+        pytest.param([job(5, ONE_ZONE)], 0, "0 of 5 Pods)", id="kueue"),
+        pytest.param(
+            [job(9, MEMBER), made("scheduling.x-k8s.io/v1alpha1", "PodGroup", {"minMember": 9})],
+            0,
+            "0 of 9 Pods)",
+            id="coscheduling",
+        ),
+        pytest.param([UNKNOWN], 1, "1 of 1 Pod), 1 with caveats", id="unknown"),
+    ],
+)
+def test_kinds(cluster, manifests, fits, pods):
+    """Each object is one workload with its own kind and name, and keeps its gang and topology."""
+    lines = ask(cluster, "simulate", *manifests).stdout.splitlines()
+    assert lines[0].startswith(f"{manifests[0]['kind']} ns/x: ")
+    assert lines[-1] == f"{fits} of 1 workload fits ({pods}"
+
+
+@pytest.mark.parametrize("verb", ["simulate", "why", "plan --dry-run"])
+def test_all_replicas(cluster, verb):
+    """The three commands agree."""
+    result = ask(cluster, f"{verb} --exit-code", deployment(100), {"kind": "Secret"})
+    assert (result.stdout.splitlines()[-1], result.exit_code) == ("0 of 1 workload fits (8 of 100 Pods)", 3)
+    assert result.stderr == "note: skipped 1 object that needs no capacity: 1 Secret\n"
+    assert [ask(cluster, f"{verb} --strict", each).exit_code for each in (deployment(1), UNKNOWN)] == [0, 4]
+
+
+def test_json_keeps_the_answer_about_one_pod(cluster):
+    """The simulation is added to the fields that scripts already read."""
+    assert {"plan", "verdict"} <= json.loads(ask(cluster, "why -o json", deployment(2)).stdout).keys()
+    planned = json.loads(ask(cluster, "plan --dry-run -o json", deployment(2)).stdout)
+    assert ("fits" in planned["results"][0]["response"], planned["simulation"]["fits"]) == (True, True)
+
+
+@pytest.mark.parametrize(
+    ("options", "manifest", "want"),
+    [
+        ("--add nodes=auto", deployment(8), "; nothing needs to be added"),
+        ("--add node/n1=auto", deployment(25), "(25 of 25 Pods); add 5 like n1"),
+        ("--add node/n1=auto", volcano(17), "(17 of 17 Pods); add 3 like n1"),
+        ("--add node/n1=auto", pod_json("big", cpu="5"), "; adding 1 like n1 is not enough"),
+        ("--copies max", deployment(3), "2 whole copies fit"),
+        ("--copies max", volcano(3), "2 whole copies fit"),
+        ("--count max", leader_workers(1, 4), "2 whole copies fit"),
+        ("--copies max", job_set(1, 1, annotations=JOB_APART), "8 whole copies fit, 1 with caveats"),
+    ],
+)
+def test_capacity(cluster, options, manifest, want):
+    """The last line has the answer."""
+    assert ask(cluster, f"simulate {options}", manifest).stdout.splitlines()[-1].endswith(want)
+
+
+@pytest.mark.parametrize(("cpu", "code"), [("4", 0), ("1", 3)])
+def test_drain(tmp_path, cpu, code):
+    """A drain needs no manifests."""
+    cluster = Cluster(tmp_path, node_json("n1", cpu="4"), node_json("n2", cpu=cpu), pod_json("web", cpu="2", on="n1"))
+    result = cluster.ask("simulate", "--drain", "node/n1", "--exit-code")
+    assert (result.exit_code, result.stdout.startswith("Pod ns/web: ")) == (code, True)
+
+
+def test_own_kind(cluster, tmp_path):
+    """A description replaces the guess, and a misspelled key in it is an error."""
+    kinds = tmp_path / "own-kinds"
+    text = (
+        "kinds: [{group: example.com, kind: Render, podSets: [{each: spec.pools, template: [pod], replicas: count}]}]"
+    )
+    kinds.write_text(text)
+    assert ask(cluster, f"simulate --kinds {kinds}", UNKNOWN).stdout.endswith("(3 of 3 Pods)\n")
+    kinds.write_text(text.replace("replicas", "replica"))
+    assert "unknown field `replica`" in ask(cluster, f"simulate --kinds {kinds}", UNKNOWN).stderr
+
+
+@pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
+@pytest.mark.parametrize(
+    ("manifest", "old", "new", "want"),
+    [
+        (deployment(2), "replicas: 2", "replicas: two", "Deployment/x: spec.replicas: must be an integer"),
+        (job_set(2, 1), "replicas: 2", "replicas: -2", "JobSet/x: spec.replicatedJobs[0].replicas: must be an integer"),
+        (
+            deployment(2),
+            "requests:",
+            "request:",
+            'Deployment/x: spec.template.spec.containers[0].resources.request: unknown field "request"',
+        ),
+    ],
+)
+def test_messages_name_the_line(cluster, manifest, old, new, want, line_end):
+    """Errors of the reader and of the server, and warnings, point into the file."""
+    text = "kind: Secret\n---\n" + yaml.safe_dump(json.loads(json.dumps(manifest))).replace(old, new)
+    line = text[: text.index(new)].count("\n") + 1
+    result = cluster.ask("simulate", "-f", "-", text=text.replace("\n", line_end))
+    assert f"stdin: line {line}: {want}" in result.stderr
+
+
+def test_directories_and_the_size_limit(tmp_path, monkeypatch):
+    """Subdirectories are read, and objects are sorted by their effect."""
+    (tmp_path / "sub").mkdir()
+    (tmp_path / "sub" / "a.json").write_text(json.dumps(job_set(1, 1)))
+    (tmp_path / "b.yaml").write_text("kind: Service\n---\nkind: Ingress")
+    app = application.read(str(tmp_path))
+    assert ([each.title for each in app.workloads], len(app.objects), app.skipped) == (
+        ["JobSet default/x"],
+        1,
+        {"Ingress": 1},
+    )
+    monkeypatch.setattr(files, "MANIFEST_LIMIT", 10)
+    with pytest.raises(application.InputError, match=r"b\.yaml: is larger than the limit"):
+        application.read(str(tmp_path))
+
+
+def test_without_the_pod_group_api():
+    """A gang becomes single Pods with a caveat."""
+    app = application.of_manifests([volcano(3)]).without_gangs()
+    assert [each.WhichOneof("what") for each in app.steps()] == ["item"]
+    assert "schedulingGroup" not in json.dumps(app.entries[0].manifest)
+    assert "does not watch PodGroups" in app.workloads[0].caveats[0]
