@@ -42,6 +42,7 @@ def expanded(whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str) ->
         if not (topology := exclusive or text(annotations, _REQUIRED)):
             loose.append(_job(whole.origin, own, template, each, copies * each.replicas * each.size))
             continue
+        whole.origin.exclusive |= bool(exclusive)
         # A copy is a unit of its own. Without copies, an exclusive topology applies to each replica.
         per_replica = bool(exclusive) and not kind.copies
         units, size = (each.replicas, each.size) if per_replica else (copies, each.replicas * each.size)

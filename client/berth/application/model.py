@@ -32,6 +32,8 @@ class Origin:
     source: Object
     namespace: str
     translated: bool = False
+    exclusive: bool = False
+    """Whether its replicas each want a topology domain of their own."""
     caveats: list[str] = field(default_factory=list)
 
     def say(self, path: Path, problem: str) -> str:
@@ -67,6 +69,8 @@ class Workload:
     """The manifests of each step."""
     title: str = ""
     """`Kind namespace/name`. It is empty if the server's title is the right one."""
+    translated: bool = False
+    """Whether the steps stand in for another kind, so that a count of one step is not a count of the workload."""
 
     @property
     def caveats(self) -> list[str]:
@@ -96,9 +100,11 @@ class Application:
         found: dict[Origin | int, Workload] = {}
         for number, part in enumerate(_parts(self.entries)):
             owners = {each.origin for each in part if each.manifest["kind"] not in GROUPS}
-            if len(owners) == 1 and (owner := owners.pop()).translated:
+            translated = any(each.origin.translated for each in part)
+            owner = owners.pop() if len(owners) == 1 else None
+            if owner is not None and (translated or (len(part) == 1 and owner.source.kind not in ("Pod", "Run"))):
                 title = shown(f"{owner.source.kind} {owner.namespace}/{owner.source.name or 'hypothetical'}")
-                found.setdefault(owner, Workload([], title)).parts.append(part)
+                found.setdefault(owner, Workload([], title, translated)).parts.append(part)
             else:
                 found[number] = Workload([part])
         return list(found.values())

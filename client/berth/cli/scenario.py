@@ -46,13 +46,15 @@ class Scenario:
         workloads = self.application.workloads
         if self.count and self.copies:
             raise click.UsageError("give --count or --copies, not both")
-        if self.count and (title := next((each.title for each in workloads if each.title), "")):
+        if self.count and (title := next((each.title for each in workloads if each.translated), "")):
             if self.names or len(workloads) > 1:
                 raise click.UsageError(f"--count cannot copy {title} separately; use --copies for the whole input")
             return replace(self, count=None, copies=self.count).run(profile)
         automatic = sum(not each.count for each in self.add)
         if automatic > 1 or (automatic and "max" in (self.count, self.copies)):
             raise click.UsageError("--add: give `auto` once, and not together with `max`")
+        for origin in (each.origin for each in self.application.entries if self.copies and each.origin.exclusive):
+            origin.caveats.append("the exclusive topology between copies, which may share a domain")
         manifests = [each.manifest for each in self.application.entries]
         drained = ["Pod" if each.is_node else "Run" for each in self.drain]
         session = self.session.about(*subjects_of(*self.names, *manifests), *drained)

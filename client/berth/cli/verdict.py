@@ -50,7 +50,7 @@ class Verdict:
 
     def lines(self, *, wide: bool = False, remedies: bool = False) -> list[str]:
         """Return the details of each workload, a table if there are several, and the verdict."""
-        results, found = self.results(), list[str]()
+        results, found = self.results(), ["The last copy that was tried:"] if self.copies else []
         for each in results:
             found += simulation_text.lines(each, wide=wide)
             if remedies and each.would_fit_if:
