@@ -103,6 +103,7 @@ def ask(cluster, command, *manifests):
         pytest.param([UNKNOWN], 1, "1 of 1 Pod), 1 with caveats", id="unknown"),
     ],
 )
+@pytest.mark.slow
 def test_kinds(cluster, manifests, fits, pods):
     """Each object is one workload with its own kind and name, and keeps its gang and topology."""
     lines = ask(cluster, "simulate", *manifests).stdout.splitlines()
@@ -140,6 +141,7 @@ def test_json_keeps_the_answer_about_one_pod(cluster):
         ("--copies max", job_set(1, 1, annotations=JOB_APART), "8 whole copies fit, 1 with caveats"),
     ],
 )
+@pytest.mark.slow
 def test_capacity(cluster, options, manifest, want):
     """The last line has the answer."""
     assert ask(cluster, f"simulate {options}", manifest).stdout.splitlines()[-1].endswith(want)
