@@ -7,7 +7,7 @@ from typing import Any, ClassVar
 import msgspec
 
 from berth_server.framework.eligibility import AlreadyAssigned, Settled
-from berth_server.framework.kind import Messages, Seen, Share
+from berth_server.framework.kind import Kind, Messages, Seen, Share
 from berth_server.framework.profile import Factory
 from berth_server.objects.candidate import Candidate, CandidateRef, PoolKey
 from berth_server.objects.changes import ChangeKind
@@ -37,7 +37,7 @@ class Worker(Resource, frozen=True, rename="camel"):
     spec: dict[str, int] = msgspec.field(default_factory=dict)
 
 
-class ToyKind:
+class ToyKind(Kind):
     """Implements `framework.kind.Kind`."""
 
     NAME: ClassVar[str] = ACTOR

@@ -19,6 +19,7 @@ from typing import Final
 import pytest
 
 from berth.embedded import serving
+from berth_server.placement.context import steps
 from testkit import markdown
 from testkit.markdown import ROOT
 from tests.unit.cli.asking import berth
@@ -121,6 +122,8 @@ WITH_LINES: Final = [
 async def page(document: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Page]:
     """A Page that serves its example cluster as `make run` does, but with the clock stopped."""
     monkeypatch.chdir(ROOT)
+    # On a busy machine a group's evaluation would pause, and replay skips a decision during which the state changed.
+    monkeypatch.setattr(steps, "STEP_SECONDS", float("inf"))
     async with AsyncExitStack() as stack:
         opened = Page(stack, tmp_path)
         await opened.run(Line(_SERVER + _CLUSTERS.get(document.name, _QUICKSTART), None))
