@@ -15,6 +15,11 @@ from tests.conftest import base_seed
 CHUNKS, WORLDS_A_CHUNK = 8, 50
 NEVER_ON_AN_API_SERVER = {"OtherNode", "InvalidNode", "ClaimNotFound"}
 """Reasons for Pods that name their Node, for manifests that an API server rejects, and for missing claims."""
+IN_VOLUME_TABLES = {
+    *("ClaimLost", "ClaimDeleting", "ClaimInUse", "ClaimNotOwned", "ClaimUnbound"),
+    *("VolumeNotFound", "DiskConflict", "DriverNotInstalled"),
+}
+"""The oracle's worlds have only healthy, bound claims. test_volumes.py and test_hints.py cover these reasons."""
 
 
 @pytest.mark.parametrize("chunk", sampled(range(CHUNKS), 2))
@@ -63,4 +68,4 @@ def test_the_worlds_give_every_reason_and_let_every_score_tell_nodes_apart() -> 
         seen |= {rejection.reason for rejection in verdict.rejections.values()}
         seen |= {key for key in WEIGHTS if len({scores[key] for scores in verdict.scores.values()}) > 1}
     wanted = {reason for plugin in PLUGINS for reason in getattr(plugin, "REASONS", ())} - NEVER_ON_AN_API_SERVER
-    assert seen == wanted | WEIGHTS.keys()
+    assert seen == (wanted - IN_VOLUME_TABLES) | WEIGHTS.keys()

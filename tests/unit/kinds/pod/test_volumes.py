@@ -1,19 +1,24 @@
 """Volume filters: claim states, attach limits, CSI migration and inline disks. The vectors are kube-scheduler's."""
 
 import json
+from dataclasses import replace
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from berth_server.api.ports import Listing
 from berth_server.api.requests import ExistingItem, PlanRequest
+from berth_server.app.dump_records import RECORDS
+from berth_server.inspection.replay.encoding import Encoder, decode
 from berth_server.kinds.pod.caveats import blockers, caveats
+from berth_server.kinds.pod.objects import Node
 from berth_server.kube.memory.mergepatch import merge_patch
 from berth_server.objects.followed import Absence
 from testkit.builders import metadata
 from testkit.pods import claim_json, class_json, condition_of, node_json, node_of, pod_json, stage, storage_json
 from tests.unit.cli.asking import berth
-from tests.unit.kinds.pod.nodes_builders import reasons, uses
+from tests.unit.kinds.pod.nodes_builders import reasons, state_of, uses
 
 VECTORS = sorted((Path(__file__).parents[3] / "vectors" / "claims").glob("volume-*.json"))
 EBS, EBS_PLUGIN, EBS_ZONE = "ebs.csi.aws.com", "kubernetes.io/aws-ebs", "topology.ebs.csi.aws.com/zone"
@@ -162,6 +167,32 @@ LIMITS = {
 @pytest.mark.parametrize(("volumes", "things", "want"), LIMITS.values(), ids=LIMITS)
 async def test_attach_limits_and_drivers(volumes, things, want):
     assert (await verdict(volumes, things))[0] == want
+
+
+@pytest.mark.parametrize("redact", [False, True], ids=["plain", "redacted"])
+@pytest.mark.parametrize(("volumes", "things", "want"), LIMITS.values(), ids=LIMITS)
+async def test_the_records_of_a_dump_give_the_same_answer(volumes, things, want, redact):
+    harness = await stage(node_json(), pod_json(volumes=volumes), *things)
+    encoder, state = Encoder(RECORDS, redact=redact), state_of(msgspec.convert(node_json(), Node))
+    for each in harness.service.state.related.values():
+        state.put_related(decode(encoder.encode(each), RECORDS))
+    for each in harness.service.state.items.values():
+        spec = decode(encoder.encode(each.spec), RECORDS)
+        state.put_item(replace(each, spec=spec, terms=spec.terms))
+    assert reasons(state, state.items[subject(harness).uid])["n1"] == want
+
+
+@pytest.mark.parametrize(
+    ("stored", "want"),
+    [("v", (FULL,)), ("", ("", UNBOUND)), ("gone", ("", UNBOUND))],
+    ids=["bound", "unbound", "no volume"],
+)
+async def test_the_values_of_format_1_keep_their_meaning(stored, want):
+    harness = await stage(node_json(), pod_json(volumes=DATA), *BOUND, csi_node())
+    state, item = harness.service.state, subject(harness)
+    state.put_related(replace(state.related["Pod", "PersistentVolumeClaim", "ns", "data"], value=stored))
+    state.put_related(replace(state.related["Pod", "CSINode", "", "n1"], value={"disk": 0}))
+    assert (reasons(state, item)["n1"], *caveats(item, state.view(item))) == want
 
 
 async def test_a_deleted_attachment_frees_its_slot():
