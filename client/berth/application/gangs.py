@@ -1,5 +1,6 @@
 """Expresses Pod sets as Jobs, and the gangs and topologies of other projects as PodGroups."""
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
@@ -26,6 +27,18 @@ _MAX_DOMAINS: Final = 1000
 class _Gang:
     topology: str
     members: list[Entry] = field(default_factory=list)
+
+
+class Names:
+    """Keeps apart the Pods and groups of objects with the same name, such as two with the same generateName."""
+
+    def __init__(self) -> None:
+        self._used = Counter[tuple[str, str]]()
+
+    def unique(self, namespace: str, name: str) -> str:
+        """Return the name, with a suffix if it was used before."""
+        self._used[namespace, name] += 1
+        return name if (uses := self._used[namespace, name]) == 1 else f"{name}-again{uses}"
 
 
 def expanded(whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str) -> Iterator[Entry]:
@@ -64,7 +77,7 @@ def expanded(whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str) ->
     yield from _grouped(name, minimum, "", loose, whole.origin) if minimum > 0 and loose else loose
 
 
-def linked(entries: Sequence[Entry], foreign: Sequence[Entry]) -> list[Entry]:
+def linked(entries: Sequence[Entry], foreign: Sequence[Entry], names: Names) -> list[Entry]:
     """Join Pods to the other projects' PodGroups that they name, and apply Kueue's topology to built-in kinds."""
     known = {(each.origin.namespace, each.origin.source.name): each for each in foreign}
     found: list[Entry] = []
@@ -84,13 +97,14 @@ def linked(entries: Sequence[Entry], foreign: Sequence[Entry]) -> list[Entry]:
         elif name:
             origin.caveats.append(f"its PodGroup {name}, which is not in the input")
         elif topology and manifest["kind"] in ("Job", "CronJob", "StatefulSet"):
-            name, minimum = text(manifest, "metadata", "name") or "hypothetical", pod_count(manifest)
+            name = names.unique(origin.namespace, text(manifest, "metadata", "name") or "hypothetical")
+            manifest, minimum = put(manifest, ("metadata", "name"), name), pod_count(manifest)
         elif topology and (total := text(metadata, "annotations", f"{_KUEUE}pod-group-total-count")).isdecimal():
             name, minimum = text(metadata, "labels", f"{_KUEUE}pod-group-name"), int(total[:9])
         if not name or minimum < 1:
             found.append(each)
             continue
-        head, member = _grouped(name, minimum, topology, [each], owner)
+        head, member = _grouped(name, minimum, topology, [replace(each, manifest=manifest)], owner)
         found += [member] if (origin.namespace, name) in made else [head, member]
         made.add((origin.namespace, name))
     return found

@@ -67,6 +67,7 @@ class _Reader:
         self._foreign: list[Entry] = []
         self._skipped = Counter[str]()
         self._warnings: list[str] = []
+        self._names = gangs.Names()
 
     def read(self) -> Application:
         for origin in self._origins:
@@ -78,7 +79,7 @@ class _Reader:
                 reference = {"spec": {"runtimeRef": {"kind": source.kind, "name": source.name}}}
                 self._train_job(Scope(reference, (), origin), source.name, 0)
                 self._skipped[source.kind] -= 1
-        entries = gangs.linked(self._entries, self._foreign)
+        entries = gangs.linked(self._entries, self._foreign, self._names)
         self._skipped.update(each.origin.source.kind for each in self._foreign if not each.origin.translated)
         for each in (*entries, *self._applied):
             try:
@@ -139,7 +140,7 @@ class _Reader:
         whole.origin.translated = True
         for each in sets:
             self._check(each.template, each.path, whole.origin)
-        self._entries += gangs.expanded(whole, rule, sets, name)
+        self._entries += gangs.expanded(whole, rule, sets, self._names.unique(whole.origin.namespace, name))
 
     def _check(self, template: Any, path: Path, origin: Origin) -> None:
         for where, problem in unknown_fields(template, path):

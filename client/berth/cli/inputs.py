@@ -22,7 +22,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 def workload_options(command: F) -> F:
     """Add -f, -R, --kinds and --strict."""
     for option in (
-        click.option("--strict", is_flag=True, help="Exit with 4 if the answer has a caveat or the input a warning."),
+        click.option("--strict", is_flag=True, help="Exit with 4 on a caveat or a warning."),
         click.option("--kinds", default="", metavar="FILE", help="Descriptions of your own workload kinds."),
         click.option("-R", "--recursive", is_flag=True, expose_value=False, help="Read subdirectories (the default)."),
         click.option(

@@ -16,11 +16,9 @@ from berth.cli.session import Session
 _EXAMPLES = """\b
 Examples:
   berth simulate -f job.yaml --exit-code         exit with 3 if it does not fit
-  berth simulate -f run.yaml --count max         count how many copies fit
   berth simulate -f app/ --add nodes=auto        find how many more Nodes it needs
-  berth simulate --drain node/n1                 check that its Pods fit elsewhere
   berth simulate train-7 --add pods=2:gpu=8      add two Runtime Pods with 8 GPUs
-  berth simulate -f web.yaml --add node/n1=3 --cordon node/n2 --without group/old
+  berth simulate -f web.yaml --add node/n1=3 --drain node/n2 --without group/old
 """
 
 
@@ -34,22 +32,21 @@ def _count(value: str) -> int | Literal["max"]:
 @click.argument("names", type=options.item_or_group, nargs=-1, metavar="[[run/|pod/|group/]NAME]...")
 @inputs.workload_options
 @options.namespaced
-@click.option("--count", type=_count, metavar="N|max", help="Place this many new copies of each Run, Pod or group.")
+@click.option("--count", type=_count, metavar="N|max", help="Place N new copies of each workload.")
 @click.option("--copies", type=_count, metavar="N|max", help="Place this many copies of the whole input.")
 @click.option(
     "--add",
     type=specs.added,
     multiple=True,
     metavar="WHAT=N[:CAPACITY]",
-    help="Add N Runtime Pods (pods=N), N Nodes (nodes=N), or N copies of node/NAME or candidate/NAME."
-    " CAPACITY sets their resources, as in gpu=8,runs=4. N=auto finds the fewest that are enough.",
+    help="Add N (or auto) nodes, pods (Runtime Pods), or copies of node/NAME or candidate/NAME.",
 )
 @click.option(
     "--resize",
     type=specs.resized,
     multiple=True,
     metavar="WHAT:CAPACITY",
-    help="Set the resources of a Node or Runtime Pod, as in candidate/gpu-1:gpu=8,runs=4.",
+    help="Set resources, as in node/n1:gpu=8,cpu=4.",
 )
 @click.option(
     "--cordon", type=specs.candidate, multiple=True, metavar="WHAT", help="Cordon node/NAME or candidate/NAME."
@@ -59,7 +56,7 @@ def _count(value: str) -> int | Literal["max"]:
     type=specs.candidate,
     multiple=True,
     metavar="WHAT",
-    help="Cordon node/NAME, and place its Pods elsewhere.",
+    help="Cordon node/NAME, and move its Pods.",
 )
 @click.option(
     "--without",

@@ -51,7 +51,7 @@ def why(
     """Show why a Run, Pod or group is pending, what would help, and its position in the queue.
 
     Without a name, group all Pending Pods and Runs of any scheduler by cause. KIND is run, pod, group, or a workload
-    such as deployment, statefulset or job.
+    such as deployment or job.
 
     Berth does not preempt, so the answer assumes that nothing is evicted.
     """

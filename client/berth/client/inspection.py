@@ -64,7 +64,7 @@ class InspectionCalls(Transport):
 
     async def simulate(
         self,
-        *steps: whatif.StepLike,
+        *steps: whatif.StepLike | list[Mapping[str, Any]],
         changes: Sequence[simulation_pb.ClusterChange] = (),
         objects: Sequence[Mapping[str, Any]] = (),
         copies: int | Literal["max"] | None = None,
@@ -76,17 +76,22 @@ class InspectionCalls(Transport):
 
         `changes` are applied to the copy first. Use `berth.whatif` to build them, and to build a step that places
         several copies of an item or group. `objects` are manifests that affect placement, such as claims and classes.
-        `copies` repeats all steps. `berth.application` turns files and lists of manifests into steps and objects.
+        `copies` repeats all steps. A list of manifests is read as `berth.application` reads it, which needs PyYAML; its
+        warnings are added to the caveats of its results.
         """
+        flat, applied, caveats = _flattened(steps)
         request = simulation_pb.SimulateRequest(
-            steps=[each if isinstance(each, simulation_pb.SimulationStep) else whatif.step(each) for each in steps],
+            steps=flat,
             changes=changes,
             copies=0 if copies == "max" else copies or 0,
             fill_copies=copies == "max",
-            objects=[to_item(each).manifest for each in objects],
+            objects=[to_item(each).manifest for each in (*objects, *applied)],
             read=read_options(profile, max_view_age, any_replica=any_replica),
         )
-        return await self._call(lambda to: to.inspection.Simulate, request)
+        answer: simulation_pb.SimulateResponse = await self._call(lambda to: to.inspection.Simulate, request)
+        for result, own in zip(answer.results, caveats, strict=False):
+            result.caveats.extend(own)
+        return answer
 
     async def list_runs(
         self,
@@ -220,3 +225,24 @@ class InspectionCalls(Transport):
     def dump(self, *, redact: bool = True) -> AsyncGenerator[history_pb.DumpResponse, None]:
         """Yield a dump of the server's state. Concatenate the `chunk` fields to get the file for `berth replay`."""
         return self._stream(lambda to: to.inspection.Dump, history_pb.DumpRequest(unredacted=not redact))
+
+
+def _flattened(
+    given: Sequence[whatif.StepLike | list[Mapping[str, Any]]],
+) -> tuple[list[simulation_pb.SimulationStep], list[Mapping[str, Any]], list[list[str]]]:
+    """Expand lists of manifests. Return the steps, the objects that affect placement, and each step's caveats."""
+    steps: list[simulation_pb.SimulationStep] = []
+    objects: list[Mapping[str, Any]] = []
+    caveats: list[list[str]] = []
+    for each in given:
+        if isinstance(each, list):
+            from berth.application import of_manifests  # noqa: PLC0415 - imports yaml, which is optional
+
+            found = of_manifests(each)
+            steps += found.steps()
+            objects += found.objects
+            caveats += [[*workload.caveats, *found.warnings] for workload in found.workloads for _ in workload.parts]
+        else:
+            steps.append(each if isinstance(each, simulation_pb.SimulationStep) else whatif.step(each))
+            caveats.append([])
+    return steps, objects, caveats

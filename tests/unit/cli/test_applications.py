@@ -5,7 +5,8 @@ import json
 import pytest
 import yaml
 
-from berth import application
+from berth import Client, application
+from berth.embedded import serving
 from berth.manifests import files
 from testkit.pods import node_json, pod_json
 from tests.unit.cli.asking import Cluster
@@ -211,3 +212,17 @@ def test_without_the_pod_group_api():
     assert [each.WhichOneof("what") for each in app.steps()] == ["item"]
     assert "schedulingGroup" not in json.dumps(app.entries[0].manifest)
     assert "does not watch PodGroups" in app.workloads[0].caveats[0]
+
+
+@pytest.mark.parametrize("manifest", [volcano(3), job(3, ONE_ZONE)], ids=["custom", "kueue"])
+def test_the_same_generate_name(cluster, manifest):
+    """Each object is a gang of its own, and uses capacity of its own."""
+    unnamed = {**manifest, "metadata": {"generateName": "x-"}}
+    assert ask(cluster, "simulate", *[unnamed] * 3).stdout.endswith("2 of 3 workloads fit (6 of 9 Pods)\n")
+
+
+async def test_a_list_of_manifests_in_the_sdk(cluster):
+    """The list is expanded in place, and its caveats are on the right result."""
+    async with serving(str(cluster.path)) as target, Client(target) as client:
+        answer = await client.simulate(deployment(1), [job_set(2, 2), {"kind": "Secret"}, UNKNOWN])
+    assert [(each.items_placed, len(each.caveats)) for each in answer.results] == [(1, 0), (4, 0), (1, 1)]
