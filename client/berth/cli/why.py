@@ -51,9 +51,7 @@ def why(
     """Show why a Run, Pod or group is pending, what would help, and its position in the queue.
 
     Without a name, group all Pending Pods and Runs of any scheduler by cause. KIND is run, pod, group, or a workload
-    such as deployment or job.
-
-    Berth does not preempt, so the answer assumes that nothing is evicted.
+    such as deployment, statefulset or job. Berth does not preempt, so the answer assumes that nothing is evicted.
     """
     is_overview = not files and (item is None or subjects.is_workload(item))
     if (everywhere or selector) and not is_overview:
