@@ -254,6 +254,10 @@ soak-day: apiserver ## A day of churn in virtual time on a real API server; fail
 agree-groups: apiserver ## Compare WORLDS random worlds of groups with kube-scheduler 1.38
 	@$(NEW_SEED) BERTH_GROUP_WORLDS=$(WORLDS) $(BIN)/pytest -q -n 0 tests/cluster/test_group_agreement.py
 
+.PHONY: agree-realistic
+agree-realistic: apiserver ## Compare 300 worlds of Pods that real controllers make with kube-scheduler 1.38
+	@$(NEW_SEED) BERTH_REALISTIC_WORLDS=300 $(BIN)/pytest -q -n 0 tests/cluster/test_realistic_agreement.py
+
 .PHONY: rules-docs
 rules-docs: venv ## Regenerate docs/reference/scheduler-rules.md from the table of kube-scheduler's rules
 	@$(BIN)/python -m testkit.generators.scheduler_rules

@@ -25,13 +25,15 @@ class Extender:
 
     def __init__(self) -> None:
         self.feasible: dict[tuple[str, str], set[str]] = {}
+        self.turn: tuple[str, str] | None = None
+        """If set, the (namespace, name) of the only Pod that may be bound."""
 
     async def filter(self, request: web.Request) -> web.Response:
         """Answer ExtenderArgs with an ExtenderFilterResult."""
         asked = await request.json()
         metadata, names = asked["Pod"]["metadata"], asked["NodeNames"]
         self.feasible[metadata["namespace"], metadata["name"]] = set(names)
-        if metadata["name"].startswith(LOOK):
+        if metadata["name"].startswith(LOOK) or self.turn not in (None, (metadata["namespace"], metadata["name"])):
             return web.json_response({"NodeNames": [], "FailedNodes": dict.fromkeys(names, RECORDED)})
         return web.json_response({"NodeNames": names})
 
