@@ -27,6 +27,7 @@ from benchmarks.remote_driving import remote_driving
 from benchmarks.serving import serving
 from benchmarks.simulating import simulating
 from benchmarks.starting import starting
+from benchmarks.starvation import starvation
 from benchmarks.streaming import streaming
 from benchmarks.waiting_gangs import waiting_gangs
 from benchmarks.watching import watching
@@ -37,6 +38,7 @@ SUITES: dict[str, Callable[[], Iterable[Figure]]] = {
     "gangs": gangs,
     "gang-steps": gang_steps,
     "waiting-gangs": waiting_gangs,
+    "starvation": starvation,
     "serving": serving,
     "streaming": streaming,
     "driving": driving,

@@ -217,3 +217,24 @@
   limit: {at_least: 0.5, of: "Python, click, gRPC and the messages imported"}
 - name: berth --help
   limit: {at_least: 1.5, of: "Python, click, gRPC and the messages imported"}
+- name: "policy off: small, median wait"
+- name: "policy off: small, longest wait"
+- name: "policy off: gang, median wait"
+- name: "policy off: gang, longest wait"
+- name: "policy off: gangs that never start"
+- name: "policy off: utilization"
+- name: "policy on: small, median wait"
+- name: "policy on: small, longest wait"
+- name: "policy on: gang, median wait"
+- name: "policy on: gang, longest wait"
+- name: "policy on: gangs that never start"
+  limit: {at_most: 0}
+- name: "policy on: utilization"
+- name: "policy on with backfill: small, median wait"
+- name: "policy on with backfill: small, longest wait"
+- name: "policy on with backfill: gang, median wait"
+- name: "policy on with backfill: gang, longest wait"
+- name: "policy on with backfill: gangs that never start"
+  limit: {at_most: 0}
+- name: "policy on with backfill: utilization"
+  limit: {at_least: 0.95, of: "policy off: utilization"}

@@ -41,6 +41,8 @@ const (
 	ReservationState_RESERVATION_STATE_BOUND ReservationState = 4
 	// Bind was called. The server writes the item's claims and waits for them, and then sends the write.
 	ReservationState_RESERVATION_STATE_PRE_BINDING ReservationState = 5
+	// The queue keeps this capacity, as it is freed, for an item or group that has waited long. It has no id.
+	ReservationState_RESERVATION_STATE_STANDING ReservationState = 6
 )
 
 // Enum value maps for ReservationState.
@@ -52,6 +54,7 @@ var (
 		3: "RESERVATION_STATE_UNCONFIRMED",
 		4: "RESERVATION_STATE_BOUND",
 		5: "RESERVATION_STATE_PRE_BINDING",
+		6: "RESERVATION_STATE_STANDING",
 	}
 	ReservationState_value = map[string]int32{
 		"RESERVATION_STATE_UNSPECIFIED": 0,
@@ -60,6 +63,7 @@ var (
 		"RESERVATION_STATE_UNCONFIRMED": 3,
 		"RESERVATION_STATE_BOUND":       4,
 		"RESERVATION_STATE_PRE_BINDING": 5,
+		"RESERVATION_STATE_STANDING":    6,
 	}
 )
 
@@ -1050,11 +1054,11 @@ type Reservation struct {
 	Candidate *CandidateRef          `protobuf:"bytes,3,opt,name=candidate,proto3" json:"candidate,omitempty"`
 	Requests  map[string]int64       `protobuf:"bytes,4,rep,name=requests,proto3" json:"requests,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	State     ReservationState       `protobuf:"varint,5,opt,name=state,proto3,enum=berth.v1.ReservationState" json:"state,omitempty"`
-	// When the reservation expires. Set only in the state HELD.
+	// When the reservation expires, in the state HELD. In the state STANDING: the expected start, if it is known.
 	HeldUntil *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=held_until,json=heldUntil,proto3" json:"held_until,omitempty"`
 	Owner     string                 `protobuf:"bytes,7,opt,name=owner,proto3" json:"owner,omitempty"`
 	CreatedAt *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
-	// The kind of the item: Run or Pod.
+	// The kind of the item: Run or Pod. In the state STANDING it can also be PodGroup or CompositePodGroup.
 	Kind string `protobuf:"bytes,9,opt,name=kind,proto3" json:"kind,omitempty"`
 	// The decision that made the reservation; see WatchDecisions.
 	DecisionId string `protobuf:"bytes,12,opt,name=decision_id,json=decisionId,proto3" json:"decision_id,omitempty"`
@@ -1263,14 +1267,15 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"waitingFor\x1a;\n" +
 	"\rRequestsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01*\xd3\x01\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01*\xf3\x01\n" +
 	"\x10ReservationState\x12!\n" +
 	"\x1dRESERVATION_STATE_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16RESERVATION_STATE_HELD\x10\x01\x12\x1d\n" +
 	"\x19RESERVATION_STATE_BINDING\x10\x02\x12!\n" +
 	"\x1dRESERVATION_STATE_UNCONFIRMED\x10\x03\x12\x1b\n" +
 	"\x17RESERVATION_STATE_BOUND\x10\x04\x12!\n" +
-	"\x1dRESERVATION_STATE_PRE_BINDING\x10\x05*W\n" +
+	"\x1dRESERVATION_STATE_PRE_BINDING\x10\x05\x12\x1e\n" +
+	"\x1aRESERVATION_STATE_STANDING\x10\x06*W\n" +
 	"\vConsistency\x12\x1b\n" +
 	"\x17CONSISTENCY_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12CONSISTENCY_LEADER\x10\x01\x12\x13\n" +

@@ -20,6 +20,7 @@ from berth_server.app.wiring import Parts, build_parts
 from berth_server.config.addresses import TcpAddress
 from berth_server.config.file import Config
 from berth_server.config.groups import GroupsConfig
+from berth_server.config.queue import QueueConfig
 from berth_server.config.settings import Settings
 from berth_server.driver.loop import Driver
 from berth_server.kube.memory.store import EmbeddedStore
@@ -151,7 +152,7 @@ async def day_on(cluster: Cluster | Path, seed: int) -> AsyncIterator[Day]:
         await service.start()
         stack.push_async_callback(service.stop)
         tasks = await stack.enter_async_context(asyncio.TaskGroup())
-        background = {**parts.background, "upkeep": lambda: upkeep(service, sleep=clock.sleep)}
+        background = {**parts.background, "upkeep": lambda: upkeep(service, QueueConfig(), sleep=clock.sleep)}
         for begin in (*background.values(), Driver(service, log).run):
             stack.callback(tasks.create_task(begin()).cancel)
         yield Day(parts, clock, churn, str(server.addresses[0]), exposition.port)

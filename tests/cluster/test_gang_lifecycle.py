@@ -1,6 +1,7 @@
 """Gangs after their first start, on a real API server. The tests act as the kubelet."""
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 
@@ -8,8 +9,9 @@ from berth_server.api.ports import ObjectRef
 from berth_server.config.file import Config
 from berth_server.config.groups import GroupsConfig
 from berth_server.config.kinds import PodsConfig
+from berth_server.config.queue import QueueConfig
 from testkit.cluster.api import admin, path_of
-from testkit.cluster.berth import serving
+from testkit.cluster.berth import serving, until
 from testkit.cluster.binaries import RELEASE
 from testkit.cluster.controllers import controlling
 from testkit.cluster.gangs import create_group
@@ -104,3 +106,34 @@ async def test_two_restarting_gangs_do_not_each_get_a_part(bare_cluster_of):
             for number in range(3):
                 await api.delete(ObjectRef("Pod", namespace, f"h-old{number}"))
             await eventually(api, pods, lambda found: len(bound(found)) == 6)
+
+
+async def test_a_gang_gets_a_standing_reservation_that_survives_a_restart(bare_cluster_of):
+    """A gang of 4 waits on a Node of 4 cpu. The slot that a small Pod frees is kept, also by the next leader."""
+    cluster, config = bare_cluster_of(RELEASE, flags=workload_flags()), replace(CONFIG, queue=QueueConfig(1.0))
+    async with admin(cluster) as api:
+        namespace = await api.new_namespace()
+
+        async def create(name, **more):
+            metadata, spec = {"name": name, "namespace": namespace}, pod_spec("g") | more
+            await api.create({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
+
+        await create_node(api, 4)
+        await create_group(api, namespace, "g", 4, "")
+        for number in range(4):
+            await create(f"old{number}", nodeName="n", schedulingGroup=None)
+            await create(f"g{number}")
+        for number in range(2):
+            async with serving(cluster.kubeconfig(), config=config) as berth:
+                await until(lambda: bool(berth.service.state.standings), "the gang has a standing reservation")
+                await api.delete(ObjectRef("Pod", namespace, f"old{number}"))
+                name = ("Pod", namespace, f"old{number}")
+                await until(lambda name=name: name not in berth.service.state.item_uids, "the slot is free")
+                await create("small", schedulingGroup=None)
+                small = path_of("Pod", namespace, "small")
+                await eventually(api, small, lambda pod: "waited longer" in str(pod["status"]))
+                await api.delete(ObjectRef("Pod", namespace, "small"))
+        async with serving(cluster.kubeconfig(), config=config):
+            for name in ("old2", "old3"):
+                await api.delete(ObjectRef("Pod", namespace, name))
+            await eventually(api, path_of("Pod", namespace), lambda found: bound(found) == ["g0", "g1", "g2", "g3"])

@@ -68,4 +68,5 @@ def test_the_worlds_give_every_reason_and_let_every_score_tell_nodes_apart() -> 
         seen |= {rejection.reason for rejection in verdict.rejections.values()}
         seen |= {key for key in WEIGHTS if len({scores[key] for scores in verdict.scores.values()}) > 1}
     wanted = {reason for plugin in PLUGINS for reason in getattr(plugin, "REASONS", ())} - NEVER_ON_AN_API_SERVER
+    wanted.remove("ReservedForWaiting")  # it depends on the queue, not on the objects
     assert seen == (wanted - IN_VOLUME_TABLES) | WEIGHTS.keys()

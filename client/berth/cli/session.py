@@ -199,7 +199,7 @@ async def _note_missing_claims(client: "Client", answer: "ExplainResponse") -> N
     for each in missing:
         each.nearest_miss = "the dump contains no claims"
     answer.ClearField("would_fit_if")
-    answer.notes.append("The dump contains no claims, so the claim may exist: add `pvc,pv` to the kubectl get command.")
+    answer.notes.append("The dump contains no claims, so the claim may exist: add `pvc,pv` and `sc` to kubectl get.")
 
 
 async def now(client: "Client") -> datetime:

@@ -39,6 +39,8 @@ class _ReservationStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Rese
     """The write succeeded; the watch has not shown it yet."""
     RESERVATION_STATE_PRE_BINDING: _ReservationState.ValueType  # 5
     """Bind was called. The server writes the item's claims and waits for them, and then sends the write."""
+    RESERVATION_STATE_STANDING: _ReservationState.ValueType  # 6
+    """The queue keeps this capacity, as it is freed, for an item or group that has waited long. It has no id."""
 
 class ReservationState(_ReservationState, metaclass=_ReservationStateEnumTypeWrapper):
     """The state of a reservation. Only a HELD reservation expires."""
@@ -54,6 +56,8 @@ RESERVATION_STATE_BOUND: ReservationState.ValueType  # 4
 """The write succeeded; the watch has not shown it yet."""
 RESERVATION_STATE_PRE_BINDING: ReservationState.ValueType  # 5
 """Bind was called. The server writes the item's claims and waits for them, and then sends the write."""
+RESERVATION_STATE_STANDING: ReservationState.ValueType  # 6
+"""The queue keeps this capacity, as it is freed, for an item or group that has waited long. It has no id."""
 Global___ReservationState: _TypeAlias = ReservationState  # noqa: Y015
 
 class _Consistency:
@@ -540,7 +544,7 @@ class Reservation(_message.Message):
     state: Global___ReservationState.ValueType
     owner: _builtins.str
     kind: _builtins.str
-    """The kind of the item: Run or Pod."""
+    """The kind of the item: Run or Pod. In the state STANDING it can also be PodGroup or CompositePodGroup."""
     decision_id: _builtins.str
     """The decision that made the reservation; see WatchDecisions."""
     waiting_for: _builtins.str
@@ -553,7 +557,7 @@ class Reservation(_message.Message):
     def requests(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]: ...
     @_builtins.property
     def held_until(self) -> _timestamp_pb2.Timestamp:
-        """When the reservation expires. Set only in the state HELD."""
+        """When the reservation expires, in the state HELD. In the state STANDING: the expected start, if it is known."""
 
     @_builtins.property
     def created_at(self) -> _timestamp_pb2.Timestamp: ...

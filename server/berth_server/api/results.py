@@ -134,6 +134,7 @@ class ReservationState(Enum):
     BINDING = "BINDING"
     UNCONFIRMED = "UNCONFIRMED"
     BOUND = "BOUND"
+    STANDING = "STANDING"
 
 
 class ReservationInfo(Struct, frozen=True):

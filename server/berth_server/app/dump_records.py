@@ -12,6 +12,7 @@ from berth_server.api.results import Diagnosis, ReasonCount
 from berth_server.config.file import Config, PluginConfig, ProfileConfig
 from berth_server.config.groups import GroupsConfig
 from berth_server.config.kinds import PodsConfig
+from berth_server.config.queue import QueueConfig
 from berth_server.framework.contracts import Lack
 from berth_server.inspection.replay.dump import Header
 from berth_server.inspection.replay.registry import Record, Registry
@@ -40,6 +41,7 @@ from berth_server.objects.selectors import Operator, Requirement, Selector
 from berth_server.queue.key import PendingRow, PendingState, QueueKey, Rank
 from berth_server.state.journal import Table
 from berth_server.state.reservations import Reservation, State
+from berth_server.state.standing import Standing
 
 RECORDS: Final = Registry(
     # The header
@@ -49,6 +51,7 @@ RECORDS: Final = Registry(
     Record("PluginConfig", PluginConfig),
     Record("PodsConfig", PodsConfig),
     Record("GroupsConfig", GroupsConfig),
+    Record("QueueConfig", QueueConfig),
     # Objects of every kind
     Record("Item", Item, shared="spec"),
     Record("ItemStage", Stage),
@@ -99,6 +102,7 @@ RECORDS: Final = Registry(
     Record("Reservation", Reservation, renamed={"checked_generation": "judged"}),
     Record("ReservationState", State),
     Record("Assumption", Assumption),
+    Record("StandingReservation", Standing),
     Record("QueueEntry", PendingRow),
     Record("QueueKey", QueueKey),
     Record("QueueState", PendingState),

@@ -1,4 +1,4 @@
-"""Periodic work: refreshes gauges, and looks for Pods, Runs and groups that are stuck.
+"""Periodic work: refreshes gauges and standing reservations, and looks for Pods, Runs and groups that are stuck.
 
 It finds Runs whose Runtime Pod is gone, groups that are bound below their minimum, and pending Pods, Runs and groups
 that fit but were never requeued.
@@ -6,19 +6,23 @@ that fit but were never requeued.
 
 import asyncio
 
+from berth_server.config.queue import QueueConfig
 from berth_server.inspection import gauges
 from berth_server.placement.binding.settle import Sleep
 from berth_server.placement.recovery import sweep
 from berth_server.placement.service import PlacementService
 
 
-async def upkeep(service: PlacementService, *, rescues: bool = True, sleep: Sleep = asyncio.sleep) -> None:
+async def upkeep(
+    service: PlacementService, queue: QueueConfig, *, rescues: bool = True, sleep: Sleep = asyncio.sleep
+) -> None:
     """Run until cancelled. With `rescues`, also requeue Runs whose Runtime Pod was deleted before they started."""
     rounds = round(sweep.PERIOD_SECONDS / gauges.PERIOD_SECONDS)
     count = 0
     while True:
         service.run_due_timers()
         service.partial_groups.check()
+        await service.standing.check(queue)
         gauges.refresh(service)
         if rescues:
             service.rescuer.check()

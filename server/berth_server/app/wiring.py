@@ -188,7 +188,7 @@ def build_parts(
         "ingest": service.follow,
         "time": service.timers.keep,
         "settler": service.settler.run,
-        "upkeep": lambda: upkeep(service, rescues=settings.rescue_scheduled),
+        "upkeep": lambda: upkeep(service, config.queue, rescues=settings.rescue_scheduled),
         **cluster.background,
     }
     if settings.log_decisions:

@@ -11,6 +11,7 @@ from typing import Any, Final
 from berth_server.config.faults import ConfigError
 from berth_server.config.groups import OFF, PARTIAL_TIMEOUT, VERSIONS, GroupsConfig
 from berth_server.config.kinds import MAX_NAME, MAX_NAMES, MODES, RUN_MODES, PodsConfig, RunMode, mode_of, names_of
+from berth_server.config.queue import QueueConfig
 from berth_server.config.settings import FILE_SETTINGS
 from berth_server.config.strict_yaml import load_yaml
 from berth_server.objects.duration import parse_duration
@@ -18,6 +19,7 @@ from berth_server.objects.duration import parse_duration
 DEFAULT_PROFILE: Final = "default"
 MAX_WEIGHT: Final = 1_000_000
 _MAX_NAME: Final = 253
+_MAX_RESERVATIONS: Final = 64
 RENAMED: Final = {"certificates": "certificateUsers"}
 """Deprecated top-level keys, which still work, and their replacements."""
 _OF_PODS: Final = ("mode", "schedulerNames", "runtimePods", "extendedSchedulers")
@@ -67,6 +69,7 @@ class Config:
     warnings: tuple[str, ...] = ()
     """One line for each deprecated key."""
     run_mode: RunMode = "auto"
+    queue: QueueConfig = field(default_factory=QueueConfig)
 
 
 def parse_config(text: str) -> Config:
@@ -95,7 +98,7 @@ class _Reader:
             if new in given:
                 self._fault(old, f"is the deprecated name of {new}: set only that one")
         current = {renamed.get(key, key): value for key, value in given.items()}
-        fields = self._fields(current, "", ("profiles", "kinds", "groups", "certificateUsers", *FILE_SETTINGS))
+        fields = self._fields(current, "", ("profiles", "kinds", "groups", "queue", "certificateUsers", *FILE_SETTINGS))
         settings = {key: fields[key] for key in FILE_SETTINGS if fields.get(key) is not None}
         profiles = self._profiles(fields.get("profiles"))
         if all(profile.name != DEFAULT_PROFILE for profile in profiles):
@@ -107,7 +110,17 @@ class _Reader:
             self._fault("kinds.run.mode", f"must be {', '.join(RUN_MODES)}")
         pods, groups = self._pods(kinds.get("pod")), self._groups(fields.get("groups"))
         warnings = tuple(f"{old}: is deprecated: rename it to {new}" for old, new in renamed.items())
-        return Config(profiles, MappingProxyType(settings), pods, certificates, groups, warnings, run_mode)
+        queue = self._queue(fields.get("queue"))
+        return Config(profiles, MappingProxyType(settings), pods, certificates, groups, warnings, run_mode, queue)
+
+    def _queue(self, data: Any) -> QueueConfig:
+        fields, default = self._fields(data, "queue", ("reserveAfter", "maxReservations", "giveUpAfter")), QueueConfig()
+        after = self._duration(fields.get("reserveAfter"), "queue.reserveAfter", default.reserve_after, "never")
+        give_up = self._duration(fields.get("giveUpAfter"), "queue.giveUpAfter", default.give_up_after, "")
+        most = fields.get("maxReservations", default.max_reservations)
+        if type(most) is not int or not 1 <= most <= _MAX_RESERVATIONS:
+            self._fault("queue.maxReservations", f"must be an integer, 1 to {_MAX_RESERVATIONS}")
+        return QueueConfig(after, most, give_up)
 
     def _certificates(self, data: dict[str, Any]) -> Mapping[str, CertificateUser]:
         found: dict[str, CertificateUser] = {}
@@ -125,7 +138,9 @@ class _Reader:
 
     def _groups(self, data: Any) -> GroupsConfig:
         fields = self._fields(data, "groups", (*VERSIONS, "partialTimeout"))
-        timeout = self._timeout(fields.pop("partialTimeout", None), "groups.partialTimeout")
+        timeout = self._duration(
+            fields.pop("partialTimeout", None), "groups.partialTimeout", PARTIAL_TIMEOUT, "no timeout"
+        )
         for name, version in fields.items():
             known = VERSIONS.get(name)
             if known is not None and version not in known:
@@ -134,13 +149,14 @@ class _Reader:
             self._fault("groups.compositePodGroup", "must be off when podGroup is off: its members are in PodGroups")
         return GroupsConfig(fields.get("podGroup"), fields.get("compositePodGroup"), timeout)
 
-    def _timeout(self, raw: Any, path: str) -> float:
+    def _duration(self, raw: Any, path: str, default: float, zero: str) -> float:
+        """`zero` says what 0 means, or is empty if 0 is not allowed."""
         if raw is None:
-            return PARTIAL_TIMEOUT
+            return default
         seconds = parse_duration(str(raw))
-        if seconds is None or seconds < 0:
-            self._fault(path, "must be a duration such as 5m, or 0 for no timeout")
-            return PARTIAL_TIMEOUT
+        if seconds is None or seconds < 0 or not (seconds or zero):
+            self._fault(path, "must be a duration such as 5m" + (f", or 0 for {zero}" if zero else ""))
+            return default
         return seconds
 
     def _pods(self, data: Any) -> PodsConfig:

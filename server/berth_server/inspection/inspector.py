@@ -20,6 +20,7 @@ from berth_server.inspection.group_list import summaries
 from berth_server.inspection.replay import dump
 from berth_server.inspection.replay.registry import Registry
 from berth_server.inspection.simulate.simulator import Simulator
+from berth_server.inspection.standing import standing_rows
 from berth_server.objects.candidate import Candidate, CandidateRef
 from berth_server.objects.followed import Absence
 from berth_server.objects.item import Item
@@ -31,7 +32,7 @@ from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.queueing.pending_rows import shown_row
 from berth_server.placement.service import PlacementService
-from berth_server.state.reservations import State
+from berth_server.state.reservations import Reservation, State
 
 
 class Inspector:
@@ -156,15 +157,28 @@ class Inspector:
     ) -> results.Page[results.ReservationInfo]:
         """See ports.Inspection."""
         self._service.reader.require_leader()
-        held, following = await paging.smallest(
-            list(self._service.reservations),
-            lambda each: f"{each.created_at:020d}/{each.id}",
-            lambda each: namespace in ("", each.item.namespace) and selector.matches(each.item.labels),
+        service = self._service
+        every: list[Reservation | results.ReservationInfo] = [*service.reservations]
+        found, following = await paging.smallest(
+            [*every, *standing_rows(service.state, namespace, selector)],
+            lambda each: (
+                f"standing/{each.uid}/{each.candidate.name}"
+                if isinstance(each, results.ReservationInfo)
+                else f"{each.created_at:020d}/{each.id}"
+            ),
+            lambda each: (
+                isinstance(each, results.ReservationInfo)
+                or (namespace in ("", each.item.namespace) and selector.matches(each.item.labels))
+            ),
             page_size,
             page_token,
             f"reservations/{namespace}",
         )
-        return results.Page([reservation_info(self._service.clock, each) for each in held], following)
+        rows = [
+            each if isinstance(each, results.ReservationInfo) else reservation_info(service.clock, each)
+            for each in found
+        ]
+        return results.Page(rows, following)
 
     async def list_pending(
         self,

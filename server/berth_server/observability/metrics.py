@@ -32,6 +32,7 @@ ACTIVATION_CAUSES: Final = (
     "sweep",
     "group_sweep",
 )
+STANDING_CHANGES: Final = ("created", "moved", "ended", "displaced", "given_up")
 CYCLE_PHASES: Final = ("decide", "pre_bind", "bind")
 QUEUES: Final = ("active", "backoff", "unschedulable", "gated")
 WATCH_RESTART_CAUSES: Final = ("gone", "error", "closed")
@@ -187,6 +188,13 @@ class Metrics:
         )
         self.events = self._counters(
             "berth_events_total", "Kubernetes Events that were sent, were dropped or failed.", "result", EVENT_RESULTS
+        )
+        self.standing = self._gauge("berth_standing_reservations", "Items and groups for which capacity is being kept.")
+        self.standing_changes = self._counters(
+            "berth_standing_reservation_changes_total",
+            "Changes of standing reservations. `ended` means that the owner was placed, was deleted or cannot fit.",
+            "change",
+            STANDING_CHANGES,
         )
         self.partly_bound_groups = self._gauge(
             "berth_partly_bound_groups", "Groups bound below their minimum, with no member started."

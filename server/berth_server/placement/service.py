@@ -61,6 +61,7 @@ from berth_server.placement.recovery.group_sweep import GroupSweeper
 from berth_server.placement.recovery.partial import PartialGroups
 from berth_server.placement.recovery.rescue import Rescuer
 from berth_server.placement.recovery.sweep import Sweeper
+from berth_server.placement.standing.keeper import StandingKeeper
 from berth_server.placement.status.group_reporter import GroupReporter
 from berth_server.placement.status.reporter import Reporter
 from berth_server.queue.backoff import Jitter
@@ -148,6 +149,7 @@ class PlacementService:
 
         self.sweeper = Sweeper(reader, queue, telemetry)
         self.group_sweeper = GroupSweeper(reader, queue, telemetry, keys, self._group_placer.would_fit)
+        self.standing = StandingKeeper(reader, queue, ingest, notifier, telemetry)
         self.rescuer = Rescuer(reader, api, telemetry)
         self.partial_groups = PartialGroups(reader, api, telemetry, keys, timeout=given.partial_timeout)
 

@@ -15,6 +15,7 @@ from collections.abc import Callable, Collection, Container, Iterator
 from math import inf
 from typing import Final
 
+from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import ScheduleWakeup, ignored
 from berth_server.queue.backoff import Jitter
 from berth_server.queue.class_probe import ClassProbe, unlike_others
@@ -252,6 +253,23 @@ class PendingQueue:
     def unschedulable(self) -> list[str]:
         """Return the UIDs of the keys that wait for an event, unordered. Members of a cleared class are left out."""
         return list(self._places.waiting.without_cure())
+
+    def short_of_capacity(self) -> Iterator[QueueKey]:
+        """Yield the first key of each class that freed capacity would wake, and the keys that are already woken."""
+        for known in self._places.waiting.classes():
+            if any(hint.kind is ChangeKind.CAPACITY_RELEASED for hint in known.hints) and (first := known.line.head()):
+                yield self._places.entries[first[1]].key
+        yield from self._places.precedence.keys()
+
+    def key(self, uid: str) -> QueueKey | None:
+        """Return the key with this UID, or None if it is unknown."""
+        entry = self._places.entries.get(uid)
+        return entry.key if entry else None
+
+    def is_backing_off(self, uid: str) -> bool:
+        """Whether the key is woken, and waits only for the backoff after a rejection."""
+        entry = self._places.entries.get(uid)
+        return entry is not None and entry.state is PendingState.BACKOFF and not entry.errors
 
     def waits_for_event(self, uid: str) -> bool:
         """Whether the key is retried only after an event or a change of the item itself."""

@@ -131,6 +131,10 @@ class UnschedulablePool:
         """Return the class with this ID, or None if it has no members."""
         return self._classes.get(class_id)
 
+    def classes(self) -> Iterator[KeyClass]:
+        """Yield all classes."""
+        return iter(self._classes.values())
+
     def class_of(self, uid: str) -> KeyClass | None:
         """Return the class that a key waits with."""
         return self._class_of.get(uid)

@@ -13,7 +13,7 @@ from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import ScheduleWakeup, ignored
 from berth_server.objects.group import Group
-from berth_server.objects.item import Item
+from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.resources import Node
 from berth_server.objects.selectors import Selector
@@ -29,6 +29,7 @@ from berth_server.state.overcommits import Overcommits
 from berth_server.state.pool import Pool
 from berth_server.state.referring import ReferenceIndex
 from berth_server.state.selecting import SelectorIndex
+from berth_server.state.standing import STANDING, Standings
 from berth_server.state.view import SharedState, View
 
 
@@ -61,6 +62,7 @@ class ClusterState:
         self.assumed: Assumed[str] = Assumed()
         """The volumes and devices that are held, by item UID or by the name of a batch of writes."""
         self.nominations = Nominations(self.groups.priority_of)
+        self.standings = Standings(self.groups.priority_of)
         self.occupancy = Occupancy(self.candidate_uids.get, self._occupied)
         self.overcommits = Overcommits()
         self._around = SharedState(
@@ -72,6 +74,7 @@ class ClusterState:
             self.selectors,
             self.references,
             self.assumed,
+            self.standings,
         )
         self._events: list[StateEvent] = []
 
@@ -90,6 +93,8 @@ class ClusterState:
         self.item_uids[name] = item.uid
         self.occupancy.place(item, self._reserved_on(item.uid))
         self._keep_room(item)
+        if item.assigned or item.terminating or item.stage is Stage.TERMINAL:
+            self._stop_standing(item.uid)
 
     def remove_item(self, uid: str) -> None:
         """Remove an item and free its capacity. The caller must release the item's reservation first."""
@@ -100,6 +105,7 @@ class ClusterState:
             del self.item_uids[item.kind, item.namespace, item.name]
             self.occupancy.vacate(uid)
             self._tell_of_room(self.nominations.forget(uid))
+            self._stop_standing(uid)
 
     def put_candidate(self, candidate: Candidate, *, monotonic: float, wall: int, pulse: Pulse | None = None) -> None:
         """Add or update a candidate. When loading a dump, pass `pulse` to set its heartbeat status permanently."""
@@ -146,6 +152,9 @@ class ClusterState:
         before = self.related.get(related.key)
         self._changing(Table.RELATED, related.key, before)
         self.related[related.key] = related
+        if related.kind == STANDING:
+            self._events += self.standings.replace(related.uid, related.value, self.pools)
+            return
         self.selectors.put(related)
         self.references.put(related)
         if before is not None and isinstance(related.value, Selector) and before.value == related.value:
@@ -159,6 +168,9 @@ class ClusterState:
         related = self.related.pop(key, None)
         if related is not None:
             self._changing(Table.RELATED, key, related)
+            if related.kind == STANDING:
+                self._events += self.standings.replace(related.uid, None, self.pools)
+                return
             self.selectors.remove(key)
             self.references.remove(key)
             if related.kind == Node.kind:
@@ -295,6 +307,11 @@ class ClusterState:
         held = [uid for uid, name in self._hold_names.items() if name == key and uid in self.items]
         for uid in (*self.occupancy.named(key), *held):
             self.occupancy.place(self.items[uid], self._reserved_on(uid))
+
+    def _stop_standing(self, item_uid: str) -> None:
+        """End the standing reservation of an item that no longer waits."""
+        if self.standings and (standing := self.standings.of_member(item_uid)):
+            self.remove_related(standing.related.key)
 
     def _keep_room(self, item: Item) -> None:
         """Update the item's nomination. An item that has a reservation needs none."""

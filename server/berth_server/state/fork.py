@@ -42,6 +42,8 @@ class Fork(ClusterState):
         self.related.update(state.related)
         related = list(state.related.values())
         self.holds.update(state.holds)
+        for standing in state.standings:
+            self.standings.replace(standing.uid, standing, self.pools)
         for holder, assumed in state.assumed.by_holder.items():
             self.assumed.set(holder, assumed)
 
@@ -77,6 +79,7 @@ class Fork(ClusterState):
     def place(self, item: Item, candidate: str, assumed: Assumptions = ()) -> None:
         """Put a known or new item on the candidate of that UID."""
         self._know(item)
+        self._stop_standing(item.uid)
         self.hold(item, candidate, assumed=assumed)
         self.take_events()
 
@@ -96,6 +99,7 @@ class Fork(ClusterState):
             self.groups.follow(item, None)
             self.occupancy.vacate(uid)
             self.nominations.forget(uid)
+            self._stop_standing(uid)
         if uid in self.candidates:
             self.remove_candidate(uid)
             for other in list(self.occupancy.ledger.items_on(uid)):

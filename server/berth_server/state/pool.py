@@ -72,6 +72,8 @@ class Pool:
     """Incremented when the layout, or any candidate's labels or status, changes."""
     facets: dict[Hashable, Any] = field(default_factory=dict)
     """A cache for values computed only from labels and status. It is reset when `facet_generation` changes."""
+    is_contested: bool = False
+    """Whether the pool has ever had a standing reservation."""
     _rows: dict[str, _Row] = field(default_factory=dict)
     _columns: Columns | None = None
     _candidates: list[Candidate] = field(default_factory=list)
@@ -145,6 +147,11 @@ class Pool:
         """Reset `facets`, because the labels or status of a candidate or of its Node changed."""
         self.facet_generation += 1
         self.facets = {}  # not cleared: a snapshot may share it
+
+    def standing_changed(self) -> None:
+        """Drop what was cached about free capacity, because a standing reservation in this pool changed."""
+        self.is_contested = True
+        self._capacity_changed()
 
     def position(self) -> int:
         """Return the current position in the log of changed rows, to pass to `changed_since` later."""

@@ -32,6 +32,7 @@ from berth_server.state.pool import Columns, Int64s, Pool
 from berth_server.state.referring import ReferenceIndex
 from berth_server.state.row_counts import Having, Query, Selected, row_counts
 from berth_server.state.selecting import SelectorIndex
+from berth_server.state.standing import Standings
 from berth_server.state.targets import Target, Targets
 
 Rows = NDArray[np.intp]
@@ -54,6 +55,7 @@ class SharedState:
     selectors: SelectorIndex
     references: ReferenceIndex
     assumed: Assumed[str]
+    standings: Standings
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +94,7 @@ class View:
     `used` is the resource usage, without the item's own.
     `nominees` are the other, nominated items that the filters must count, each with its row. Scores ignore them.
     `nominated` is the capacity held for them, or None if there is none.
+    `standings` are the standing reservations that apply to the item, and `is_owner` says whether it has one itself.
     """
 
     __slots__ = (
@@ -103,9 +106,11 @@ class View:
         "_uid",
         "columns",
         "generation",
+        "is_owner",
         "nominated",
         "nominees",
         "pool",
+        "standings",
         "used",
     )
 
@@ -131,6 +136,9 @@ class View:
         kept = around.nominations
         self.nominees: Sequence[Nominee] = kept.against(columns, item, besides) if kept else ()
         self.nominated: Int64s | None = held_capacity(columns, self.nominees) if self.nominees else None
+        # An item that has its capacity already keeps it, so that a new standing reservation cannot fail a bind.
+        self.standings = around.standings.against(item) if around.standings and not presences else ()
+        self.is_owner = bool(around.standings) and around.standings.of_member(item.uid) is not None
 
     @property
     def shared(self) -> bool:
@@ -138,7 +146,7 @@ class View:
 
         They can if `used` is the pool's own, unmodified array and no nomination applies.
         """
-        return self.used is self.columns.used and self.nominated is None
+        return self.used is self.columns.used and self.nominated is None and not self.is_owner
 
     def free(self) -> Int64s:
         """Return the capacity that is neither used nor held for nominated items, as int64[R, N]."""

@@ -25,6 +25,7 @@ def test_every_plugin_as_it_comes() -> None:
         "WorkspacePlacement",
         "RunAffinity",
         "ExistingRunAntiAffinity",
+        "RuntimePodStandingReservations",
     ]
     assert [(plugin.NAME, weight) for plugin, weight in profile.scores] == [
         ("PreferredRunAffinity", 1),
@@ -53,6 +54,7 @@ def test_reasons_stand_in_filter_chain_order() -> None:
         "UnsatisfiedRunAffinity",
         "UnsatisfiedRunAntiAffinity",
         "ExistingRunAntiAffinity",
+        "ReservedForWaiting",
     ]
     assert set(profile.hints) == {reason for _, reason in profile.reasons}
     assert all(profile.hints.values()), "every reason can be cured by something"
@@ -74,6 +76,7 @@ def test_a_choice_switches_off_weighs_and_sets() -> None:
         "RuntimePodAvailability",
         "WorkspacePlacement",
         "RunAffinity",
+        "RuntimePodStandingReservations",
     ]
     assert [(plugin.NAME, weight) for plugin, weight in profile.scores] == [("LeastLoaded", 7)]
     assert len(profile.leaders) == 1
@@ -87,7 +90,7 @@ def test_a_choice_switches_off_weighs_and_sets() -> None:
         pytest.param(
             choice("LeastLoded"),
             f"{PATH}: unknown plugin 'LeastLoded'; known plugins: RuntimePodAvailability, WorkspacePlacement, "
-            "RunAffinity, ExistingRunAntiAffinity, PreferredRunAffinity, LeastLoaded",
+            "RunAffinity, ExistingRunAntiAffinity, RuntimePodStandingReservations, PreferredRunAffinity, LeastLoaded",
             id="unknown plugin",
         ),
         pytest.param(

@@ -25,6 +25,8 @@ WANT_FAMILIES = {
     "berth_snapshot_age_seconds": "gauge",
     "berth_history_entries": "gauge",
     "berth_inflight_events": "gauge",
+    "berth_standing_reservations": "gauge",
+    "berth_standing_reservation_changes": "counter",
     "berth_partly_bound_groups": "gauge",
     "berth_partly_bound_oldest_age_seconds": "gauge",
     "berth_leader": "gauge",

@@ -19,6 +19,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.timestamps import instant
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import ShortSteps
+from berth_server.placement.standing.forecast import declared_end
 from berth_server.state.view import Rows
 
 HORIZON_SECONDS: Final = 366 * 86400.0
@@ -85,8 +86,7 @@ class _Forecast:
     def add_occupant(self, other: Item, candidate: str) -> None:
         """Record the latest end time of an assigned or reserved item. If it has not started, assume it starts now."""
         if other.max_run_time is not None and candidate in self._free:
-            ran = 0 if other.started is None else max(self._now - other.started, 0) / SECOND
-            self._ends.setdefault(candidate, []).append((max(other.max_run_time - ran, 0.0), self._amounts(other)))
+            self._ends.setdefault(candidate, []).append((declared_end(other, self._now), self._amounts(other)))
 
     def add_waiting(self, other: Item) -> None:
         """Count a waiting item as a rival, unless it is later in the queue and the filters treat both items alike.

@@ -18,6 +18,7 @@ from berth_server.inspection.explain.matrix import matrix
 from berth_server.inspection.explain.nearest import nearest_candidate
 from berth_server.inspection.explain.reason import reason_of
 from berth_server.inspection.explain.remedies import remedies
+from berth_server.inspection.standing import standing_notes
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.timestamps import format_time, instant, micros
@@ -64,6 +65,7 @@ class Explainer:
         )
         blocked = bool(kind.blockers(item, cycle.view))
         reason, message = reason_of(kind, item, plan, ineligibility, place, brake, blocked=blocked)
+        is_foreign = reason == IneligibleReason.OTHER_SCHEDULER.value
         is_judged = isinstance(plan.result, Fits | Unschedulable)
         answer = ExplainResult(
             reason=reason,
@@ -76,7 +78,7 @@ class Explainer:
             would_fit_if=remedies(self._reader.state, kind, cycle) if isinstance(plan.result, Unschedulable) else (),
             matrix=matrix(cycle, request.matrix_rows) if is_judged and request.matrix_rows else None,
             nearest=nearest_candidate(kind, cycle, now) if isinstance(plan.result, Unschedulable) else None,
-            notes=_notes(kind, item, plan) if reason == IneligibleReason.OTHER_SCHEDULER.value else (),
+            notes=_notes(kind, item, plan) if is_foreign else standing_notes(self._reader.state, item, now),
         )
         if plan.result != Unschedulable() or ineligibility is not None or blocked:
             return answer

@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from berth_server.framework import standing
 from berth_server.framework.kind import Messages
 from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.objects.changes import ChangeKind
@@ -25,6 +26,7 @@ PHRASES: Final[dict[str, str]] = _RESOURCE_PHRASES | {
 """kube-scheduler's message for each reason, word for word, because users search for these messages."""
 
 REMEDIES: Final = {
+    standing.REASON: standing.REMEDY,
     "OtherNode": "the Node that it names, once that Node exists and accepts it",
     INVALID_NODE: "a fix to the Node object that Berth cannot read",
     "NodeUnschedulable": "a cordoned Node uncordoned",

@@ -3,6 +3,7 @@
 from enum import IntEnum
 from typing import Final
 
+from berth_server.framework import standing
 from berth_server.framework.kind import Messages
 from berth_server.objects.changes import ChangeKind
 
@@ -31,6 +32,7 @@ UNAVAILABLE: Final = (
 """The reasons, in the order of `Availability`."""
 
 REMEDIES: Final = {
+    standing.REASON: standing.REMEDY,
     "RuntimePodTerminating": "a replacement for a terminating Runtime Pod",
     "RuntimePodNotReady": "an unready Runtime Pod becoming ready",
     "StaleHeartbeat": "a fresh heartbeat from a stale Runtime Pod (check its runtimed)",

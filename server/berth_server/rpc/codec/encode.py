@@ -24,6 +24,7 @@ _STATE: Final = {
     results.ReservationState.BINDING: pb.RESERVATION_STATE_BINDING,
     results.ReservationState.UNCONFIRMED: pb.RESERVATION_STATE_UNCONFIRMED,
     results.ReservationState.BOUND: pb.RESERVATION_STATE_BOUND,
+    results.ReservationState.STANDING: pb.RESERVATION_STATE_STANDING,
 }
 _OUTCOME: Final = {
     results.BindOutcome.BOUND: placement_pb.BIND_OUTCOME_BOUND,

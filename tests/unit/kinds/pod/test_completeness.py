@@ -84,8 +84,10 @@ async def evaluate(cluster, spec):
 
 
 def test_the_table_names_the_plugins_of_the_default_profile():
-    """Berth's filters, scores and weights are exactly those of the table."""
-    assert {each.NAME for each in POD_PROFILE.filters} == {rule.filter for rule in PLUGINS.values() if rule.filter}
+    """Berth's filters, scores and weights are exactly those of the table, and one filter of its own."""
+    assert {each.NAME for each in POD_PROFILE.filters} ^ {"NodeStandingReservations"} == {
+        rule.filter for rule in PLUGINS.values() if rule.filter
+    }
     scores = {rule.score: rule.weight for rule in PLUGINS.values() if rule.score}
     assert {each.NAME: weight for each, weight in POD_PROFILE.scores} == scores
 

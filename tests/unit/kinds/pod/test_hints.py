@@ -264,6 +264,9 @@ async def test_the_cure_wakes_the_pod(
 
 
 def test_every_reason_has_a_case() -> None:
-    """Each new filter reason needs a case here. OtherNode is exempt: a Pod with a nodeName is never queued."""
+    """Each new filter reason needs a case here. OtherNode is exempt: a Pod with a nodeName is never queued.
+
+    `test_standing.py` has the cases of ReservedForWaiting.
+    """
     known = {reason for plugin in PLUGINS for reason in getattr(plugin, "REASONS", ())}
-    assert {case[0] for case in CASES} == known - {"OtherNode"}
+    assert {case[0] for case in CASES} == known - {"OtherNode", "ReservedForWaiting"}

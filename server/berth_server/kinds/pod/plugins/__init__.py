@@ -15,6 +15,7 @@ from berth_server.kinds.pod.plugins.node_resources_fit import NodeResourcesFit
 from berth_server.kinds.pod.plugins.node_unschedulable import NodeUnschedulable
 from berth_server.kinds.pod.plugins.node_volumes import NodeVolumes
 from berth_server.kinds.pod.plugins.pod_topology_spread import PodTopologySpread
+from berth_server.kinds.pod.plugins.standing import NodeStandingReservations
 from berth_server.kinds.pod.plugins.taint_toleration import TaintToleration
 
 PLUGINS: tuple[Factory, ...] = (
@@ -30,4 +31,5 @@ PLUGINS: tuple[Factory, ...] = (
     NodeResourcesBalancedAllocation,
     ImageLocality,
     NodeDeclaredFeatures,
+    NodeStandingReservations,
 )

@@ -10,6 +10,7 @@ from berth_server.kinds.run.plugins.least_loaded import LeastLoaded
 from berth_server.kinds.run.plugins.preferred_run_affinity import PreferredRunAffinity
 from berth_server.kinds.run.plugins.run_affinity import RunAffinity
 from berth_server.kinds.run.plugins.runtime_pod_availability import RuntimePodAvailability
+from berth_server.kinds.run.plugins.standing import RuntimePodStandingReservations
 from berth_server.kinds.run.plugins.workspace_placement import WorkspacePlacement
 
 PLUGINS: tuple[Factory, ...] = (
@@ -17,6 +18,7 @@ PLUGINS: tuple[Factory, ...] = (
     WorkspacePlacement,
     RunAffinity,
     ExistingRunAntiAffinity,
+    RuntimePodStandingReservations,
     PreferredRunAffinity,
     LeastLoaded,
 )

@@ -1,0 +1,92 @@
+"""The filter that keeps the capacity of standing reservations from other items. Pods and Runs both use it."""
+
+from collections.abc import Hashable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import ClassVar, Final
+
+import numpy as np
+
+from berth_server.framework.contracts import Codes, Nearest
+from berth_server.objects.changes import ChangeKind
+from berth_server.objects.item import Item
+from berth_server.objects.quantity import MAX_UNITS
+from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
+from berth_server.state.pool import Int64s
+from berth_server.state.standing import Standing
+from berth_server.state.view import Rows, View
+
+REASON: Final = "ReservedForWaiting"
+REMEDY: Final = "the capacity that is reserved for an item that has waited longer"
+_FREED: Final = (ChangeKind.CAPACITY_RELEASED, ChangeKind.CANDIDATE_CAPACITY)
+
+
+@dataclass(frozen=True, slots=True)
+class _Kept:
+    item: Item
+    standings: tuple[Standing, ...]
+    asked: Sequence[tuple[int, int, Int64s]]
+    """For each requested resource: its index, the request, and the amount that is kept on each row."""
+
+
+class StandingReservations:
+    """Filter: the item must fit beside the capacity that is kept on the candidate. Each kind subclasses it."""
+
+    ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
+    ROW_LOCAL: ClassVar[bool] = True
+    REASONS: ClassVar[tuple[str, ...]] = (REASON,)
+    HINTS: ClassVar[QueueingHints] = {REASON: frozenset({ADDED, *(QueueingHint(each, Scope.POOL) for each in _FREED)})}
+
+    def prepare(self, item: Item, view: View) -> _Kept | None:
+        """Skip the filter unless a standing reservation applies to the item."""
+        if not view.standings:
+            return None
+        kept, known = _kept(view), view.columns.resources
+        asked = [(known[name], amount, kept[known[name]]) for name, amount in item.requests if name in known]
+        return _Kept(item, view.standings, asked)
+
+    def class_key(self, item: Item) -> Hashable:
+        """Return what decides which reservations apply. An owner's view is never shared, so it needs no key."""
+        return item.requests, item.priority, item.max_run_time, item.namespace, item.group
+
+    def signature(self, item: Item, view: View) -> Hashable:
+        """See Alike. The result does not depend on the current reservations, so that the queue's classes last."""
+        if not view.pool.is_contested:
+            return None
+        return item.priority, item.max_run_time, view.is_owner and item.uid
+
+    def filter(self, prepared: _Kept, view: View, rows: Rows | slice) -> Codes:
+        """See Filter."""
+        short = np.zeros(len(view.columns.availability[rows]), np.bool_)
+        for index, amount, kept in prepared.asked:
+            free = view.columns.capacity[index, rows] - view.used[index, rows]
+            if view.nominated is not None:
+                free = np.maximum(free, 0) - view.nominated[index, rows]
+            short |= (kept[rows] > 0) & (np.maximum(free, 0) - kept[rows] < amount)
+        return short.astype(np.uint8)
+
+    def detail(self, prepared: _Kept, view: View, row: int, code: int) -> str:
+        """Name the owner, unless it is in another namespace, and the run time that backfill allows."""
+        del code
+        there = [each for each in prepared.standings if view.columns.uids[row] in each.kept]
+        first, window = min(there, key=lambda each: each.order), int(min(each.window for each in there))
+        owner = first.title if first.namespace == prepared.item.namespace else f"a {first.kind} of another namespace"
+        backfill = f"; a maximum run time of {window}s or less may use it" if window else ""
+        return f"reserved for {owner}, which has waited long{backfill}"
+
+    def nearest(self, prepared: _Kept, view: View, rows: Rows, code: int) -> Nearest | None:
+        """Return the first row."""
+        return Nearest(int(rows[0]), self.detail(prepared, view, int(rows[0]), code))
+
+
+def _kept(view: View) -> Int64s:
+    """Return the capacity that `view.standings` keep, as int64[resources, rows]. The pool caches it."""
+    key, columns = " ".join(("kept", *(each.uid for each in view.standings))), view.columns
+    if key not in view.pool.derived:
+        kept = view.pool.derived[key] = np.zeros(columns.used.shape, np.int64)
+        for uid, requests in (pair for each in view.standings for pair in each.kept.items()):
+            for name, amount in requests if uid in columns.row_of_uid else ():
+                if name in columns.resources:
+                    cell = columns.resources[name], columns.row_of_uid[uid]
+                    kept[cell] = min(int(kept[cell]) + amount, MAX_UNITS)
+    found: Int64s = view.pool.derived[key]
+    return found

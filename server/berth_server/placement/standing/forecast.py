@@ -1,0 +1,149 @@
+"""Predicts how capacity is freed as the placed items (Pods or Runs) end.
+
+An item with a declared maximum run time ends at that time at the latest. For any other item the guess is that it runs
+about as long again as it has so far. A guess only chooses where to reserve; backfill relies on declared times alone.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from math import inf
+
+import numpy as np
+from numpy.typing import NDArray
+
+from berth_server.groups.algorithm.context import Pause
+from berth_server.objects.candidate import PoolKey
+from berth_server.objects.clock import SECOND
+from berth_server.objects.item import Item, Requests
+from berth_server.state.cluster import ClusterState
+from berth_server.state.pool import Columns, Int64s
+from berth_server.state.trial import Trial
+from berth_server.state.view import View
+
+
+class OutdatedError(Exception):
+    """A candidate was added or removed after the forecast was made."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Ends:
+    """The items of one pool that will end. The last three arrays have one entry for each item."""
+
+    columns: Columns
+    used: Int64s
+    rows: NDArray[np.intp]
+    amounts: Int64s
+    seconds: NDArray[np.float64]
+
+
+class Forecast:
+    """The usage of some pools at any time from now, if nothing new is placed."""
+
+    def __init__(self, state: ClusterState) -> None:
+        self._state = state
+        self._pools: dict[PoolKey, _Ends] = {}
+
+    async def add(self, pools: Iterable[PoolKey], now: int, pause: Pause) -> None:
+        """Read the pools that are not known yet. `now` is in wall microseconds."""
+        for key in pools:
+            if key in self._state.pools and key not in self._pools:
+                self._pools[key] = await self._read(self._state.pools[key].columns(), now, pause)
+
+    def times(self) -> list[float]:
+        """Return the seconds from now at which any item ends, ascending."""
+        seconds: list[float] = np.unique(
+            np.concatenate([[], *(each.seconds for each in self._pools.values())])
+        ).tolist()
+        return seconds
+
+    def at(self, seconds: float) -> Trial:
+        """Return a trial in which the items that end within `seconds` use no capacity."""
+        used = {}
+        for key, ends in self._pools.items():
+            left, ended = ends.used.T.copy(), ends.seconds <= seconds
+            np.subtract.at(left, ends.rows[ended], ends.amounts[ended])
+            used[key] = ends.columns, np.maximum(left.T, 0)
+        return _Later(self._state, used)
+
+    async def _read(self, columns: Columns, now: int, pause: Pause) -> _Ends:
+        ledger, items, used = self._state.occupancy.ledger, self._state.items, columns.used.copy()
+        shapes: dict[Requests, int] = {}
+        rows, of_item, seconds = [], [], []
+        for row, candidate in enumerate(columns.uids):
+            await pause()
+            used[:, row] = columns.used[:, row]
+            for guess, item in _guesses(filter(None, map(items.get, ledger.items_on(candidate))), now):
+                rows.append(row)
+                of_item.append(shapes.setdefault(ledger.own(candidate, item.uid), len(shapes)))
+                seconds.append(guess)
+        table = [[each.get(name, 0) for name in columns.resources] for each in map(dict, shapes)]
+        amounts = np.array(table, np.int64).reshape(len(table), len(columns.resources))[np.array(of_item, np.intp)]
+        return _Ends(columns, used, np.array(rows, np.intp), amounts, np.array(seconds, np.float64))
+
+
+class _Later(Trial):
+    """A trial on top of a predicted usage. Ended items still count for affinity, which a reservation cannot keep."""
+
+    __slots__ = ("_later",)
+
+    def __init__(self, state: ClusterState, later: Mapping[PoolKey, tuple[Columns, Int64s]]) -> None:
+        super().__init__(state)
+        self._later = later
+
+    def view(self, item: Item) -> View:
+        """See Trial. Raises OutdatedError."""
+        view = super().view(item)
+        if item.pool in self._later:
+            columns, used = self._later[item.pool]
+            if columns is not view.columns:
+                raise OutdatedError
+            view.used = view.used - columns.used + used
+        return view
+
+
+def declared_end(item: Item, now: int) -> float:
+    """Return the seconds until a placed item has reached its maximum run time, or infinity if it declares none."""
+    if item.max_run_time is None:
+        return inf
+    ran = 0.0 if item.started is None else max(now - item.started, 0) / SECOND
+    return max(item.max_run_time - ran, 0.0)
+
+
+def _guesses(items: Iterable[Item], now: int) -> Iterator[tuple[float, Item]]:
+    """Yield the seconds until each item of one candidate ends. Daemons never do."""
+    unknown: list[Item] = []
+    for item in items:
+        if item.is_daemon:
+            continue
+        if item.terminating or item.max_run_time is not None:
+            yield 0.0 if item.terminating else declared_end(item, now), item
+        else:
+            unknown.append(item)
+    # Of n items with random run times, the first ends after 1/n of the mean, the second 1/(n-1) later, and so on.
+    factor = 0.0
+    for ended, item in enumerate(sorted(unknown, key=lambda item: -item.arrival)):
+        factor += 1 / (len(unknown) - ended)
+        yield factor * max(now - item.arrival, 0) / SECOND, item
+
+
+def prospect(state: ClusterState, kept: Mapping[str, Requests], now: int) -> tuple[float, float]:
+    """Return the seconds until `kept` is free by declared times, or infinity, and the share of it that is in use.
+
+    The share is that of the scarcest resource. Every candidate of `kept` must be known.
+    """
+    ledger, wait, needed, missing = state.occupancy.ledger, 0.0, Counter[str](), Counter[str]()
+    for uid, requests in kept.items():
+        capacity, use = state.candidates[uid].capacity or {}, ledger.use(uid)
+        lack = {name: amount - capacity.get(name, 0) + use.get(name, 0) for name, amount in requests}
+        needed.update(dict(requests))
+        missing.update({name: min(max(lack[name], 0), amount) for name, amount in requests})
+        placed = filter(None, map(state.items.get, ledger.items_on(uid)))
+        for seconds, other in sorted((declared_end(item, now), item.uid) for item in placed):
+            if max(lack.values(), default=0) <= 0:
+                break
+            wait, freed = max(wait, seconds), dict(ledger.own(uid, other))
+            lack = {name: amount - freed.get(name, 0) for name, amount in lack.items()}
+        if max(lack.values(), default=0) > 0:
+            wait = inf
+    return wait, max((missing[name] / needed[name] for name in needed), default=0.0)

@@ -1,0 +1,106 @@
+"""Standing reservations: capacity that is kept, as it is freed, for an item or a tree of groups that has waited long.
+
+An item is a Pod or a Run, and a candidate is a Node or a Runtime Pod. The state stores each standing reservation as a
+related object, so it is part of dumps, replays and simulations. Only `ClusterState` changes the index in this module.
+"""
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from berth_server.objects.candidate import PoolKey
+from berth_server.objects.changes import ChangeKind
+from berth_server.objects.item import Item, Requests
+from berth_server.objects.related import Related
+from berth_server.state.events import StateEvent
+from berth_server.state.pool import Pool
+
+STANDING: Final = "StandingReservation"
+"""The `kind` of the related object."""
+
+
+@dataclass(frozen=True, slots=True)
+class Standing:
+    """One standing reservation. `uid`, `kind`, `namespace` and `name` identify its owner: an item or a root group."""
+
+    uid: str
+    kind: str
+    namespace: str
+    name: str
+    priority: int
+    order: tuple[int, int, str]
+    """The owner's position in queue order."""
+    pools: tuple[PoolKey, ...]
+    members: frozenset[str]
+    """The UIDs of the owner's pending items."""
+    kept: Mapping[str, Requests]
+    """The capacity that the owner needs on each candidate, by the candidate's UID."""
+    created_at: int
+    """In wall microseconds, as is `expected_start`."""
+    expected_start: int | None = None
+    """When declared maximum run times will have freed all of `kept`, or None if they do not."""
+    window: float = 0.0
+    """An item whose maximum run time is at most this many seconds may use the capacity (backfill)."""
+
+    @property
+    def title(self) -> str:
+        """The owner's name for messages: `PodGroup ml/train`."""
+        return f"{self.kind} {self.namespace}/{self.name}"
+
+    @property
+    def related(self) -> Related:
+        """The object that the state stores."""
+        return Related(self.pools[0], STANDING, self.namespace, self.uid, self.uid, 0, self)
+
+
+class Standings:
+    """The standing reservations, of which there are only a few."""
+
+    __slots__ = ("_by_uid", "_priority")
+
+    def __init__(self, priority: Callable[[Item], int]) -> None:
+        """`priority` returns an item's effective priority."""
+        self._priority = priority
+        self._by_uid: dict[str, Standing] = {}
+
+    def replace(self, uid: str, new: Standing | None, pools: Mapping[PoolKey, Pool]) -> list[StateEvent]:
+        """Set or remove an owner's reservation. Return the events for the items that may now use its capacity."""
+        old = self._by_uid.pop(uid, None)
+        if new is not None:
+            self._by_uid[uid] = new
+        for key in {key for each in (old, new) if each is not None for key in each.pools} & pools.keys():
+            pools[key].standing_changed()
+        if old is None or (new is not None and new.kept == old.kept and new.window <= old.window):
+            return []
+        return [StateEvent(ChangeKind.CAPACITY_RELEASED, key) for key in old.pools]
+
+    def get(self, uid: str) -> Standing | None:
+        """Return the reservation of the owner with this UID, or None."""
+        return self._by_uid.get(uid)
+
+    def of_member(self, uid: str) -> Standing | None:
+        """Return the reservation that is kept for the item with this UID, or None."""
+        return next((each for each in self._by_uid.values() if uid in each.members), None)
+
+    def against(self, item: Item) -> tuple[Standing, ...]:
+        """Return the reservations whose capacity the item may not use.
+
+        It may use its own, those of lower priority, those that it will leave in time, and, if it has one itself, those
+        of later owners.
+        """
+        own, priority = self.of_member(item.uid), self._priority(item)
+        return tuple(
+            each
+            for each in self._by_uid.values()
+            if item.pool in each.pools
+            and each.priority >= priority
+            and (own is None or each.order < own.order)
+            and not (item.max_run_time and item.max_run_time <= each.window)
+        )
+
+    def __iter__(self) -> Iterator[Standing]:
+        """Yield the reservations in queue order. They may change during the iteration."""
+        return iter(sorted(self._by_uid.values(), key=lambda each: each.order))
+
+    def __len__(self) -> int:
+        return len(self._by_uid)
