@@ -156,7 +156,7 @@ def _best_with_uncached(cycle: Cycle, codes: Codes, totals: Scored) -> int:
     for plugin, weight in totals.uncached:
         prepared = guarded(plugin.NAME, plugin.prepare, cycle.item, cycle.view)
         if prepared is not None:
-            total += cycle._scores(plugin, prepared, rows) * weight  # noqa: SLF001 -- the cycle checks the range
+            total += cycle.scores_of(plugin, prepared, rows) * weight
     return int(rows[total.argmax()])
 
 

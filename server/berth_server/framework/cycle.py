@@ -133,7 +133,7 @@ class Cycle:
         for plugin, weight, prepared in self.cycle_state.scores:
             values = np.zeros(len(rows), np.int64)
             if prepared is not None and len(rows):
-                values = self._scores(plugin, prepared, rows)
+                values = self.scores_of(plugin, prepared, rows)
             normalized.append(values)
             total = total + values * weight
         return Ranked(rows, normalized, total)
@@ -169,7 +169,7 @@ class Cycle:
         others: Int64s | None = None
         for index, (plugin, weight, prepared) in enumerate(self.cycle_state.scores):
             if prepared is not None and index != position:
-                scores = self._scores(plugin, prepared, rows)
+                scores = self.scores_of(plugin, prepared, rows)
                 weighted = scores if weight == 1 else scores * weight
                 others = weighted if others is None else others + weighted
         assert others is not None, "`beside` implies that another score applies"
@@ -180,7 +180,8 @@ class Cycle:
         found = guarded(leader.NAME, leader.leader_beside, prepared, self.view, feasible, others, weight)
         return self.score(rows).best() if found is None else int(rows[found])
 
-    def _scores(self, plugin: Score, prepared: Prepared, rows: Rows) -> Int64s:
+    def scores_of(self, plugin: Score, prepared: Prepared, rows: Rows) -> Int64s:
+        """Return one plugin's normalized scores of `rows`. Raises PluginError if a score is out of range."""
         keys = guarded(plugin.NAME, plugin.score, prepared, self.view, rows)
         return _checked(plugin.NAME, guarded(plugin.NAME, plugin.normalize, keys), len(rows))
 
