@@ -368,3 +368,14 @@ async def _health(rig: Rig) -> str | grpc.StatusCode:
         return await rig.health("")
     except grpc.aio.AioRpcError as error:
         return error.code()
+
+
+async def test_a_drain_takes_the_right_to_list_items() -> None:
+    """Its answer names the evicted items of every tenant."""
+    request = {"steps": [{"item": ITEM}], "changes": [{"drain": {"kind": "Pod", "name": "n"}}]}
+    async with guarded() as server:
+        server.may(READ, Right("list", "candidates"))
+        with pytest.raises(grpc.aio.AioRpcError, match="PERMISSION_DENIED"):
+            await server.call("Simulate", request)
+        server.may(READ, Right("list", "candidates"), Right("list", "items"))
+        await server.call("Simulate", request)
