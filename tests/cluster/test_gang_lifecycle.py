@@ -101,8 +101,11 @@ async def test_two_restarting_gangs_do_not_each_get_a_part(bare_cluster_of):
             for name in ("g0", "h0", "g1", "h1", "g2", "h2"):
                 await create(name)
                 await berth.quiet()
-            await eventually(api, path_of("Pod", namespace, "h2"), lambda pod: "Insufficient cpu" in str(pod["status"]))
-            assert bound(await eventually(api, pods, lambda found: len(bound(found)) >= 3)) == ["g0", "g1", "g2"]
+            # The groups may have the same creation time, so either can go first.
+            placed = bound(await eventually(api, pods, lambda found: len(bound(found)) >= 3))
+            assert placed in (["g0", "g1", "g2"], ["h0", "h1", "h2"])
+            waits = path_of("Pod", namespace, "h2" if "g2" in placed else "g2")
+            await eventually(api, waits, lambda pod: "Insufficient cpu" in str(pod["status"]))
             for number in range(3):
                 await api.delete(ObjectRef("Pod", namespace, f"h-old{number}"))
             await eventually(api, pods, lambda found: len(bound(found)) == 6)
