@@ -280,7 +280,7 @@ async def test_install_without_kruntimes(release: Release) -> None:
     await release.api.create(idle_pod("default", "unfit", nodeSelector={"no": "such"}))
     await sh(f"helm install berth charts/berth -n berth {WAIT}")
     await follow_the_notes()
-    assert "didn't match Pod's node affinity/selector" in await sh(f"{BERTH} why pod/unfit")
+    assert "no Node has no=such" in await sh(f"{BERTH} why pod/unfit")
     await sh(f"helm uninstall berth -n berth {WAIT}")
     await until_prints("kubectl get pods -n berth", "No resources found")
 

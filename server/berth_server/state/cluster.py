@@ -91,7 +91,7 @@ class ClusterState:
         self.groups.follow(before, item)
         self.items[item.uid] = item
         self.item_uids[name] = item.uid
-        self.occupancy.place(item, self._reserved_on(item.uid))
+        self.occupancy.place(item, self.reserved_on(item.uid))
         self._keep_room(item)
         if item.assigned or item.terminating or item.stage is Stage.TERMINAL:
             self._stop_standing(item.uid)
@@ -216,7 +216,7 @@ class ClusterState:
         self.holds[item.uid] = candidate_uid
         if by_name:
             self._hold_names[item.uid] = (item.kind, item.pool.namespace, by_name)
-        self.occupancy.place(item, self._reserved_on(item.uid))
+        self.occupancy.place(item, self.reserved_on(item.uid))
         self._tell_of_room(self.nominations.forget(item.uid))
 
     def unhold(self, item_uid: str) -> None:
@@ -255,6 +255,12 @@ class ClusterState:
         """Return the candidate with that name in any pool with the kind and namespace of `near`, or None."""
         uid = self.candidate_uids.get((near.kind, near.namespace, name))
         return None if uid is None else self.candidates[uid]
+
+    def reserved_on(self, item_uid: str) -> str | None:
+        """Return the UID of the candidate of an item's reservation. One that binds by name follows a replacement."""
+        name = self._hold_names.get(item_uid)
+        now = None if name is None else self.candidate_uids.get(name)
+        return now or self.holds.get(item_uid)
 
     def take_events(self) -> list[StateEvent]:
         """Return and clear the pending events, oldest first."""
@@ -306,7 +312,7 @@ class ClusterState:
     def _follow_name(self, key: Named) -> None:
         held = [uid for uid, name in self._hold_names.items() if name == key and uid in self.items]
         for uid in (*self.occupancy.named(key), *held):
-            self.occupancy.place(self.items[uid], self._reserved_on(uid))
+            self.occupancy.place(self.items[uid], self.reserved_on(uid))
 
     def _stop_standing(self, item_uid: str) -> None:
         """End the standing reservation of an item that no longer waits."""
@@ -330,11 +336,6 @@ class ClusterState:
             self._events.append(StateEvent(ChangeKind.CAPACITY_RELEASED, pool, uid))
             # A nomination also holds host ports, and counts in anti-affinity and topology spread.
             self._events.append(StateEvent.of_namespace(ChangeKind.TARGET_REMOVED, pool, uid))
-
-    def _reserved_on(self, item_uid: str) -> str | None:
-        name = self._hold_names.get(item_uid)
-        now = None if name is None else self.candidate_uids.get(name)
-        return now or self.holds.get(item_uid)
 
     def _occupied(self, candidate_uid: str, item_uid: str, before: Presence | None, after: Presence | None) -> None:
         candidate = self.candidates.get(candidate_uid)

@@ -178,7 +178,7 @@ def seat_of(state: ClusterState, item: Item) -> str | None:
         return None
     if item.holds_capacity:
         return state.occupancy.assigned_to(item) or ""
-    return state.holds.get(item.uid)
+    return state.reserved_on(item.uid)
 
 
 def is_leaving(state: ClusterState, item: Item) -> bool:

@@ -3,6 +3,7 @@
 import pytest
 
 from berth_server.groups.model import succeeded
+from berth_server.groups.model.assembly import counted_seat
 from berth_server.groups.model.objects import group_of
 from berth_server.objects.conditions import with_own
 from berth_server.objects.timestamps import instant
@@ -165,6 +166,19 @@ async def test_a_member_counts_again_when_its_candidate_appears(kind):
         harness.put(thing)
     await settle(harness)
     assert kind.placed(harness)["b"] == "p"
+
+
+async def test_a_member_that_is_being_bound_counts_on_a_replacement_of_its_node():
+    """A binding names the Node, so it lands on the new one, and ties the group to that Node's domain."""
+    harness = await stage(
+        pod_group(minimum=1, key=RACK), member_pod("a"), node_json("n", labels={RACK: "r"}), held=True
+    )
+    await harness.driver.step(wait=0)
+    await harness.rest()
+    await harness.delete("Node", "n", "")
+    harness.put(node_json("n", uid="new"))
+    harness.pump()
+    assert counted_seat(harness.service.state, harness.service.state.items["ns/a"]) == "new"
 
 
 # --- scheduling gates -------------------------------------------------------------------------------------------------
