@@ -90,11 +90,6 @@ class Item:
         return bool(self.assigned_uid or self.assigned_name)
 
     @property
-    def is_daemon(self) -> bool:
-        """Whether the item stays on its candidate for good, as the Pod of a DaemonSet or a static Pod does."""
-        return bool(self.owners) and self.owners[-1].startswith(("DaemonSet/", "Node/"))
-
-    @property
     def succeeded(self) -> bool:
         """Whether the item ended in the phase Succeeded. That phase has the same name for every kind of item."""
         return self.stage is Stage.TERMINAL and self.phase == "Succeeded"

@@ -12,6 +12,7 @@ from math import inf
 import numpy as np
 from numpy.typing import NDArray
 
+from berth_server.framework.kinds import Kinds
 from berth_server.groups.algorithm.context import Pause
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.clock import SECOND
@@ -40,8 +41,9 @@ class _Ends:
 class Forecast:
     """The usage of some pools at any time from now, if nothing new is placed."""
 
-    def __init__(self, state: ClusterState) -> None:
+    def __init__(self, state: ClusterState, kinds: Kinds) -> None:
         self._state = state
+        self._kinds = kinds
         self._pools: dict[PoolKey, _Ends] = {}
 
     async def add(self, pools: Iterable[PoolKey], now: int, pause: Pause) -> None:
@@ -73,7 +75,8 @@ class Forecast:
         for row, candidate in enumerate(columns.uids):
             await pause()
             used[:, row] = columns.used[:, row]
-            for guess, item in _guesses(filter(None, map(items.get, ledger.items_on(candidate))), now):
+            placed = filter(None, map(items.get, ledger.items_on(candidate)))
+            for guess, item in _guesses((each for each in placed if not self._kinds.of(each).is_daemon(each)), now):
                 rows.append(row)
                 of_item.append(shapes.setdefault(ledger.own(candidate, item.uid), len(shapes)))
                 seconds.append(guess)
@@ -111,11 +114,9 @@ def declared_end(item: Item, now: int) -> float:
 
 
 def _guesses(items: Iterable[Item], now: int) -> Iterator[tuple[float, Item]]:
-    """Yield the seconds until each item of one candidate ends. Daemons never do."""
+    """Yield the seconds until each item of one candidate ends."""
     unknown: list[Item] = []
     for item in items:
-        if item.is_daemon:
-            continue
         if item.terminating or item.max_run_time is not None:
             yield 0.0 if item.terminating else declared_end(item, now), item
         else:

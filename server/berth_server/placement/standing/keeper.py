@@ -87,7 +87,7 @@ class StandingKeeper:
         for skipped in (self._hopeless, self._given_up):
             for uid in [uid for uid, until in skipped.items() if until <= now]:
                 del skipped[uid]
-        forecast = Forecast(self._state)
+        forecast = Forecast(self._state, self._reader.kinds)
         try:
             for standing in self._state.standings:
                 if standing.uid in self._progress:  # otherwise it comes from a dump
