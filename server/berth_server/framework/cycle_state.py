@@ -5,12 +5,12 @@ the others "speaking". Any exception from a plugin becomes a PluginError that na
 """
 
 from collections.abc import Callable
-from typing import Any, cast
+from typing import Any
 
 from msgspec import Struct
 
 from berth_server.framework.contracts import Filter, Plugin, PluginError, Prepared, Score
-from berth_server.framework.fast_paths import ArgmaxScore, Skippable
+from berth_server.framework.fast_paths import ArgmaxScore
 from berth_server.framework.profile import Profile
 from berth_server.objects.item import Item
 from berth_server.state.view import View
@@ -59,7 +59,7 @@ def prepare(profile: Profile, item: Item, view: View) -> CycleState:
     offset = 0
     for plugin in profile.filters:
         prepared = known[plugin.NAME] = guarded(plugin.NAME, plugin.prepare, item, view)
-        skippable = None if prepared is None else _skippable(plugin)
+        skippable = None if prepared is None else profile.skippable.get(plugin.NAME)
         if prepared is not None and (skippable is None or guarded(plugin.NAME, skippable.can_reject, prepared)):
             filters.append((plugin, offset, prepared))
         (silent if prepared is None else speaking).append(plugin)
@@ -80,16 +80,6 @@ def prepare(profile: Profile, item: Item, view: View) -> CycleState:
         else:
             beside = (index, leader)
     return CycleState(filters, scores, leading, beside, tuple(speaking), tuple(silent))
-
-
-_IS_SKIPPABLE: dict[type, bool] = {}
-"""By plugin class, because isinstance with a Protocol is slow."""
-
-
-def _skippable(plugin: Filter) -> Skippable | None:
-    if type(plugin) not in _IS_SKIPPABLE:
-        _IS_SKIPPABLE[type(plugin)] = isinstance(plugin, Skippable)
-    return cast("Skippable", plugin) if _IS_SKIPPABLE[type(plugin)] else None
 
 
 def guarded(plugin: str, call: Callable[..., Any], *arguments: Any) -> Any:

@@ -10,7 +10,15 @@ from dataclasses import dataclass
 from berth_server.config.file import PluginConfig
 from berth_server.framework.binding import Reserve
 from berth_server.framework.contracts import ArgumentError, Filter, Plugin, Score
-from berth_server.framework.fast_paths import ArgmaxScore, Fixed, IncrementalScore, RowArgmaxScore, RowFilter, RowScore
+from berth_server.framework.fast_paths import (
+    ArgmaxScore,
+    Fixed,
+    IncrementalScore,
+    RowArgmaxScore,
+    RowFilter,
+    RowScore,
+    Skippable,
+)
 from berth_server.queue.events import QueueingHints
 
 Factory = Callable[..., Plugin]
@@ -34,6 +42,8 @@ class Profile:
     """For each entry of `scores`, the plugin if it is an IncrementalScore, else None."""
     fixed: frozenset[str]
     """The names of the filters whose results do not depend on resource usage."""
+    skippable: Mapping[str, Skippable]
+    """The filters that only score some items, by name."""
     row_filters: Mapping[str, RowFilter]
     """The filters that can evaluate a single row, by name."""
     row_scores: Mapping[str, RowScore]
@@ -99,6 +109,7 @@ def build(name: str, choices: Iterable[PluginConfig], registry: Sequence[Factory
         leaders=leaders,
         patched=patched,
         fixed=fixed,
+        skippable={plugin.NAME: plugin for plugin in filters if isinstance(plugin, Skippable)},
         row_filters={plugin.NAME: plugin for plugin in filters if isinstance(plugin, RowFilter)},
         row_scores={plugin.NAME: plugin for plugin, _ in scores if isinstance(plugin, RowScore)},
         row_leaders={plugin.NAME: plugin for plugin, _ in scores if isinstance(plugin, RowArgmaxScore)},
