@@ -282,6 +282,10 @@ test-newest: venv ## The fast tests on the newest of them
 bench: venv ## Measure, and print the table with goals
 	@$(BIN)/python -m benchmarks
 
+.PHONY: bench-peers
+bench-peers: apiserver ## Compare Berth with kube-scheduler, both as shipped, and redraw the README's chart
+	@$(BIN)/python -m benchmarks.peers --chart docs/images/peers.svg
+
 # The floors of the base dependencies in pyproject.toml.
 SDK_FLOOR := protobuf==6.31.1 grpcio==1.76.0 grpcio-status==1.76.0 googleapis-common-protos==1.70.0 msgspec==0.19.0
 

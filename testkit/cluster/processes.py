@@ -63,6 +63,11 @@ class Process:
                 [sys.executable, "-c", _LAUNCHER, *self._command], stdout=output, stderr=output
             )
 
+    @property
+    def pid(self) -> int:
+        assert self._process is not None
+        return self._process.pid
+
     def kill(self) -> None:
         """Kill the process with SIGKILL, like a crash."""
         if self._process is not None:

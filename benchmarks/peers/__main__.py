@@ -1,0 +1,94 @@
+"""Runs the cases and prints a Markdown table. A cell with two figures has Berth's first."""
+
+import argparse
+import sys
+import tempfile
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import astuple
+from pathlib import Path
+from statistics import median
+from typing import Final
+
+import uvloop
+
+from benchmarks.peers import pods, report, timing
+from benchmarks.peers.case import Case, World
+from benchmarks.peers.timing import Result
+from testkit.cluster.binaries import MISSING, find, require
+from testkit.cluster.gates import workload_flags
+from testkit.cluster.processes import CRDS, Cluster, running
+
+CASES: Final = {
+    case.key: case
+    for module in (
+        pods,
+        # More modules with CASES go here.
+    )
+    for case in module.CASES
+}
+
+
+def main() -> int:
+    """Run the selected cases."""
+    parser = argparse.ArgumentParser(prog="make bench-peers")
+    parser.add_argument("--only", choices=CASES, action="append", help="run this case alone; repeatable")
+    parser.add_argument("--rounds", type=int, default=3, help="report the median of this many rounds")
+    parser.add_argument("--scale", type=float, default=1, help="multiply the number of Pods by this")
+    parser.add_argument("--chart", type=Path, help="write an SVG chart of the rates to this file")
+    args = parser.parse_args()
+    if find() is None:
+        print(MISSING, file=sys.stderr)
+        return 1
+    print(report.HEADER, flush=True)
+    rows = []
+    for key in args.only or CASES:
+        rows.append(_compare(CASES[key], args.scale, args.rounds))
+        print(report.line(rows[-1]), flush=True)
+    if not args.only:
+        print(f"\nA bare loop binds {_bare_rate(args.scale, args.rounds):,.0f} Pods/s.")
+    if args.chart:
+        args.chart.write_text(report.chart([row for row in rows if row.case in pods.CASES]))
+    return 0
+
+
+def _compare(case: Case, scale: float, rounds: int) -> report.Row:
+    world = case.world(scale)
+    ours: list[Result] = []
+    theirs: list[Result] = []
+    with _saved(world) as cluster:
+        for _ in range(rounds):
+            for scheduler, results in ((case.ours, ours), (case.theirs, theirs)):
+                cluster.restore()
+                results.append(uvloop.run(timing.run(cluster, case, world, scheduler)))
+    pairs = list(zip(ours, theirs, strict=True))
+    rate, cpu = median(a.rate / b.rate for a, b in pairs), median(a.cpu / b.cpu for a, b in pairs)
+    return report.Row(case, _median(ours), _median(theirs), rate, cpu)
+
+
+def _bare_rate(scale: float, rounds: int) -> float:
+    world = pods.PLAIN.world(scale)
+    rates = []
+    with _saved(world) as cluster:
+        for _ in range(rounds):
+            cluster.restore()
+            rates.append(uvloop.run(timing.bare_rate(cluster, world)))
+    return median(rates)
+
+
+@contextmanager
+def _saved(world: World) -> Iterator[Cluster]:
+    """Run a new cluster with the world in it, and back up its data."""
+    flags = (*workload_flags(), "--disable-admission-plugins=TaintNodesByCondition")
+    with tempfile.TemporaryDirectory() as folder, running(require(), Path(folder), CRDS, flags=flags) as cluster:
+        uvloop.run(timing.create(cluster, world))
+        cluster.save()
+        yield cluster
+
+
+def _median(results: Sequence[Result]) -> Result:
+    return Result(*map(median, zip(*map(astuple, results), strict=True)))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

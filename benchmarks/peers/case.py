@@ -1,0 +1,87 @@
+"""What a case of the comparison consists of, and builders for its objects."""
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from benchmarks.peers.schedulers import Scheduler, berth, kube_scheduler
+from testkit.cluster.api import JSON, Api
+
+NAMESPACE: Final = "default"
+HOST: Final = "kubernetes.io/hostname"
+ZONE: Final = "topology.kubernetes.io/zone"
+RACK: Final = "example.com/rack"
+NODES: Final = 1000
+CAPACITY: Final = {"cpu": "32", "memory": "128Gi", "pods": "110"}
+
+
+@dataclass(frozen=True, slots=True)
+class World:
+    """The objects of a case. They are created in order, before a scheduler starts."""
+
+    cluster: Sequence[JSON]
+    """Everything but the timed Pods. An object with a `status` gets it by a second write."""
+    pods: Sequence[JSON]
+    """The Pods whose binding is timed. They name no scheduler, and have a priority below 1,000,000."""
+
+
+@dataclass(frozen=True, slots=True)
+class Case:
+    """One row of the comparison."""
+
+    key: str
+    title: str
+    world: Callable[[float], World]
+    """Builds the world at a scale, where 1 is the size in the title."""
+    rate: float | None = 2
+    """The goal for our rate, as a multiple of kube-scheduler's."""
+    cpu: float | None = 1 / 3
+    """The goal for our CPU per Pod, as a share of kube-scheduler's."""
+    config: Mapping[str, Any] = field(default_factory=dict)
+    """Keys that the case adds to Berth's configuration file."""
+    ours: Scheduler = berth
+    theirs: Scheduler = kube_scheduler
+    beside: Callable[[Api], AbstractAsyncContextManager[object]] = lambda _: nullcontext()
+    """Runs the controllers that the case needs, while a scheduler is timed."""
+    check: Callable[[Mapping[str, str]], None] = lambda _: None
+    """Asserts that a result is valid. It gets the Node's name for each timed Pod's name."""
+
+
+def scaled(count: int, scale: float) -> int:
+    """Return `count` at a scale, and at least 1."""
+    return max(1, round(count * scale))
+
+
+def nodes(count: int = NODES, capacity: Mapping[str, str] = CAPACITY) -> list[JSON]:
+    """Return Nodes named `zZONE-rRACK-NUMBER`, in 50 racks and 10 zones."""
+
+    def node(number: int) -> JSON:
+        zone, rack = f"z{number % 10}", f"r{number % 50}"
+        name = f"{zone}-{rack}-{number}"
+        metadata = {"name": name, "labels": {HOST: name, ZONE: zone, RACK: rack}}
+        status = {"allocatable": dict(capacity), "capacity": dict(capacity)}
+        return {"apiVersion": "v1", "kind": "Node", "metadata": metadata, "status": status}
+
+    return [node(number) for number in range(count)]
+
+
+def pod(app: str, number: int, requests: Mapping[str, str] | None = None, **spec: Any) -> JSON:
+    """Return the Pod `APP-NUMBER` with the label `app`. It requests 1 cpu by default, and `spec` adds fields."""
+    containers = [{"name": "main", "image": "main:1", "resources": {"requests": dict(requests or {"cpu": "1"})}}]
+    metadata = {"namespace": NAMESPACE, "name": f"{app}-{number}", "labels": {"app": app}}
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": {"containers": containers, **spec}}
+
+
+def gang(name: str, size: int, key: str = "", **spec: Any) -> JSON:
+    """Return the PodGroup of a gang. With a topology `key`, the gang must fit in one domain."""
+    spec["schedulingPolicy"] = {"gang": {"minCount": size}}
+    if key:
+        spec["schedulingConstraints"] = {"topology": [{"key": key}]}
+    metadata = {"namespace": NAMESPACE, "name": name}
+    return {"apiVersion": "scheduling.k8s.io/v1beta1", "kind": "PodGroup", "metadata": metadata, "spec": spec}
+
+
+def priority_class(name: str, value: int) -> JSON:
+    """Return a PriorityClass."""
+    return {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": name}, "value": value}
