@@ -121,9 +121,10 @@ BASE ?= docker.io/library/python:3.13-slim-bookworm
 IMAGE ?= localhost/berth-server:dev
 
 .PHONY: packages
-packages: ## Install the Debian packages with which the image is built and the test node runs; needs root
+packages: ## Install the Debian packages for the image, the test node and the browser tests; needs root
 	@apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
-	  buildah podman runc mmdebstrap containerd containernetworking-plugins dnsmasq-base iproute2 iptables > /dev/null
+	  buildah podman runc mmdebstrap containerd containernetworking-plugins dnsmasq-base iproute2 iptables \
+	  chromium chromium-driver fonts-inter > /dev/null
 
 .PHONY: image
 image: ## Build IMAGE on BASE with buildah; BUILD_FLAGS go to it
