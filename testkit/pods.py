@@ -115,3 +115,14 @@ def condition_of(harness: Harness, name: str, namespace: str = "ns") -> Json:
     """Return a Pod's PodScheduled condition from the API."""
     status = harness.api.get(harness.ref("Pod", name, namespace)).get("status") or {}
     return next((each for each in status.get("conditions") or () if each["type"] == "PodScheduled"), {})
+
+
+def budget_json(name: str = "b", allowed: int = 0, *, namespace: str = "ns", **labels: str) -> Json:
+    """Build a PodDisruptionBudget for the Pods that have `labels`."""
+    return {
+        "apiVersion": "policy/v1",
+        "kind": "PodDisruptionBudget",
+        "metadata": metadata(name, namespace, f"budget/{namespace}/{name}", 1),
+        "spec": {"selector": {"matchLabels": labels}},
+        "status": {"disruptionsAllowed": allowed},
+    }

@@ -14,7 +14,7 @@ from berth_server.groups.preemption.choice import choose
 from berth_server.groups.preemption.units import Rules, Units
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import PodKind
-from berth_server.kinds.pod.preemption import UNRESOLVABLE, PodDisruptionBudget, blocking_keys, budget_of
+from berth_server.kinds.pod.preemption import UNRESOLVABLE, blocking_keys
 from berth_server.objects.budget import BUDGET
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
@@ -36,9 +36,7 @@ class World:
             kind, data = each["kind"], json.dumps(each).encode()
             if kind in _GROUPS:
                 state.put_group(group_of(msgspec.json.decode(data, type=_GROUPS[kind])))
-            elif kind == BUDGET:
-                state.put_related(budget_of(msgspec.json.decode(data, type=PodDisruptionBudget)))
-            elif kind in ("Pod", "Node", "Namespace"):
+            elif kind in ("Pod", "Node", "Namespace", BUDGET):
                 seen = POD_KIND.translate(KINDS.decoder.decode(kind, data), monotonic=0.0, before=None)
                 if isinstance(seen, Candidate):
                     state.put_candidate(seen, monotonic=0.0, wall=0)
@@ -61,6 +59,5 @@ class World:
 
     async def choose(self, kind, namespace, name, **rules):
         tree, priority = self.preemptor(kind, namespace, name)
-        budgets = [each for each in self.state.related.values() if each.kind == BUDGET]
-        units = Units(self.state, priority, Rules(blocking_keys, UNRESOLVABLE, **rules), budgets)
+        units = Units(self.state, priority, Rules(blocking_keys, UNRESOLVABLE, **rules))
         return await choose(self.context(), units, tree, alone=kind == "Pod")

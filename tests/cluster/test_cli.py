@@ -28,6 +28,7 @@ NO_FIT = "1  InsufficientCPU  cpu: needs 2, free 1 (n1)"
 EVERYTHING = ["*"]
 ADMISSION = ["limitranges", "resourcequotas", "runtimeclasses", "priorityclasses"]
 STORAGE = ["storageclasses", "csidrivers", "volumeattachments", "deviceclasses"]
+BUDGETS = ["poddisruptionbudgets"]
 SPREAD = ["services", "replicationcontrollers", "replicasets", "statefulsets"]
 
 
@@ -131,7 +132,7 @@ def test_the_wheel_explains_a_pod_and_writes_nothing(bare_cluster_of, release, i
     # RBAC answers 403 for an API that does not exist, which must not be reported as a missing right.
     narrow = kubeconfig_of(
         cluster,
-        ["pods", "nodes", "namespaces", "csinodes", "persistentvolumes", *STORAGE, *SPREAD, *ADMISSION],
+        ["pods", "nodes", "namespaces", "csinodes", "persistentvolumes", *STORAGE, *SPREAD, *BUDGETS, *ADMISSION],
         EVERYTHING,
     )
     assert "kruntimes" not in ask("top", narrow).stderr
@@ -214,6 +215,7 @@ FOR_PODS = [
     "persistentvolumeclaims",
     *STORAGE,
     *SPREAD,
+    *BUDGETS,
     *ADMISSION,
 ]
 GROUPS = ["podgroups", "compositepodgroups"]

@@ -32,6 +32,7 @@ from berth_server.kinds.run.messages import Availability
 from berth_server.kinds.run.spec import ParsedSpec
 from berth_server.kinds.run.workspace import Workspace
 from berth_server.objects.assumptions import Assumption
+from berth_server.objects.budget import Budget
 from berth_server.objects.candidate import Candidate, CandidateRef, PoolKey
 from berth_server.objects.faults import Fault, InvalidSpec, UnsupportedField
 from berth_server.objects.group import Group
@@ -91,6 +92,7 @@ RECORDS: Final = Registry(
     Record("VolumeAttachment", Attachment),
     Record("InlineDisk", InlineDisk),
     Record("AdmissionPolicy", Policy),
+    Record("PodDisruptionBudget", Budget),
     Record("Toleration", Toleration),
     Record("Taint", Taint),
     Record("NodeStatus", NodeFacts),

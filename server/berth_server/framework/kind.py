@@ -159,6 +159,25 @@ class KindEligibility(Protocol):
         ...
 
 
+class KindPreemption(KindEligibility, Protocol):
+    """Which items preempt, and which can be victims."""
+
+    UNRESOLVABLE: ClassVar[frozenset[str]] = frozenset()
+    """The rejection reasons that no eviction removes, although the removal of an item is among their hints."""
+
+    def preempts(self, item: Item) -> bool:
+        """Whether the item's own policy lets it evict others."""
+        return True
+
+    def can_evict(self, item: Item, *, unassign: bool) -> bool:
+        """Whether an assigned item can be a victim. `unassign` allows those that are evicted by `unassigned`."""
+        return unassign and self.is_unclaimed(item)
+
+    def blocking_keys(self, placed: Item, pending: Item) -> Sequence[str]:
+        """Return the topology keys across whose domains a placed item may keep a pending one away."""
+        return ()
+
+
 class KindWrites(Protocol):
     """Builds the writes to the Kubernetes API for a kind. The caller sends them."""
 
@@ -260,7 +279,7 @@ class KindSimulation(Protocol):
         ...
 
 
-class Kind(KindDecoding, KindEligibility, KindWrites, KindMessages, KindSimulation, Protocol):
+class Kind(KindDecoding, KindPreemption, KindWrites, KindMessages, KindSimulation, Protocol):
     """One kind of item and its candidates. An implementation derives from this class to get the defaults."""
 
     NAME: ClassVar[str]

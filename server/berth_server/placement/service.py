@@ -52,6 +52,7 @@ from berth_server.placement.groups.placer import GroupPlacer
 from berth_server.placement.groups.planner import GroupPlanner
 from berth_server.placement.groups.rejections import HINTS
 from berth_server.placement.groups.trees import Trees
+from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.placement.queueing.event_handlers import EventHandlers
 from berth_server.placement.queueing.group_keys import GroupKeys
 from berth_server.placement.queueing.requeuer import Requeuer
@@ -146,6 +147,8 @@ class PlacementService:
             reader, held, attempts, given.tracer, trees, planner, committer, holds, decided, keys.report_later
         )
         self._group_binder = GroupBinder(reader, held, attempts, trees, holds, self._binder, pre)
+
+        self.preemption_planner = PreemptionPlanner(reader)
 
         self.sweeper = Sweeper(reader, queue, telemetry)
         self.group_sweeper = GroupSweeper(reader, queue, telemetry, keys, self._group_placer.would_fit)

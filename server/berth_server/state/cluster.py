@@ -9,6 +9,7 @@ consistent. Objects are identified by UID, so a new UID under a known name is a 
 from collections.abc import Set as AbstractSet
 
 from berth_server.objects.assumptions import Assumptions
+from berth_server.objects.budget import Budget
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import ScheduleWakeup, ignored
@@ -159,6 +160,8 @@ class ClusterState:
         self.references.put(related)
         if before is not None and isinstance(related.value, Selector) and before.value == related.value:
             return  # only the status of a controller changed, which must not wake any item
+        if isinstance(related.value, Budget) and (before is None or not related.value.is_looser_than(before.value)):
+            return
         if related.kind == Node.kind and (before is None or before.value != related.value):
             self._relabelled(related.near.kind)
         self._events.append(StateEvent(ChangeKind.RELATED_CHANGED, related.near, related.uid))

@@ -34,3 +34,7 @@ class ReferenceIndex:
         """Return the values of the objects of one kind that refer to `target`."""
         found = self._buckets.get((item_kind, kind, target))
         return () if found is None else found.values()
+
+    def keys_to(self, item_kind: str, kind: str, target: str) -> Collection[RelatedKey]:
+        """Like `to`, but return the keys of the objects."""
+        return self._buckets.get((item_kind, kind, target), ())

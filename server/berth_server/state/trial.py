@@ -53,7 +53,18 @@ class _Use:
 class Trial:
     """Tentative placements and removals on top of the state. A trial belongs to the one decision that created it."""
 
-    __slots__ = ("_assumed", "_delta", "_generation", "_log", "_placed", "_removed", "_state", "_uids", "_use")
+    __slots__ = (
+        "_assumed",
+        "_delta",
+        "_evicted",
+        "_generation",
+        "_log",
+        "_placed",
+        "_removed",
+        "_state",
+        "_uids",
+        "_use",
+    )
 
     def __init__(self, state: ClusterState) -> None:
         self._state = state
@@ -64,6 +75,7 @@ class Trial:
         self._assumed: Assumed[Hashable] = Assumed()
         self._delta: dict[str, dict[str, int]] = {}
         """Candidate UID -> resource -> the exact difference from the ledger."""
+        self._evicted: dict[str, Item] = {}
         self._uids: set[str] = set()
         self._use: dict[PoolKey, _Use] = {}
 
@@ -118,7 +130,9 @@ class Trial:
         shown.flags.writeable = False
         besides = {candidate: presence.target for candidate, presence in own.items()}
         targets = placed.targets.get((item.kind, item.namespace))
-        overlay = Overlay(shown, targets, besides, placed.targets, removed.targets, is_removed, self._assumed)
+        overlay = Overlay(
+            shown, targets, besides, placed.targets, removed.targets, is_removed, self._assumed, self._evicted
+        )
         return view.with_overlay(overlay)
 
     def _follow_state(self) -> None:
@@ -170,6 +184,11 @@ class Trial:
                     layer.targets[presence.place] = Targets()
                 layer.targets[presence.place].add(presence.target, candidate)
         if isinstance(key, str):
+            item = self._state.items.get(key) if key in self._removed.items else None
+            if item is not None and item.holds_capacity:
+                self._evicted[key] = item
+            else:
+                self._evicted.pop(key, None)
             known = key in self._placed.items or key in self._removed.items
             (self._uids.add if known else self._uids.discard)(key)
 

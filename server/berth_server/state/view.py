@@ -41,6 +41,7 @@ T = TypeVar("T")
 _MAX_FACETS = 256
 _MAX_MATCHED = 1024
 _NOWHERE: Mapping[str, Target] = MappingProxyType({})
+_NONE_REMOVED: Mapping[str, Item] = MappingProxyType({})
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +87,8 @@ class Overlay:
     """Whether the item itself is among them."""
     assumed: Assumed[Hashable]
     """The assumptions of the trial's placements."""
+    evicted: Mapping[str, Item]
+    """See `View.removed`."""
 
 
 class View:
@@ -147,6 +150,11 @@ class View:
         They can if `used` is the pool's own, unmodified array and no nomination applies.
         """
         return self.used is self.columns.used and self.nominated is None and not self.is_owner
+
+    @property
+    def removed(self) -> Mapping[str, Item]:
+        """The assigned items that a trial treats as gone, by UID. `used`, `counts` and `terms` already omit them."""
+        return _NONE_REMOVED if self._overlay is None else self._overlay.evicted
 
     def free(self) -> Int64s:
         """Return the capacity that is neither used nor held for nominated items, as int64[R, N]."""

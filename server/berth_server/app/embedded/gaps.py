@@ -38,6 +38,7 @@ _EFFECTS: Final = {
     "StorageClass": "unbound claims are not evaluated",
     **dict.fromkeys(("CSIDriver", "VolumeAttachment"), "the checks of CSI volumes are incomplete"),
     "DeviceClass": "answers do not say whether devices back an extended resource",
+    "PodDisruptionBudget": "previews of preemption ignore budgets",
     "PersistentWorkspace": "Runs that use a workspace appear not to fit",
     "Pod": "the members of groups are not counted",
     "Run": "the members of groups are not counted",

@@ -57,9 +57,10 @@ class Scenario:
         await self.show(victims)
         for each in placed:
             await self.context.pause()
-            if not _passes(self.context.cycle(each.item), each.candidate):
+            cycle = self.context.cycle(each.item)
+            if not _passes(cycle, each.candidate):
                 return False
-            self.place(each)
+            self._place(each, cycle)
         return True
 
     async def spare(self, victims: Sequence[Unit], placed: Sequence[Placed], *, simple: bool) -> list[Unit]:
@@ -130,7 +131,13 @@ class Scenario:
 
     def place(self, each: Placed) -> None:
         """Place one more member, until the next `show`."""
-        self.context.trial.place(each.item, each.candidate)
+        cycle = self.context.cycle(each.item)
+        self._place(each, cycle if cycle.profile.reservers and _passes(cycle, each.candidate) else None)
+
+    def _place(self, each: Placed, passed: Cycle | None) -> None:
+        """Place a member. If it has `passed` the filters, it also takes its volumes and devices."""
+        assumed = () if passed is None else passed.reserve(passed.view.columns.row_of_uid[each.candidate])
+        self.context.trial.place(each.item, each.candidate, assumed)
         self._placed.append(each)
 
 

@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 from math import inf
-from typing import Final
 
 from msgspec import Struct
 
@@ -20,7 +19,6 @@ from berth_server.objects.related import Related, RelatedKey
 from berth_server.state.cluster import ClusterState
 
 _ITEM, _POD_GROUP, _COMPOSITE = range(3)
-_NO_BUDGETS: Final[tuple[Related, ...]] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,17 +77,15 @@ def disruption_root(state: ClusterState, item: Item) -> Group | None:
 class Units:
     """The units below one priority. Each is built on first use, and is the same object afterwards."""
 
-    def __init__(self, state: ClusterState, priority: int, rules: Rules, budgets: Iterable[Related]) -> None:
+    def __init__(self, state: ClusterState, priority: int, rules: Rules) -> None:
         self.state = state
         self.priority = priority
         self.rules = rules
+        self.budgets: dict[RelatedKey, Related] = {}
+        """The budgets of the namespaces that have been read so far, as they were then."""
         self.allowed: dict[RelatedKey, int] = {}
         """The evictions that each budget still allows."""
-        self._budgets: dict[tuple[str, str], list[Related]] = {}
-        for each in budgets:
-            assert each.kind == BUDGET
-            self._budgets.setdefault((each.near.kind, each.namespace), []).append(each)
-            self.allowed[each.key] = max(each.value.allowed - rules.spent.get((each.uid, each.version), 0), 0)
+        self._budgets_in: dict[tuple[str, str], list[Related]] = {}
         self._units: dict[str, Unit | None] = {}
         self._on: dict[str, list[Unit]] = {}
 
@@ -130,7 +126,7 @@ class Units:
             priority = max(priority, state.groups.priority_of(item))
             started = min(started, item.started or item.arrival)
             seats.append(state.occupancy.assigned_to(item) or "")
-            if self._budgets and (covering := self.budgets_of(item)):
+            if covering := self.budgets_of(item):
                 budgets.append(covering)
         if not items or priority >= self.priority:
             return None
@@ -141,11 +137,22 @@ class Units:
     def budgets_of(self, item: Item) -> tuple[RelatedKey, ...]:
         """Return the budgets against which the eviction of an item counts."""
         found = []
-        for each in self._budgets.get((item.kind, item.namespace), _NO_BUDGETS):
+        for each in self._budgets_near(item):
             budget: Budget = each.value
             if item.name not in budget.disrupted and budget.selector.matches(item.labels):
                 found.append(each.key)
         return tuple(found)
+
+    def _budgets_near(self, item: Item) -> list[Related]:
+        found = self._budgets_in.get((item.kind, item.namespace))
+        if found is None:
+            keys = sorted(self.state.references.keys_to(item.kind, BUDGET, item.namespace))
+            found = self._budgets_in[item.kind, item.namespace] = [self.state.related[key] for key in keys]
+            for each in found:
+                self.budgets[each.key] = each
+                spent = self.rules.spent.get((each.uid, each.version), 0)
+                self.allowed[each.key] = max(each.value.allowed - spent, 0)
+        return found
 
     def violations(self, units: Iterable[Unit]) -> int:
         """Count the evictions beyond a budget if all of `units` are evicted."""

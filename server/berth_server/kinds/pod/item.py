@@ -46,7 +46,6 @@ def item_of(pod: Pod, *, before: Item | None = None) -> Item:
     stage = _stage(phase, assigned=bool(node))
     waits = stage is Stage.PENDING
     scheduled = pod_scheduled(status) if waits else None
-    limit = _max_run_time(spec)
     return Item(
         uid=metadata.uid,
         kind=POD,
@@ -71,8 +70,8 @@ def item_of(pod: Pod, *, before: Item | None = None) -> Item:
         message=(scheduled.message or "") if scheduled is not None and scheduled.status == "False" else "",
         conditions=b"" if scheduled is None else pod.raw_conditions(),
         generation=metadata.generation,
-        max_run_time=limit,
-        started=micros(status.start_time) if limit else None,
+        max_run_time=_max_run_time(spec),
+        started=micros(status.start_time),
         owners=owners_of(metadata),
     )
 

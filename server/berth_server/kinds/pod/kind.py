@@ -8,7 +8,7 @@ from berth_server.framework.contracts import Nearest
 from berth_server.framework.eligibility import Ineligibility, Settled
 from berth_server.framework.kind import Kind, Messages, Seen, Share
 from berth_server.framework.profile import Factory
-from berth_server.kinds.pod import eligibility, hypothetical, writes
+from berth_server.kinds.pod import eligibility, hypothetical, preemption, writes
 from berth_server.kinds.pod.admission import policies
 from berth_server.kinds.pod.admission.chain import admit
 from berth_server.kinds.pod.candidate import candidate_of
@@ -21,7 +21,7 @@ from berth_server.kinds.pod.item import item_of, routing_of
 from berth_server.kinds.pod.messages import MESSAGES
 from berth_server.kinds.pod.objects import FOLLOWS, POD, Node, Pod
 from berth_server.kinds.pod.plugins import PLUGINS
-from berth_server.kinds.pod.preemption import preemption_caveats
+from berth_server.kinds.pod.preemption import BUDGETS, PodDisruptionBudget, budget_of, preemption_caveats
 from berth_server.kinds.pod.related import related_of
 from berth_server.kinds.pod.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, MEMORY, written
 from berth_server.kinds.pod.spec import needs_of
@@ -40,8 +40,9 @@ class PodKind(Kind):
 
     NAME: ClassVar[str] = POD
     MESSAGES: ClassVar[Messages] = MESSAGES
-    follows: Sequence[Followed] = (*policies.FOLLOWS, DEVICE_CLASSES, *STORAGE, *FOLLOWS)
+    follows: Sequence[Followed] = (*policies.FOLLOWS, DEVICE_CLASSES, *STORAGE, BUDGETS, *FOLLOWS)
     PLUGINS: ClassVar[Sequence[Factory]] = PLUGINS
+    UNRESOLVABLE: ClassVar[frozenset[str]] = preemption.UNRESOLVABLE
 
     def __init__(self, claims: Ownership) -> None:
         """`claims` selects the Pods that this server schedules. All Pods are watched regardless."""
@@ -53,6 +54,8 @@ class PodKind(Kind):
             return item_of(resource, before=before)
         if isinstance(resource, policies.PolicyResource):
             return policies.policy_of(resource)
+        if isinstance(resource, PodDisruptionBudget):
+            return budget_of(resource)
         return candidate_of(resource) if isinstance(resource, Node) else related_of(resource)
 
     def is_assigned(self, resource: Resource, candidate: Candidate) -> bool:
@@ -131,6 +134,18 @@ class PodKind(Kind):
     def is_unclaimed(self, item: Item) -> bool:
         """See Kind. A Pod has started once the kubelet moves it out of the Pending phase."""
         return item.assigned and item.phase in ("", "Pending")
+
+    def preempts(self, item: Item) -> bool:
+        """See Kind."""
+        return needs_of(item).preempts
+
+    def can_evict(self, item: Item, *, unassign: bool) -> bool:  # noqa: ARG002 -- see Kind
+        """See Kind. Deleting the mirror of a static Pod frees nothing, because the kubelet keeps the Pod running."""
+        return not any(each.startswith("Node/") for each in item.owners)
+
+    def blocking_keys(self, placed: Item, pending: Item) -> Sequence[str]:
+        """See Kind."""
+        return preemption.blocking_keys(placed, pending)
 
     def assignment(self, candidate: Candidate) -> Write:
         """See Kind."""

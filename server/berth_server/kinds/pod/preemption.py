@@ -9,6 +9,7 @@ from berth_server.kinds.pod.candidate import NODES
 from berth_server.kinds.pod.spec import needs_of
 from berth_server.objects.budget import BUDGET, Budget
 from berth_server.objects.faults import Faults
+from berth_server.objects.followed import Api, Followed, Role
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.objects.resources import Resource
@@ -77,12 +78,21 @@ class PodDisruptionBudget(Resource, frozen=True, rename="camel"):
     status: BudgetStatus | None = None
 
 
+BUDGETS: Final = Followed(
+    Api(BUDGET, "policy", "v1", "poddisruptionbudgets"),
+    PodDisruptionBudget,
+    Role.RELATED,
+    limitation="preemption ignores PodDisruptionBudgets",
+)
+
+
 def budget_of(resource: PodDisruptionBudget) -> Related:
     """Translate a budget. An empty selector selects every Pod, and a missing or invalid one selects none."""
     metadata, status, faults = resource.metadata, resource.status or BudgetStatus(), Faults()
     raw = None if resource.spec is None else resource.spec.selector
     selector = None if raw is None else compile_selector(raw, "spec.selector", faults)
     value = Budget(
+        metadata.namespace,
         NOTHING if selector is None or faults.first() else selector,
         status.disruptions_allowed or 0,
         frozenset(status.disrupted_pods or ()),

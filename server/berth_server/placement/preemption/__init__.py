@@ -1,0 +1,1 @@
+"""Preemption: plans which items to evict for a waiting item or group."""

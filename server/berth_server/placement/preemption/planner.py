@@ -1,0 +1,205 @@
+"""Plans a preemption: the victims and the placement for one waiting item or tree of groups. It changes nothing.
+
+Previews and real preemptions both use this planner, with the same options, so a preview shows what Berth would do. A
+plan is computed in short steps, so the cluster can change before the caller acts on it.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Mapping
+from collections.abc import Set as AbstractSet
+from dataclasses import dataclass, field
+from enum import Enum
+from typing import Final
+
+from berth_server.framework.contracts import PluginError
+from berth_server.groups.algorithm.context import Pause, PinnedError, PlacementContext
+from berth_server.groups.model.assembly import ReadyTree
+from berth_server.groups.model.outcome import Placed
+from berth_server.groups.model.tree import Leaf, Tree, leaves
+from berth_server.groups.preemption.choice import Choice, ClusterChangedError, choose
+from berth_server.groups.preemption.cost import Cost
+from berth_server.groups.preemption.units import Rules, Unit, Units
+from berth_server.objects.budget import BUDGET
+from berth_server.objects.clock import SECOND
+from berth_server.objects.item import Item
+from berth_server.objects.related import FORBIDDEN, Related
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.steps import ShortSteps
+from berth_server.state.trial import Trial
+
+TRIES: Final = 3
+"""How many times a plan is computed while changes of the cluster invalidate it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Options:
+    """The settings that limit the choice of victims."""
+
+    hard_budgets: bool = False
+    """Whether no eviction may exceed a PodDisruptionBudget."""
+    min_run_time: float = 0.0
+    """The seconds after its start during which an item is not evicted."""
+    runs: bool = False
+    """Whether a Run that is scheduled and not yet claimed can be a victim."""
+
+
+@dataclass(frozen=True, slots=True)
+class InFlight:
+    """What earlier preemptions have done and the watches do not show. The fields are those of `Rules`."""
+
+    evicting: AbstractSet[str] = frozenset()
+    stuck: AbstractSet[str] = frozenset()
+    spent: Mapping[tuple[str, int], int] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class BudgetUse:
+    """The evictions that count against one PodDisruptionBudget."""
+
+    budget: Related
+    allowed: int
+    evictions: int
+
+    @property
+    def broken(self) -> bool:
+        """Whether there are more evictions than the budget allows."""
+        return self.evictions > self.allowed
+
+
+@dataclass(frozen=True, slots=True)
+class Preemption:
+    """Once `victims` and `awaited` are gone, the preemptor passes every filter as `placed`. Both may be empty."""
+
+    priority: int
+    """The preemptor's priority."""
+    placed: tuple[Placed, ...]
+    victims: tuple[Unit, ...]
+    awaited: tuple[Item, ...]
+    """The items that are terminating already, and whose capacity the placement needs."""
+    cost: Cost
+    budgets: tuple[BudgetUse, ...]
+    """Every budget that covers a victim."""
+
+    @property
+    def items(self) -> list[Item]:
+        """The items of all victim units."""
+        return [item for unit in self.victims for item in unit.items]
+
+
+class Obstacle(Enum):
+    """Why there is no preemption."""
+
+    NEVER = "PolicyNever"
+    NO_VICTIMS = "NoLowerPriority"
+    NOT_HELPFUL = "NotHelpful"
+    BUDGETS_UNKNOWN = "BudgetsUnknown"
+    """Budgets are a hard limit, and Berth may not list them."""
+    CLUSTER_CHANGED = "ClusterChanged"
+    ERROR = "SchedulerError"
+
+
+@dataclass(frozen=True, slots=True)
+class NoPreemption:
+    """No set of victims was found with which the preemptor fits."""
+
+    reason: Obstacle
+    message: str
+
+
+@dataclass(eq=False)
+class PreemptionPlanner:
+    """Chooses victims on the reader's state. It does not check that the preemptor is eligible for scheduling."""
+
+    reader: Reader
+    options: Options = field(default_factory=Options)
+    in_flight: Callable[[], InFlight] = InFlight
+
+    async def for_item(self, item: Item, *, profile: str = "", pause: Pause | None = None) -> Preemption | NoPreemption:
+        """Plan for a pending item that is in no group. The item needs a UID."""
+        if not self.reader.kind(item).preempts(item):
+            return _NEVER
+        return await self._plan(Leaf(item.name, 1, (item,)), item.priority, profile, pause, alone=True)
+
+    async def for_tree(
+        self, ready: ReadyTree, *, profile: str = "", pause: Pause | None = None
+    ) -> Preemption | NoPreemption:
+        """Plan for the pending members of a tree, with the root's priority.
+
+        The root's policy applies. If it has none, one pending member with the policy Never stops the whole tree.
+        """
+        root = ready.objects[ready.tree.uid]
+        if root.preemption_policy:
+            preempts = root.preemption_policy != "Never"
+        else:
+            preempts = all(
+                self.reader.kind(item).preempts(item) for leaf in leaves(ready.tree) for item in leaf.pending
+            )
+        return await self._plan(ready.tree, root.priority, profile, pause, alone=False) if preempts else _NEVER
+
+    def knows_budgets(self, kind: str) -> bool:
+        """Whether Berth may list the budgets of this kind of item."""
+        return (kind, FORBIDDEN, "", BUDGET) not in self.reader.state.related
+
+    async def _plan(
+        self, tree: Tree, priority: int, profile: str, pause: Pause | None, *, alone: bool
+    ) -> Preemption | NoPreemption:
+        reader, state = self.reader, self.reader.state
+        kinds = {item.kind for leaf in leaves(tree) for item in leaf.pending}
+        if self.options.hard_budgets and not all(map(self.knows_budgets, kinds)):
+            message = "budgets are a hard limit, and Berth may not list poddisruptionbudgets"
+            return NoPreemption(Obstacle.BUDGETS_UNKNOWN, message)
+        pause = pause or ShortSteps(reader.clock)
+        for _ in range(TRIES):
+            units = Units(state, priority, self._rules(kinds))
+            context = PlacementContext(state, reader.engines_of(profile), reader.kinds, Trial(state), pause)
+            try:
+                choice = await choose(context, units, tree, alone=alone)
+            except ClusterChangedError:
+                continue
+            except (PinnedError, PluginError) as error:
+                return NoPreemption(Obstacle.ERROR, str(error))
+            return self._hopeless(kinds, priority) if choice is None else _preemption(units, choice)
+        return NoPreemption(Obstacle.CLUSTER_CHANGED, f"the cluster changed during each of {TRIES} searches")
+
+    def _rules(self, preemptor_kinds: AbstractSet[str]) -> Rules:
+        kinds, options, flight = self.reader.kinds, self.options, self.in_flight()
+        latest_start = self.reader.clock.wall() - options.min_run_time * SECOND
+
+        def can_evict(item: Item) -> bool:
+            is_young = options.min_run_time > 0 and (item.started or item.arrival) > latest_start
+            return not is_young and kinds.of(item).can_evict(item, unassign=options.runs)
+
+        return Rules(
+            blocking_keys=lambda placed, pending: kinds.of(pending).blocking_keys(placed, pending),
+            unresolvable=frozenset().union(*(kinds[name].UNRESOLVABLE for name in preemptor_kinds)),
+            can_evict=can_evict,
+            hard_budgets=options.hard_budgets,
+            evicting=frozenset(flight.evicting),
+            stuck=frozenset(flight.stuck),
+            spent=dict(flight.spent),
+        )
+
+    def _hopeless(self, kinds: AbstractSet[str], priority: int) -> NoPreemption:
+        state, options = self.reader.state, self.options
+        own = (other for kind, other in state.occupancy.priorities if kind in kinds)
+        if all(each >= priority for each in own) and all(group.priority >= priority for group in state.groups):
+            return NoPreemption(Obstacle.NO_VICTIMS, f"nothing runs with a priority below {priority}")
+        limits = [
+            text
+            for text, applies in (
+                ("budgets are a hard limit", options.hard_budgets),
+                (f"victims must have run for {options.min_run_time:g} s", options.min_run_time > 0),
+            )
+            if applies
+        ]
+        message = f"no evictions below priority {priority} would make it fit"
+        return NoPreemption(Obstacle.NOT_HELPFUL, f"{message} ({'; '.join(limits)})" if limits else message)
+
+
+_NEVER: Final = NoPreemption(Obstacle.NEVER, "its preemptionPolicy is Never")
+
+
+def _preemption(units: Units, choice: Choice) -> Preemption:
+    charged = Counter(key for unit in choice.victims for keys in unit.budgets for key in keys)
+    budgets = tuple(BudgetUse(units.budgets[key], units.allowed[key], charged[key]) for key in sorted(charged))
+    return Preemption(units.priority, choice.placed, choice.victims, choice.awaited, choice.cost, budgets)
