@@ -83,7 +83,8 @@ async def test_victims(objects, options, expected):
     ids=["unclaimed", "switched-off", "claimed"],
 )
 async def test_a_run_is_a_victim_only_while_it_is_unclaimed(phase, runs, expected):
-    objects = [pod("p1", capacity={"runs": 1}), run("low", phase=phase, on="p1"), pod_group("job", 1, priority=9)]
+    runtime = pod("p1", capacity={"runs": 1})
+    objects = [runtime, run("low", phase=phase, on=runtime), pod_group("job", 1, priority=9)]
     harness = await stage(*objects, member_run("m", "job"))
     assert outcome(await plan(harness, options=Options(runs=runs))) == expected
 
