@@ -23,6 +23,7 @@ from berth_server.state.events import StateEvent
 from berth_server.state.freshness import Pulse
 from berth_server.state.groups import Groups
 from berth_server.state.heartbeats import Heartbeats
+from berth_server.state.indexes import Indexes
 from berth_server.state.journal import Journal, Table
 from berth_server.state.nominations import Nominations
 from berth_server.state.occupancy import Named, Occupancy, Presence
@@ -76,6 +77,7 @@ class ClusterState:
             self.references,
             self.assumed,
             self.standings,
+            Indexes(self.related),
         )
         self._events: list[StateEvent] = []
 
@@ -158,6 +160,7 @@ class ClusterState:
             return
         self.selectors.put(related)
         self.references.put(related)
+        self._around.indexes.changed(related.kind, before, related)
         if before is not None and isinstance(related.value, Selector) and before.value == related.value:
             return  # only the status of a controller changed, which must not wake any item
         if isinstance(related.value, Budget) and (before is None or not related.value.is_looser_than(before.value)):
@@ -176,6 +179,7 @@ class ClusterState:
                 return
             self.selectors.remove(key)
             self.references.remove(key)
+            self._around.indexes.changed(related.kind, related, None)
             if related.kind == Node.kind:
                 self._relabelled(related.near.kind)
             self._events.append(StateEvent(ChangeKind.RELATED_CHANGED, related.near, related.uid))

@@ -62,7 +62,25 @@ class Having(Struct, frozen=True):
         return _by_row(self.by_candidate(targets), columns)
 
 
-Query = Selected | Having
+class OfTypes(Struct, frozen=True):
+    """A query for the terms that have one of several types."""
+
+    types: tuple[type, ...]
+
+    def weight(self, target: Target) -> int:
+        """Return what one item adds to the count: the number of such terms that it has."""
+        return sum(isinstance(term, self.types) for term in target.terms)
+
+    def by_candidate(self, targets: Targets) -> Iterable[Mapping[str, int]]:
+        """Return the counts of the matches by candidate UID, in parts."""
+        return (targets.having(term) for term in targets.terms() if isinstance(term, self.types))
+
+    def count(self, targets: Targets, columns: Columns) -> Int64s:
+        """Count from scratch."""
+        return _by_row(self.by_candidate(targets), columns)
+
+
+Query = Selected | Having | OfTypes
 
 
 @dataclass(slots=True)

@@ -26,8 +26,10 @@ from berth_server.objects.related import FORBIDDEN, Related, RelatedKey
 from berth_server.objects.selectors import Selector
 from berth_server.state.assumed import Assumed
 from berth_server.state.domains import Domains, domains_by, domains_of, topology_value
+from berth_server.state.indexes import Indexes, RelatedIndex
 from berth_server.state.nominations import Nominations, Nominee, held_capacity
 from berth_server.state.occupancy import Named, Occupancy, Place
+from berth_server.state.placed_terms import PlacedTerms
 from berth_server.state.pool import Columns, Int64s, Pool
 from berth_server.state.referring import ReferenceIndex
 from berth_server.state.row_counts import Having, Query, Selected, row_counts
@@ -38,6 +40,7 @@ from berth_server.state.targets import Target, Targets
 Rows = NDArray[np.intp]
 _NO_TARGETS = Targets()
 T = TypeVar("T")
+Index = TypeVar("Index", bound=RelatedIndex)
 _MAX_FACETS = 256
 _MAX_MATCHED = 1024
 _NOWHERE: Mapping[str, Target] = MappingProxyType({})
@@ -57,6 +60,7 @@ class SharedState:
     references: ReferenceIndex
     assumed: Assumed[str]
     standings: Standings
+    indexes: Indexes
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,6 +213,13 @@ class View:
         counted = ((term, self._count(Having(term), namespace)) for namespace, term in wanted)
         return [(term, counts) for term, counts in counted if counts.any()]
 
+    def placed_terms(self) -> PlacedTerms:
+        """Return the terms of the other assigned or reserved items, row by row."""
+        overlay, occupancy = self._overlay, self._around.occupancy
+        if overlay is None:
+            return PlacedTerms(self.pool, occupancy, {}, {}, [self._besides])
+        return PlacedTerms(self.pool, occupancy, overlay.everywhere, overlay.removed, [self._besides, overlay.besides])
+
     @property
     def bears_anywhere(self) -> bool:
         """Whether any placed item of this kind, in any namespace, has affinity terms."""
@@ -269,6 +280,14 @@ class View:
         """Return the translated value of a related object, or None if there is no such object."""
         found = self._around.related.get((self.pool.key.kind, kind, namespace, name))
         return None if found is None else found.value
+
+    def related_object(self, kind: str, namespace: str, name: str) -> Related | None:
+        """Return a related object with its UID and version, or None if there is no such object."""
+        return self._around.related.get((self.pool.key.kind, kind, namespace, name))
+
+    def index(self, index_type: type[Index]) -> Index:
+        """Return the state's index of that type, which is built on first use."""
+        return self._around.indexes.get(index_type)
 
     def selecting(self, kind: str, namespace: str, labels: Mapping[str, str]) -> list[Selector]:
         """Return the selectors of the related objects of this kind that select `labels`. See SelectorIndex."""
