@@ -174,6 +174,55 @@ def pod_gangs(rng: Random, *, alike: bool) -> tuple[ClusterState, Tree]:
     return state, leaves[0] if len(leaves) == 1 else Composite("c", rng.randrange(1, 3), tuple(leaves))
 
 
+def dependent_gangs(rng: Random) -> tuple[ClusterState, Tree]:
+    """Build Nodes in racks and zones, and gangs whose Pods have affinity, anti-affinity, spread and host ports."""
+    state = state_of()
+    for number in range(rng.randrange(4, 14)):
+        rack = rng.randrange(4)
+        labels = {"host": f"n{number}", "rack": f"r{rack}", "zone": f"z{rack % 2}"}
+        labels = {key: value for key, value in labels.items() if rng.random() < 0.93}
+        _see(state, node_json(f"n{number}", cpu=str(rng.randrange(1, 7)), labels=labels))
+        if rng.random() < 0.4:
+            _see(state, pod_json(f"x{number}", on=f"n{number}", **_dependent(rng)))
+    leaves = []
+    for name in ("g", "h")[: rng.choice((1, 1, 2))]:
+        size, template, is_indexed = rng.randrange(1, 6), _dependent(rng), rng.random() < 0.3
+        for number in range(size):
+            template = _dependent(rng) if rng.random() < 0.2 else template
+            labels = template["labels"] | ({"index": str(number)} if is_indexed else {})
+            _see(state, pod_json(f"{name}{number}", **template | {"labels": labels}))
+        members = tuple(state.items[f"ns/{name}{number}"] for number in range(size))
+        minimum = rng.choice((size, rng.randrange(1, size + 1)))
+        leaves.append(Leaf(name, minimum, members, key=rng.choice(("", "rack", "rack", "zone"))))
+    if len(leaves) == 1:
+        return state, leaves[0]
+    return state, Composite("c", rng.randrange(1, 3), tuple(leaves), key=rng.choice(("", "zone")))
+
+
+def _dependent(rng: Random) -> Json:
+    """Return arguments of `pod_json` for a Pod that depends on other Pods."""
+
+    def term() -> Json:
+        key = rng.choice(("host", "host", "host", "rack", "zone"))
+        return {"topologyKey": key, "labelSelector": {"matchLabels": {"app": rng.choice("aab")}}}
+
+    main, required = _container(rng), "requiredDuringSchedulingIgnoredDuringExecution"
+    if rng.random() < 0.3:
+        main["ports"] = [{"containerPort": 80, "hostPort": rng.choice((80, 81))}]
+    sides = [side for side, chance in (("podAntiAffinity", 0.5), ("podAffinity", 0.15)) if rng.random() < chance]
+    spreads = [term() | {"maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}] if rng.random() < 0.15 else []
+    return {
+        "containers": [main],
+        "labels": {"app": rng.choice("aab")},
+        "affinity": {side: {required: [term()]} for side in sides},
+        "topologySpreadConstraints": spreads,
+    }
+
+
+def pods_context(state: ClusterState) -> PlacementContext:
+    return PlacementContext(state, {"Pod": _engine("LeastAllocated")}, PODS, Trial(state))
+
+
 def _container(rng: Random) -> Json:
     asked = {"cpu": f"{rng.choice((0, 250, 500, 1000))}m"} | ({"memory": "1Gi"} if rng.random() < 0.5 else {})
     return {"name": "main", "resources": {"requests": asked}}

@@ -70,6 +70,18 @@ class Skippable(Filter, Protocol):
 
 
 @runtime_checkable
+class Excluding(Protocol):
+    """A Filter that keeps certain items apart, so that a group can rule out a topology domain by counting."""
+
+    def exclusions(self, item: Item, view: View) -> Sequence[tuple[Hashable, str]]:
+        """Return pairs of a rule and a label key. Two items with an equal pair never share a value of that label.
+
+        The key "" means that they never share a candidate.
+        """
+        ...
+
+
+@runtime_checkable
 class Alike(Filter, Protocol):
     """A Filter that can report which parts of an item matter in the current view.
 

@@ -13,44 +13,56 @@ from dataclasses import replace
 from typing import Final
 
 from berth_server.framework.contracts import PluginError
+from berth_server.groups.algorithm.bounds import possible
 from berth_server.groups.algorithm.context import CHUNK, PinnedError, PlacementContext, chunks
 from berth_server.groups.algorithm.counting import CountingEvaluator
 from berth_server.groups.algorithm.domain_evaluator import DomainEvaluator, MixedEvaluator, Subject
-from berth_server.groups.algorithm.feasibility import Prospect, is_finished, is_unresolvable, prospect
+from berth_server.groups.algorithm.feasibility import (
+    Prospect,
+    is_all_or_nothing,
+    is_finished,
+    is_unresolvable,
+    prospect,
+)
 from berth_server.groups.algorithm.filling import Explain, fill, unexplained
-from berth_server.groups.algorithm.scores import Load, best_of, load_of, scores
+from berth_server.groups.algorithm.scores import Load, best_first, best_of, load_of, scores
 from berth_server.groups.algorithm.search import search as search_for
 from berth_server.groups.algorithm.shapes import IncomparableError, shapes_of
 from berth_server.groups.algorithm.shortfall import failed, leaf_outcome, short
 from berth_server.groups.algorithm.surplus import merged, remainder
 from berth_server.groups.model.outcome import NOBODY, Outcome, Placed, Region, Tried, Verdict
-from berth_server.groups.model.tree import Composite, Leaf, Tree, seats
+from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves, seats
 
 NOWHERE: Final = "no feasible placements found"
 
 
 async def evaluate(
-    context: PlacementContext, root: Tree, explain: Explain = unexplained, *, search: bool = True
+    context: PlacementContext, root: Tree, explain: Explain = unexplained, *, search: bool = True, skip: bool = False
 ) -> Outcome:
     """Evaluate a whole tree, and leave the trial unchanged.
 
     The evaluation yields to the event loop only when the context pauses, and then continues with the current state.
     `explain` is called for members that do not fit in a domain. Identical members may share one call. Without
     `search`, only the first attempt is made.
+
+    With `skip`, members are not placed one by one in domains that cannot win. The placements and the message are the
+    same, but the outcome does not describe every domain.
     """
     mark = context.trial.mark()
+    evaluation = _Evaluation(context, explain, skip=skip)
     try:
-        outcome = await _Evaluation(context, explain).root(root)
+        outcome = await evaluation.root(root)
         if search and outcome.verdict is Verdict.UNSCHEDULABLE:
             found = await search_for(context, root)
             if isinstance(found, Outcome):
-                outcome = merged(found, await _Evaluation(context, explain).group(remainder(found), (), keep=False))
+                outcome = merged(found, await evaluation.group(remainder(found), (), keep=False))
             else:
                 outcome = replace(outcome, search=found)
     except (PinnedError, PluginError) as error:
         return Outcome(root, Verdict.ERROR, message=str(error))
     finally:
         context.trial.undo(mark)
+    outcome = replace(outcome, skipped=evaluation.has_skipped)
     if outcome.fits and not outcome.placed:
         # Only the root fails for placing no member. A child that needs no more members must not fail its parent.
         return _without_places(outcome, Verdict.UNSCHEDULABLE, NOBODY)
@@ -58,9 +70,11 @@ async def evaluate(
 
 
 class _Evaluation:
-    def __init__(self, context: PlacementContext, explain: Explain) -> None:
+    def __init__(self, context: PlacementContext, explain: Explain, *, skip: bool) -> None:
         self._context = context
         self._explain = explain
+        self._skip = skip
+        self.has_skipped = False
 
     async def root(self, root: Tree) -> Outcome:
         """Evaluate a tree, and undo its placements in the trial."""
@@ -89,7 +103,7 @@ class _Evaluation:
         if taken is None:
             if not group.key:
                 return await self._within(group, region)
-            taken = await self._taken(group, [await self._tentative(group, place) for place in places])
+            taken = await self._taken(group, await self._one_by_one(group, places), len(places))
         for some in chunks(taken.placed if keep else ()):
             await self._context.pause()
             for each in some:
@@ -111,13 +125,31 @@ class _Evaluation:
             found = await evaluator.outcomes()
         except IncomparableError:
             return None
-        taken = await self._taken(leaf, found) if leaf.key else found[0][0]
+        taken = await self._taken(leaf, found, len(places)) if leaf.key else found[0][0]
         try:
             return await evaluator.completed(taken)
         except IncomparableError:
             # The counts are still valid, so keep the chosen place and place the members there one by one.
             outcome, _ = await self._tentative(leaf, taken.region)
             return replace(outcome, tried=taken.tried)
+
+    async def _one_by_one(self, group: Tree, places: list[Region]) -> list[tuple[Outcome, Load]]:
+        """Try a group in each place. With `skip`, try the most promising places first and stop at a winner."""
+        if not self._skip or len(places) == 1:
+            return [await self._tentative(group, place) for place in places]
+        members = [item for leaf in leaves(group) for item in leaf.pending]
+        left = await possible(self._context, group, places)
+        ranked = await best_first(self._context, members, left, is_whole=is_all_or_nothing(group))
+        self.has_skipped, quiet = True, _Evaluation(self._context, unexplained, skip=True)
+        found: dict[Region, tuple[Outcome, Load]] = {}
+        for place in ranked or left:
+            outcome, _ = found[place] = await quiet._tentative(group, place)
+            if ranked and outcome.fits and outcome.found == len(members):
+                break
+        if not any(outcome.fits for outcome, _ in found.values()):
+            # A failure is described and explained by its first place.
+            found[places[0]] = await self._tentative(group, places[0])
+        return [found[place] for place in places if place in found]
 
     async def _tentative(self, group: Tree, place: Region) -> tuple[Outcome, Load]:
         """Try a group in one place, then undo its placements in the trial."""
@@ -133,13 +165,13 @@ class _Evaluation:
             trial.undo(max(trial.mark() - CHUNK, mark))
             await self._context.pause()
 
-    async def _taken(self, group: Tree, found: Sequence[tuple[Outcome, Load]]) -> Outcome:
+    async def _taken(self, group: Tree, found: Sequence[tuple[Outcome, Load]], places: int) -> Outcome:
         """Return the best feasible outcome, or the first if none is feasible, with a record of all places tried."""
         outcomes = [outcome for outcome, _ in found]
         feasible = [number for number, each in enumerate(outcomes) if each.fits]
         if not feasible:
             first = outcomes[0]
-            message = f"0/{len(outcomes)} placements are available, first placement status: {first.message}"
+            message = f"0/{places} placements are available, first placement status: {first.message}"
             return replace(first, message=message, tried=_tried(outcomes, {}))
         if len(feasible) == 1:
             return replace(outcomes[feasible[0]], tried=_tried(outcomes, {}))

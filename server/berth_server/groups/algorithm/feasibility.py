@@ -31,6 +31,13 @@ def is_finished(group: Tree) -> bool:
     return any(leaf.succeeded for leaf in below) and not any(leaf.pending or leaf.seats for leaf in below)
 
 
+def is_all_or_nothing(tree: Tree) -> bool:
+    """Whether a group fits only if all its pending members do."""
+    if isinstance(tree, Leaf):
+        return tree.needed >= len(tree.pending)
+    return tree.minimum >= len(tree.children) and all(map(is_all_or_nothing, tree.children))
+
+
 def is_unresolvable(tree: Tree) -> bool:
     """Whether a group has too few members or children to reach its minimum, regardless of capacity."""
     if isinstance(tree, Leaf):

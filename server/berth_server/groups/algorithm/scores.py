@@ -4,7 +4,7 @@ Both scores range from 0 to 100, have weight 1 and use integer division. For dom
 MostAllocated: it prefers the fuller domain, so that whole domains stay free for later groups.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -61,6 +61,26 @@ async def scores(context: PlacementContext, counts: Sequence[int], loads: Mappin
         views = {pool: context.trial.view(item) for pool, item in one.items()}
         fullness += _fullness(context, views, some)
     return [(count * MAX_SCORE // most if most else 0) + full for count, full in zip(counts, fullness, strict=True)]
+
+
+async def best_first(
+    context: PlacementContext, members: Sequence[Item], places: Sequence[Region], *, is_whole: bool
+) -> list[Region] | None:
+    """Sort places by the score that they get if they take all members. If one does, no later place can beat it.
+
+    `is_whole` says that a place with fewer members is not feasible. If such a place is feasible, and members use
+    different resources, it may score more with fewer members. Then no such order exists, and the result is None.
+    """
+    load, resources = Load(), set[Hashable]()
+    for some in chunks(members):
+        await context.pause()
+        for item in some:
+            load.add(context, item)
+            resources.add((item.pool, *(share.resource for share in context.kinds.of(item).shares(item))))
+    if len(resources) > 1 and not is_whole:
+        return None
+    points = await scores(context, [1] * len(places), dict.fromkeys(places, load))
+    return [places[number] for number in sorted(range(len(places)), key=lambda number: -points[number])]
 
 
 def _fullness(

@@ -12,16 +12,13 @@ from dataclasses import dataclass, field
 from itertools import combinations
 from typing import Final
 
-import numpy as np
-
-from berth_server.framework.cycle import Cycle
+from berth_server.groups.algorithm.bounds import classify, copies, passing, possible
 from berth_server.groups.algorithm.context import PinnedError, PlacementContext
 from berth_server.groups.algorithm.feasibility import is_finished, is_unresolvable
 from berth_server.groups.algorithm.shortfall import failed
 from berth_server.groups.model.outcome import Outcome, Placed, Region, Search, Verdict
 from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.objects.item import Item
-from berth_server.state.view import Rows
 
 STEPS: Final = 1000
 """The budget, apart from two steps for each member. A step is one layout, or one member's pass through the filters."""
@@ -67,7 +64,7 @@ async def search(context: PlacementContext, root: Tree) -> Outcome | Search:
     if searcher.is_trivial:
         return Search.NOT_NEEDED
     try:
-        for layout in searcher.layouts(root, ()):
+        for layout in searcher.layouts(root, await possible(context, root, _places(context, root, ()))):
             if placed := await searcher.place(layout):
                 return _outcome(layout, placed)
     except _OutOfStepsError:
@@ -82,41 +79,24 @@ class _Searcher:
         self._steps = STEPS + 2 * len(members)
         self._is_monotone = all(context.kinds.of(item).is_independent(item) for item in members)
         """Whether placing a member can only take candidates away from the others, so that order does not matter."""
-        self._labels_matter = (
+        labels_matter = (
             not self._is_monotone
             or any(item.terms for item in members)
             or any(context.trial.view(item).bears_anywhere for item in {each.pool: each for each in members}.values())
         )
-        self._alike = {leaf.name: self._classify(leaf.pending) for leaf in leaves(root)}
+        self._alike = {leaf.name: classify(leaf.pending, by_labels=labels_matter) for leaf in leaves(root)}
         one_class = isinstance(root, Leaf) and len(self._alike[root.name]) == 1
         self.is_trivial = not members or (one_class and self._is_monotone and len(members[0].terms) <= 1)
         """Whether the first attempt was exact: no order or choice of candidates fits more of such members."""
-
-    def _classify(self, members: Sequence[Item]) -> list[list[Item]]:
-        found: dict[Hashable, list[list[Item]]] = {}
-        for item in members:
-            labels = frozenset(item.labels.items()) if self._labels_matter else None
-            known = found.setdefault((item.pool, item.requests, item.nominated, labels), [])
-            # Only the latest classes are compared, so that members that all differ take linear time.
-            alike = next((each for each in known[-8:] if each[0].spec == item.spec), None)
-            if alike is None:
-                known.append([item])
-            else:
-                alike.append(item)
-        return [each for known in found.values() for each in known]
 
     def _step(self) -> None:
         self._steps -= 1
         if self._steps < 0:
             raise _OutOfStepsError
 
-    def layouts(self, group: Tree, region: Region) -> Iterator[_Layout]:
-        """Yield the layouts of a group within a region, oldest children and first domains first."""
-        try:
-            places = [region] if is_finished(group) else self._context.placements(group, region)
-        except PinnedError:
-            return
-        for place in () if is_unresolvable(group) else places:
+    def layouts(self, group: Tree, places: Sequence[Region]) -> Iterator[_Layout]:
+        """Yield the layouts of a group in the given places, oldest children and first domains first."""
+        for place in places:
             if isinstance(group, Leaf):
                 self._step()
                 yield _Layout(group, place)
@@ -127,7 +107,7 @@ class _Searcher:
 
     def _product(self, groups: Sequence[Tree], region: Region) -> Iterator[tuple[_Layout, ...]]:
         if len(groups) == 1:
-            yield from ((layout,) for layout in self.layouts(groups[0], region))
+            yield from ((layout,) for layout in self.layouts(groups[0], _places(self._context, groups[0], region)))
             return
         half = len(groups) // 2
         for first in self._product(groups[:half], region):
@@ -185,7 +165,8 @@ class _Searcher:
             cycle = self._context.cycle(each.members[len(each.on)])
             rows = self._context.rows(cycle.view, each.region)
             feasible = rows[cycle.filter(rows) == 0]
-            slack[each.leaf.name] += min(left, _room(cycle, feasible if self._is_monotone else rows, left))
+            usable = feasible if self._is_monotone else rows[passing(cycle, is_monotone=False)[rows]]
+            slack[each.leaf.name] += min(left, int(copies(cycle.view, cycle.item, left)[usable].sum()))
             if len(feasible):
                 uids, size = cycle.view.columns.uids, sum(amount for _, amount in cycle.item.requests)
                 best_first = [uids[row] for row in feasible[cycle.score(feasible).order()].tolist()]
@@ -198,13 +179,14 @@ class _Searcher:
         return ((each, uid) for _, each, uids in required[:1] or options for uid in uids)
 
 
-def _room(cycle: Cycle, rows: Rows, most: int) -> int:
-    """Return an upper bound on the copies of the cycle's item that the free capacity of `rows` can take."""
-    free, copies = cycle.view.free(), np.full(len(rows), most, np.int64)
-    for resource, amount in cycle.item.requests:
-        if (index := cycle.view.columns.resources.get(resource)) is not None:
-            np.minimum(copies, np.maximum(free[index, rows], 0) // amount, out=copies)
-    return int(copies.sum())
+def _places(context: PlacementContext, group: Tree, region: Region) -> list[Region]:
+    """Return the places within a region in which a group may go."""
+    if is_unresolvable(group):
+        return []
+    try:
+        return [region] if is_finished(group) else context.placements(group, region)
+    except PinnedError:
+        return []
 
 
 def _outcome(layout: _Layout, placed: Sequence[Placed]) -> Outcome:

@@ -96,6 +96,8 @@ class Outcome:
     """All domains that were tried, in name order. Empty if the group has no topology key."""
     search: Search = Search.NOT_NEEDED
     """Set on a root that does not fit."""
+    skipped: bool = False
+    """Set on a root if domains were skipped or not explained. `tried` and the refusals are then incomplete."""
 
     @property
     def fits(self) -> bool:

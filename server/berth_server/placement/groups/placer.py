@@ -88,7 +88,7 @@ class GroupPlacer:
         ready = await self._trees.assembled_in_steps(root, pause)
         if not isinstance(ready, ReadyTree) or self._foreign_member(ready):
             return False
-        outcome = await evaluate(self._trees.context("", pause), ready.tree)
+        outcome = await evaluate(self._trees.context("", pause), ready.tree, skip=True)
         return outcome.fits and not await self._blocked(outcome, pause)
 
     async def _cycle(self, found: Group | IncompleteTree, request: ReserveGroupRequest) -> _Result:
@@ -111,7 +111,8 @@ class GroupPlacer:
 
         # 3. Filter and Score the members, on a trial.
         rejections = Rejections(reader.kinds, self._planner.explain if request.explained else None)
-        outcome = await evaluate(self._trees.context(request.read.profile, pause), ready.tree, rejections)
+        context = self._trees.context(request.read.profile, pause)
+        outcome = await evaluate(context, ready.tree, rejections, skip=not request.explained)
         if blocked := await self._blocked(outcome, pause):
             return self._not_judged(ready, blocked)
         self._attempts.of(request.attempt_id)
@@ -210,7 +211,7 @@ class GroupPlacer:
         if outcome.verdict is Verdict.UNSCHEDULABLE:
             status, reasons, message = (
                 CycleStatus.UNSCHEDULABLE,
-                rejections.reasons(ready),
+                rejections.reasons(ready, outcome),
                 rejections.with_first_rejection(message, ready),
             )
         elif outcome.verdict is Verdict.UNRESOLVABLE:

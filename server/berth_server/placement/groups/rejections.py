@@ -12,6 +12,7 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.algorithm.filling import Explain
 from berth_server.groups.model.assembly import ReadyTree
+from berth_server.groups.model.outcome import Outcome
 from berth_server.groups.model.tree import leaves
 from berth_server.objects.changes import ChangeKind
 from berth_server.placement.cycle.diagnosis import summarize
@@ -23,14 +24,17 @@ if TYPE_CHECKING:
 
 TOPOLOGY: Final = "TopologyConstraint"
 """An extra reason for every unschedulable group with a topology key, because a label change may make it fit."""
+SKIPPED: Final = "DomainsSkipped"
+"""An extra reason if the evaluation skipped domains. Their reasons are unknown, so any change may help."""
 HINTS: Final[QueueingHints] = {
+    SKIPPED: frozenset(QueueingHint(change, Scope.NAMESPACE) for change in ChangeKind),
     TOPOLOGY: frozenset(
         {
             ADDED,
             QueueingHint(ChangeKind.CANDIDATE_CHANGED, Scope.POOL),
             QueueingHint(ChangeKind.RELATED_CHANGED, Scope.NAMESPACE),
         }
-    )
+    ),
 }
 
 
@@ -56,11 +60,13 @@ class Rejections:
             self._first = summarize(cycle, np.bincount(codes).tolist(), self._kinds.of(cycle.item)).message
         return None if self._explain is None else self._explain(cycle, rows, codes, first)
 
-    def reasons(self, ready: ReadyTree) -> tuple[str, ...]:
+    def reasons(self, ready: ReadyTree, outcome: Outcome) -> tuple[str, ...]:
         """Return all rejection reasons. If there are none, return the reasons that mean "there are no candidates"."""
         found = list(self._reasons)
         if any(group.key for group in ready.objects.values()):
             found.append(TOPOLOGY)
+        if outcome.skipped:
+            found.append(SKIPPED)
         return tuple(found) or tuple(sorted({kind.MESSAGES.none for kind in self._kinds}))
 
     def with_first_rejection(self, message: str, ready: ReadyTree) -> str:

@@ -187,13 +187,15 @@ class StandingKeeper:
         pause = ShortSteps(self._reader.clock)
         await forecast.add({item.pool for item in owner.members}, self._reader.clock.wall(), pause)
         times = [-1.0, *forecast.times()]
-        best = await evaluate(self._context(forecast.at(inf), pause), owner.tree)
+        best = await evaluate(self._context(forecast.at(inf), pause), owner.tree, skip=True)
         low, high = 0, len(times) - 1
         for _ in range(_BISECTIONS if best.placed else 0):
             if low == high:
                 break
             middle = (low + high) // 2
-            outcome = await evaluate(self._context(forecast.at(times[middle]), pause), owner.tree, search=False)
+            outcome = await evaluate(
+                self._context(forecast.at(times[middle]), pause), owner.tree, search=False, skip=True
+            )
             best, low, high = (outcome, low, middle) if outcome.placed else (best, middle + 1, high)
         return best if best.placed else None
 

@@ -78,8 +78,8 @@ async def test_room_that_is_taken_between_decision_and_reservation(monkeypatch: 
     """The group is evaluated again on the current state."""
     harness = await stage(pod_group(minimum=2), *gang(2), room(2), room(2, "p2"))
 
-    async def late(*arguments: Any) -> Outcome:
-        outcome = await evaluate(*arguments)
+    async def late(*arguments: Any, **options: Any) -> Outcome:
+        outcome = await evaluate(*arguments, **options)
         if "ns/p1" in harness.service.state.candidates:
             harness.service.state.remove_candidate("ns/p1")
         return outcome

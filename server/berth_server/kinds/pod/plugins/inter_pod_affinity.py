@@ -88,6 +88,10 @@ class InterPodAffinity(Flat):
         moot = needs_of(item).affinities == _NONE and not (view.bears_anywhere and _bearing(item, view))
         return None if moot and not _repelling_nominees(item, view) else self.class_key(item)
 
+    def exclusions(self, item: Item, view: View) -> list[tuple[Term, str]]:
+        """See Excluding. These are the required anti-affinity terms that match the Pod itself."""
+        return [(term, term.topology_key) for term in needs_of(item).affinities.repelled if _selects(term, item, view)]
+
     def filter(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Codes:
         """See Filter."""
         del view

@@ -39,6 +39,11 @@ class NodePorts(Flat):
         """Return the host ports."""
         return needs_of(item).host_ports
 
+    def exclusions(self, item: Item, view: View) -> list[tuple[HostPort, str]]:
+        """See Excluding."""
+        del view
+        return [(port, "") for port in needs_of(item).host_ports]
+
     def filter(self, prepared: Mask, view: View, rows: Rows | slice) -> Codes:
         """See Filter."""
         del view

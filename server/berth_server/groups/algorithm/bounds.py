@@ -1,0 +1,159 @@
+"""Rules out topology domains by counting, before any member is placed.
+
+The count is an upper bound on the members that fit, in any order. It uses free capacity, the filters, and exclusions:
+sets of members of which a Node or a domain takes only one, because of a host port or anti-affinity.
+"""
+
+from collections.abc import Hashable, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from berth_server.framework.cycle import Cycle
+from berth_server.framework.cycle_state import guarded
+from berth_server.framework.fast_paths import Excluding
+from berth_server.groups.algorithm.context import PlacementContext
+from berth_server.groups.model.outcome import Region
+from berth_server.groups.model.tree import Leaf, Tree, leaves
+from berth_server.objects.item import Item
+from berth_server.state.pool import Int64s
+from berth_server.state.view import Rows, View
+
+Mask = NDArray[np.bool_]
+_Layout = tuple[Hashable, int]
+"""Identifies the rows of a view. Arrays from two views can be combined only if their layouts are equal."""
+_COMPARED: Final = 8
+"""A member is compared with this many earlier classes, so that members that all differ take linear time."""
+
+
+def classify(members: Sequence[Item], *, by_labels: bool) -> list[list[Item]]:
+    """Split members into classes of interchangeable ones."""
+    found: dict[Hashable, list[list[Item]]] = {}
+    for item in members:
+        labels = frozenset(item.labels.items()) if by_labels else None
+        known = found.setdefault((item.pool, item.requests, item.nominated, labels), [])
+        alike = next((each for each in known[-_COMPARED:] if each[0].spec == item.spec), None)
+        if alike is None:
+            known.append([item])
+        else:
+            alike.append(item)
+    return [each for known in found.values() for each in known]
+
+
+def copies(view: View, item: Item, most: int) -> Int64s:
+    """Return for each row an upper bound on the copies of `item` that its free capacity takes, up to `most`."""
+    capacity, found = view.columns.capacity, np.full(len(view.columns), most, np.int64)
+    for resource, amount in item.requests:
+        if amount and (index := view.columns.resources.get(resource)) is not None:
+            fitting = np.maximum(capacity[index] - view.used[index], 0) // amount
+            # Devices can provide a resource that the candidate does not list. If none do, a filter rejects the row.
+            np.minimum(found, fitting, out=found, where=capacity[index] > 0)
+    return found
+
+
+def passing(cycle: Cycle, *, is_monotone: bool) -> Mask:
+    """Return the rows that the cycle's item may pass after other members are placed.
+
+    `is_monotone` says that members only take rows away from each other. If not, only row-local rejections are final.
+    """
+    mask = np.ones(len(cycle.view.columns), np.bool_)
+    for plugin, _, prepared in cycle.cycle_state.filters:
+        if is_monotone or plugin.ROW_LOCAL:
+            rows = np.flatnonzero(mask)
+            mask[rows] = guarded(plugin.NAME, plugin.filter, prepared, cycle.view, rows) == 0
+    return mask
+
+
+async def possible(context: PlacementContext, group: Tree, places: Sequence[Region]) -> list[Region]:
+    """Return the places in which counting does not rule out the group's minimum. Raises PluginError."""
+    members = [item for leaf in leaves(group) for item in leaf.pending]
+    if any(context.kinds.of(item).nominated(item) for item in members):
+        # A member's nomination holds capacity against the others only until that member is placed.
+        return list(places)
+    is_monotone = all(context.kinds.of(item).is_independent(item) for item in members)
+    mask = await _Counter(context, places, is_monotone).possible(group)
+    return [place for place, is_possible in zip(places, mask, strict=True) if is_possible]
+
+
+@dataclass(slots=True)
+class _Exclusion:
+    """Members of which each domain of a label takes at most one."""
+
+    item: Item
+    """One of the members."""
+    rows: Mask
+    """The rows on which any of them fits."""
+    fitting: list[Int64s] = field(default_factory=list)
+    """For each class of them, its bound in each place."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Counter:
+    _context: PlacementContext
+    _places: Sequence[Region]
+    _is_monotone: bool
+
+    async def possible(self, group: Tree) -> Mask:
+        """Return whether the group may reach its minimum, for each place."""
+        if isinstance(group, Leaf):
+            return await self._most(group) >= group.needed
+        children = [await self.possible(child) for child in group.children]
+        enough: Mask = sum(children, np.zeros(len(self._places), np.int64)) >= group.minimum
+        return enough
+
+    async def _most(self, leaf: Leaf) -> Int64s:
+        total = np.zeros(len(self._places), np.int64)
+        exclusions: dict[tuple[_Layout, Hashable, str], _Exclusion] = {}
+        lines: dict[_Layout, Rows] = {}
+        for members in classify(leaf.pending, by_labels=True):
+            await self._context.pause()
+            cycle = self._context.cycle(members[0])
+            layout = _layout(cycle.view)
+            if layout not in lines:
+                lines[layout] = self._lines(cycle.view)
+            room = copies(cycle.view, cycle.item, len(members)) * passing(cycle, is_monotone=self._is_monotone)
+            fitting = np.minimum(self._sums(lines[layout], room), len(members))
+            total += fitting
+            for rule, key in _exclusions(cycle):
+                known = exclusions.setdefault((layout, rule, key), _Exclusion(cycle.item, room > 0))
+                known.rows |= room > 0
+                known.fitting.append(fitting)
+        most = total
+        for (layout, _, key), exclusion in exclusions.items():
+            view = self._context.trial.view(exclusion.item)
+            if layout == _layout(view):  # otherwise candidates came or went during a pause
+                seats = self._seats(view, lines[layout], exclusion, key, len(leaf.pending))
+                most = np.minimum(most, total - sum(exclusion.fitting) + seats)
+        return most
+
+    def _seats(self, view: View, lines: Rows, exclusion: _Exclusion, key: str, unlimited: int) -> Int64s:
+        """Count the members of an exclusion that each place can take. A row without the label takes any number."""
+        if not key:
+            return self._sums(lines, exclusion.rows.astype(np.int64))
+        domains = view.domains(key)
+        labelled = np.flatnonzero(exclusion.rows & domains.present)
+        _, first = np.unique(lines[labelled] * len(domains.values) + domains.codes[labelled], return_index=True)
+        seats = (exclusion.rows & ~domains.present) * unlimited
+        seats[labelled[first]] = 1
+        return self._sums(lines, seats)
+
+    def _lines(self, view: View) -> Rows:
+        """Return each row's index in `places`. A row outside all places gets the index after the last."""
+        lines = np.full(len(view.columns), len(self._places), np.intp)
+        for line, place in enumerate(self._places):
+            lines[self._context.rows(view, place)] = line
+        return lines
+
+    def _sums(self, lines: Rows, amounts: Int64s) -> Int64s:
+        return np.bincount(lines, amounts, len(self._places) + 1)[:-1].astype(np.int64)
+
+
+def _layout(view: View) -> _Layout:
+    return view.pool.key, view.columns.epoch
+
+
+def _exclusions(cycle: Cycle) -> set[tuple[Hashable, str]]:
+    excluding = (plugin for plugin, _, _ in cycle.cycle_state.filters if isinstance(plugin, Excluding))
+    return {each for plugin in excluding for each in guarded(plugin.NAME, plugin.exclusions, cycle.item, cycle.view)}
