@@ -32,7 +32,8 @@ from berth_server.state.pool import Pool
 from berth_server.state.referring import ReferenceIndex
 from berth_server.state.selecting import SelectorIndex
 from berth_server.state.standing import STANDING, Standings
-from berth_server.state.view import SharedState, View
+from berth_server.state.view import View
+from berth_server.state.view_sources import SharedState
 
 
 class ClusterState:
@@ -67,6 +68,7 @@ class ClusterState:
         self.standings = Standings(self.groups.priority_of)
         self.occupancy = Occupancy(self.candidate_uids.get, self._occupied)
         self.overcommits = Overcommits()
+        self.deleted: set[str] = set()  # see View.deleted
         self._around = SharedState(
             self.occupancy,
             self.candidates,
@@ -78,6 +80,8 @@ class ClusterState:
             self.assumed,
             self.standings,
             Indexes(self.related),
+            self.groups,
+            self.deleted,
         )
         self._events: list[StateEvent] = []
 

@@ -94,6 +94,7 @@ class Fork(ClusterState):
     def delete(self, uid: str) -> None:
         """Remove an item, or a candidate with all that runs on it. A Runtime Pod is both."""
         self.unhold(uid)
+        self.deleted.add(uid)
         if (item := self.items.pop(uid, None)) is not None:
             self.generation += 1
             self.groups.follow(item, None)
@@ -108,6 +109,11 @@ class Fork(ClusterState):
                 else:
                     self.unhold(other)
         self.take_events()
+
+    def remove_group(self, uid: str) -> None:
+        """Remove a group. Its members are not changed."""
+        self.deleted.add(uid)
+        super().remove_group(uid)
 
     def close(self) -> None:
         """Free the memory now. A state has reference cycles, and the server rarely runs a full garbage collection."""

@@ -20,7 +20,8 @@ from berth_server.state.cluster import ClusterState
 from berth_server.state.occupancy import Place, Presence, presence_of
 from berth_server.state.pool import Columns, Int64s
 from berth_server.state.targets import Targets
-from berth_server.state.view import Overlay, View
+from berth_server.state.view import View
+from berth_server.state.view_sources import Overlay
 
 if TYPE_CHECKING:
     from berth_server.objects.candidate import PoolKey

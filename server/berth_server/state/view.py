@@ -20,22 +20,20 @@ from numpy.typing import NDArray
 
 from berth_server.objects.assumptions import Assumption, ClaimKey
 from berth_server.objects.candidate import Candidate
+from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
-from berth_server.objects.related import FORBIDDEN, Related, RelatedKey
+from berth_server.objects.related import FORBIDDEN, Related
 from berth_server.objects.selectors import Selector
-from berth_server.state.assumed import Assumed
 from berth_server.state.domains import Domains, domains_by, domains_of, topology_value
-from berth_server.state.indexes import Indexes, RelatedIndex
-from berth_server.state.nominations import Nominations, Nominee, held_capacity
-from berth_server.state.occupancy import Named, Occupancy, Place
+from berth_server.state.indexes import RelatedIndex
+from berth_server.state.nominations import Nominee, held_capacity
+from berth_server.state.occupancy import Occupancy, Place
 from berth_server.state.placed_terms import PlacedTerms
 from berth_server.state.pool import Columns, Int64s, Pool
-from berth_server.state.referring import ReferenceIndex
 from berth_server.state.row_counts import Having, Query, Selected, row_counts
-from berth_server.state.selecting import SelectorIndex
-from berth_server.state.standing import Standings
 from berth_server.state.targets import Target, Targets
+from berth_server.state.view_sources import Overlay, SharedState
 
 Rows = NDArray[np.intp]
 _NO_TARGETS = Targets()
@@ -48,22 +46,6 @@ _NONE_REMOVED: Mapping[str, Item] = MappingProxyType({})
 
 
 @dataclass(frozen=True, slots=True)
-class SharedState:
-    """The live parts of the state, other than the pool, that all views share."""
-
-    occupancy: Occupancy
-    candidates: Mapping[str, Candidate]
-    candidate_uids: Mapping[Named, str]
-    related: Mapping[RelatedKey, Related]
-    nominations: Nominations
-    selectors: SelectorIndex
-    references: ReferenceIndex
-    assumed: Assumed[str]
-    standings: Standings
-    indexes: Indexes
-
-
-@dataclass(frozen=True, slots=True)
 class Found:
     """The result of a search for affinity targets."""
 
@@ -71,28 +53,6 @@ class Found:
     """The rows of this pool that have a target, in ascending order."""
     anywhere: bool
     """Whether any known candidate has a target, in any pool of this kind and namespace."""
-
-
-@dataclass(frozen=True, slots=True)
-class Overlay:
-    """What a trial changes in a view."""
-
-    used: Int64s
-    """The resource usage of each row, with the trial's placements and removals."""
-    targets: Targets | None
-    """The trial's targets with the item's kind and namespace."""
-    besides: Mapping[str, Target]
-    """The item's own placement in the trial, by candidate UID."""
-    everywhere: Mapping[Place, Targets]
-    """All of the trial's targets."""
-    removed: Mapping[Place, Targets]
-    """The targets of the state that the trial has removed."""
-    is_removed: bool
-    """Whether the item itself is among them."""
-    assumed: Assumed[Hashable]
-    """The assumptions of the trial's placements."""
-    evicted: Mapping[str, Item]
-    """See `View.removed`."""
 
 
 class View:
@@ -212,6 +172,23 @@ class View:
             wanted = [*wanted, *self._added(bears, set(wanted))]
         counted = ((term, self._count(Having(term), namespace)) for namespace, term in wanted)
         return [(term, counts) for term, counts in counted if counts.any()]
+
+    @property
+    def deleted(self) -> AbstractSet[str]:
+        """The UIDs of the items and groups that a simulation has deleted. Related objects may still name them."""
+        return self._around.deleted
+
+    def group(self, namespace: str, name: str) -> Group | None:
+        """Return the PodGroup with that name, or None."""
+        return self._around.groups.named(POD_GROUP, namespace, name)
+
+    def members(self, group: Group) -> AbstractSet[str]:
+        """Return the UIDs of a PodGroup's members."""
+        return self._around.groups.linked(group)
+
+    def is_placed(self, uid: str) -> bool:
+        """Whether an item is assigned or reserved, and has not finished. Ignores a trial's changes."""
+        return bool(self._around.occupancy.where(uid))
 
     def placed_terms(self) -> PlacedTerms:
         """Return the terms of the other assigned or reserved items, row by row."""

@@ -1,0 +1,59 @@
+"""What a view reads besides its pool: the live parts of the state, and the changes of a trial."""
+
+from collections.abc import Hashable, Mapping
+from collections.abc import Set as AbstractSet
+from dataclasses import dataclass
+
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.item import Item
+from berth_server.objects.related import Related, RelatedKey
+from berth_server.state.assumed import Assumed
+from berth_server.state.groups import Groups
+from berth_server.state.indexes import Indexes
+from berth_server.state.nominations import Nominations
+from berth_server.state.occupancy import Named, Occupancy, Place
+from berth_server.state.pool import Int64s
+from berth_server.state.referring import ReferenceIndex
+from berth_server.state.selecting import SelectorIndex
+from berth_server.state.standing import Standings
+from berth_server.state.targets import Target, Targets
+
+
+@dataclass(frozen=True, slots=True)
+class SharedState:
+    """The live parts of the state, other than the pool, that all views share."""
+
+    occupancy: Occupancy
+    candidates: Mapping[str, Candidate]
+    candidate_uids: Mapping[Named, str]
+    related: Mapping[RelatedKey, Related]
+    nominations: Nominations
+    selectors: SelectorIndex
+    references: ReferenceIndex
+    assumed: Assumed[str]
+    standings: Standings
+    indexes: Indexes
+    groups: Groups
+    deleted: AbstractSet[str]
+
+
+@dataclass(frozen=True, slots=True)
+class Overlay:
+    """What a trial changes in a view."""
+
+    used: Int64s
+    """The resource usage of each row, with the trial's placements and removals."""
+    targets: Targets | None
+    """The trial's targets with the item's kind and namespace."""
+    besides: Mapping[str, Target]
+    """The item's own placement in the trial, by candidate UID."""
+    everywhere: Mapping[Place, Targets]
+    """All of the trial's targets."""
+    removed: Mapping[Place, Targets]
+    """The targets of the state that the trial has removed."""
+    is_removed: bool
+    """Whether the item itself is among them."""
+    assumed: Assumed[Hashable]
+    """The assumptions of the trial's placements."""
+    evicted: Mapping[str, Item]
+    """See `View.removed`."""
