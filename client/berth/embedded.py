@@ -16,23 +16,24 @@ class EmbeddedError(Exception):
 
 
 @asynccontextmanager
-async def serving(cluster: str, *more: str, driver: bool = False) -> AsyncIterator[str]:
+async def serving(cluster: str, *more: str, driver: bool = False, config: str = "") -> AsyncIterator[str]:
     """Serve a cluster loaded from files until the block ends, and yield the server's address.
 
     `cluster` is a file, a folder, or `-` for standard input. With `driver`, the server places all schedulable items
-    before the block begins. `more` sources are merged with it. Raises EmbeddedError.
+    before the block begins. `more` sources are merged with it. `config` is a server configuration file, whose
+    profiles are used. Raises EmbeddedError.
     """
-    async with running(cluster, *more, driver=driver) as served:
+    async with running(cluster, *more, driver=driver, config=config) as served:
         yield served.target
 
 
 @asynccontextmanager
-async def running(cluster: str, *more: str, driver: bool) -> AsyncIterator[Any]:
+async def running(cluster: str, *more: str, driver: bool, config: str = "") -> AsyncIterator[Any]:
     """Like `serving`, but yield the server's `EmbeddedCluster`, which `berth.testing` uses to change objects."""
     server = _server_module("server")
     async with AsyncExitStack() as stack:
         try:
-            served = await stack.enter_async_context(server.serving(cluster, *more, driver=driver))
+            served = await stack.enter_async_context(server.serving(cluster, *more, driver=driver, config=config))
         except server.StartError as error:
             raise EmbeddedError(str(error)) from None
         yield served
@@ -56,6 +57,7 @@ async def snapshot(
     subjects: Collection[str],
     seconds: float,
     progress: Callable[[str], None],
+    config: str = "",
 ) -> AsyncIterator[tuple[str, list[str]]]:
     """List a real cluster once and serve it read-only. Yield the server's address and warnings for the user.
 
@@ -67,10 +69,17 @@ async def snapshot(
             `pods` and `groups` mean a list. Raises EmbeddedError if the user lacks a permission that one needs.
         seconds: The timeout of each list request.
         progress: Called with a line that describes the current step, or with "" to clear that line.
+        config: A server configuration file, whose profiles are used.
     """
     server = _server_module("kubernetes")
     opened = server.serving(
-        kubeconfig, context, namespace=namespace, subjects=subjects, seconds=seconds, progress=progress
+        kubeconfig,
+        context,
+        namespace=namespace,
+        subjects=subjects,
+        seconds=seconds,
+        progress=progress,
+        config_file=config,
     )
     async with AsyncExitStack() as stack:
         try:

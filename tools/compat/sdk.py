@@ -19,6 +19,7 @@ PUBLIC_MODULES: Final = (
     "berth.embedded",
     "berth.errors",
     "berth.listing",
+    "berth.plugins",
     "berth.testing",
     "berth.testing.plugin",
     "berth.whatif",

@@ -9,7 +9,17 @@ import click
 
 from berth.cli.failures import CommandLineError
 
-_GLOBAL: Final = ("-n", "--namespace", "-s", "--server", "--cluster", "--kubeconfig", "--context", "--timeout")
+_GLOBAL: Final = (
+    "-n",
+    "--namespace",
+    "-s",
+    "--server",
+    "--cluster",
+    "--kubeconfig",
+    "--config",
+    "--context",
+    "--timeout",
+)
 _YOUNG: Final = 100_000
 """The allocation threshold of the garbage collector. It is high enough that imports trigger no collection."""
 

@@ -92,6 +92,13 @@ def _with_session(command: F, *, is_read: bool) -> F:
         help="Kubeconfig file to use; implies --cluster kubernetes.",
     )
     @click.option(
+        "--config",
+        default="",
+        hidden=not is_read,
+        metavar="FILE",
+        help="With --cluster: use the profiles of this server configuration.",
+    )
+    @click.option(
         "-s", "--server", metavar="HOST:PORT", help="Server address, or unix:///PATH.  [default: 127.0.0.1:50051]"
     )
     @click.option("--context", metavar="NAME", help=_CONTEXT_OF_READS if is_read else _CONTEXT)
@@ -102,6 +109,7 @@ def _with_session(command: F, *, is_read: bool) -> F:
     def wrapped(
         cluster: tuple[str, ...],
         kubeconfig: str,
+        config: str,
         server: str | None,
         context: str | None,
         timeout: float,
@@ -121,7 +129,9 @@ def _with_session(command: F, *, is_read: bool) -> F:
         target = Target(cluster[0] if cluster else "", kubeconfig, server, context, kwargs.pop("namespace", None))
         everywhere = kwargs.get("everywhere", False)
         session = target.session(os.environ, timeout, may_fall_back=may_fall_back, everywhere=everywhere)
-        return command(replace(session, more=cluster[1:]), **kwargs)
+        if config and not session.cluster:
+            raise click.UsageError("--config goes with --cluster: a server uses its own configuration")
+        return command(replace(session, more=cluster[1:], config=config), **kwargs)
 
     return wrapped  # type: ignore[return-value]  # click's decorators keep no signature
 

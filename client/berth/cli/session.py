@@ -60,6 +60,7 @@ class Session:
         cluster: The value of --cluster: a path, or `kubernetes`. Empty if a server is called.
         kubernetes: The real cluster to read, if `cluster` is `kubernetes`.
         more: The further values of a repeated --cluster.
+        config: The server configuration file whose profiles apply to `cluster`; empty for the default profile.
     """
 
     settings: Settings
@@ -67,6 +68,7 @@ class Session:
     cluster: str = ""
     kubernetes: Kubernetes | None = None
     more: tuple[str, ...] = ()
+    config: str = ""
 
     def about(self, *subjects: str) -> Self:
         """Return a session that knows what the command will query, and so which permissions a direct read needs.
@@ -146,7 +148,8 @@ class Session:
             if self.kubernetes is not None:
                 target = await self._snapshot(self.kubernetes, stack, progress)
             elif self.cluster:
-                target, credentials = await stack.enter_async_context(serving(self.cluster, *self.more)), None
+                served = serving(self.cluster, *self.more, config=self.config)
+                target, credentials = await stack.enter_async_context(served), None
             client = Client(target, deadline=self.timeout, credentials=credentials)
             return await ask(await stack.enter_async_context(client))
 
@@ -161,6 +164,7 @@ class Session:
             subjects=source.subjects,
             seconds=self.timeout,
             progress=show,
+            config=self.config,
         )
         target, warnings = await stack.enter_async_context(opened)
         for line in warnings:

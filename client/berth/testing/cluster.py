@@ -30,8 +30,14 @@ class Cluster:
     """The address to give to `berth.Client`, or to the program under test."""
     client: SyncClient
 
-    def __init__(self, path: str | Path | None = None, *, driver: bool = False) -> None:
-        """Load the manifests in `path`, a file or folder. With `driver`, the server places pending items itself."""
+    def __init__(
+        self, path: str | Path | None = None, *, driver: bool = False, config: str | Path | Manifest | None = None
+    ) -> None:
+        """Load the manifests in `path`, a file or folder. With `driver`, the server places pending items itself.
+
+        `config` is a server configuration, as a file or as its content. Only its profiles are used.
+        """
+        self._config = config
         self._path = path
         self._driver = driver
 
@@ -40,11 +46,15 @@ class Cluster:
         with ExitStack() as stack, TemporaryDirectory(prefix="berth-") as folder:
             empty = Path(folder) / "empty.json"
             empty.write_text(json.dumps(_EMPTY), encoding="utf-8")
+            config = self._config
+            if isinstance(config, Mapping):
+                content, config = json.dumps(config, default=dict), Path(folder) / "config.json"
+                config.write_text(content, encoding="utf-8")
             self._loop = LoopThread("berth server")
             stack.callback(self._loop.close)
             serving = AsyncExitStack()
             stack.callback(lambda: self._loop.run(serving.aclose()))
-            server = running(str(self._path or empty), driver=self._driver)
+            server = running(str(self._path or empty), driver=self._driver, config=str(config or ""))
             self._server = self._loop.run(serving.enter_async_context(server))
             self.target = self._server.target
             self.client = stack.enter_context(SyncClient(self.target))
@@ -84,9 +94,16 @@ class Cluster:
         return self.create({"kind": "Pod", "metadata": metadata, "spec": {"nodeName": node}, "status": status})
 
     def add_node(
-        self, name: str, *, capacity: Manifest | None = None, labels: Manifest | None = None
+        self,
+        name: str,
+        *,
+        capacity: Manifest | None = None,
+        labels: Manifest | None = None,
+        annotations: Manifest | None = None,
     ) -> dict[str, Any]:
         """Create a Node with 4 CPUs, 16Gi of memory and a limit of 110 Pods. `capacity` overrides these values."""
         metadata = {"name": name, "labels": {"kubernetes.io/hostname": name, **(labels or {})}}
+        if annotations:
+            metadata["annotations"] = dict(annotations)
         allocatable = {key: str(value) for key, value in {**_NODE, **(capacity or {})}.items()}
         return self.create({"kind": "Node", "metadata": metadata, "status": {"allocatable": allocatable}})

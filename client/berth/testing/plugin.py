@@ -12,7 +12,9 @@ from berth.testing.cluster import Cluster
 
 def pytest_configure(config: pytest.Config) -> None:
     """Register the marker."""
-    config.addinivalue_line("markers", "berth(path=None, *, driver=False): the arguments of the berth_cluster fixture")
+    config.addinivalue_line(
+        "markers", "berth(path=None, *, driver=False, config=None): the arguments of the berth_cluster fixture"
+    )
 
 
 @pytest.fixture

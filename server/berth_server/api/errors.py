@@ -80,3 +80,8 @@ def invalid_field(field: str, description: str) -> PlacementError:
     """Return an INVALID_FIELD error for one field of a request."""
     violations = [FieldViolation(field, description)]
     return PlacementError(Reason.INVALID_FIELD, f"{field}: {description}.", violations=violations)
+
+
+def plugin_failed(plugin: str, message: str) -> PlacementError:
+    """Return the error for a custom plugin that raised an exception or returned an invalid answer."""
+    return PlacementError(Reason.INTERNAL, message, metadata={"plugin": plugin})

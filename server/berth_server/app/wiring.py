@@ -21,6 +21,7 @@ from berth_server.app.demo.kubelet import Kubelet
 from berth_server.app.demo.play import Play
 from berth_server.app.dump_records import RECORDS
 from berth_server.app.leadership import Candidacy
+from berth_server.app.plugins import keep_metadata, names_in, observe_plugins, profiles_of
 from berth_server.app.traced import TracedEngine
 from berth_server.app.upkeep import upkeep
 from berth_server.auth.access import AccessControl, Authenticator, Authorizer
@@ -30,7 +31,7 @@ from berth_server.config.settings import KUBERNETES, Settings
 from berth_server.framework.engine import Engine, Engines
 from berth_server.framework.kind import Kind
 from berth_server.framework.kinds import Kinds
-from berth_server.framework.profile import ProfileError, build_all
+from berth_server.framework.profile import ProfileError
 from berth_server.groups.model.objects import follows
 from berth_server.inspection.inspector import Inspector
 from berth_server.kinds.pod.eligibility import Ownership
@@ -107,7 +108,7 @@ class Cluster:
 
 
 def kinds_of(settings: Settings, config: Config) -> tuple[Kind, ...]:
-    """Return the enabled adapters, for Runs, Pods or both. Raises StartError if both are off."""
+    """Return the enabled adapters, for Runs, Pods or both. Raises StartError if both are off, or for a plugin."""
     kinds: list[Kind] = [] if config.run_mode == "off" else [RunKind(required=config.run_mode == "schedule")]
     pods = config.pods
     mode = pods.mode or ("off" if settings.cluster == KUBERNETES else "schedule")
@@ -116,6 +117,10 @@ def kinds_of(settings: Settings, config: Config) -> tuple[Kind, ...]:
         kinds.append(PodKind(Ownership(schedulers, pods.runtime_pods, frozenset(pods.extended_schedulers))))
     if not kinds:
         raise StartError("kinds.run.mode and kinds.pod.mode are both off: set kinds.pod.mode to read or schedule")
+    try:
+        keep_metadata(config, kinds)
+    except ProfileError as error:
+        raise StartError(str(error)) from None
     return tuple(kinds)
 
 
@@ -130,9 +135,8 @@ def groups_of(settings: Settings, config: Config) -> tuple[Followed, ...]:
 
 def engines_of(config: Config, kinds: Kinds, tracer: Tracer | None = None) -> Engines:
     """Build the engines of every profile. Raises StartError."""
-    registries = {kind.NAME: kind.PLUGINS for kind in kinds}
     try:
-        profiles = {each.name: build_all(each.name, each.plugins, registries) for each in config.profiles}
+        profiles = profiles_of(config, list(kinds))
     except ProfileError as error:
         raise StartError(str(error)) from None
     return {
@@ -145,7 +149,7 @@ def metrics_of(registry: CollectorRegistry, kinds: Kinds, engines: Engines) -> M
     """Build the metrics, with a series for each watched resource and each rejection reason of a filter plugin."""
     rejections = {pair for each in engines.values() for engine in each.values() for pair in engine.profile.reasons}
     resources = {name: followed.api.plural for name, followed in kinds.followed.items()}
-    return Metrics(registry, rejections=sorted(rejections), resources=resources)
+    return Metrics(registry, rejections=sorted(rejections), resources=resources, plugins=sorted(names_in(engines)))
 
 
 def build_parts(
@@ -160,6 +164,7 @@ def build_parts(
     engines = engines_of(config, kinds, tracer)
     registry = CollectorRegistry()
     metrics = metrics_of(registry, kinds, engines)
+    observe_plugins(engines, metrics, log)
     metrics.set_build(version_of("berth-scheduler"))
     clock, instance = clock or SystemClock(), str(uuid.uuid4())
     build_cluster = _kubernetes if settings.cluster == KUBERNETES else _from_files

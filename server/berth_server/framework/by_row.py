@@ -32,10 +32,12 @@ class RowChain(Struct, frozen=True):
         in the profile.
         """
         for plugin, offset, prepared in self.filters:
+            if 0 < code <= offset:
+                break
             verdict: int = guarded(plugin.NAME, plugin.filter_row, prepared, view, row)
             # Codes ascend in profile order, so the first rejection has the smallest code.
             if verdict:
-                return verdict + offset if not code else min(code, verdict + offset)
+                return verdict + offset
         return code
 
 

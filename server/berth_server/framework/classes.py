@@ -9,7 +9,7 @@ entry can be rebuilt from the current state of the pool.
 """
 
 from collections import OrderedDict
-from collections.abc import Hashable, Sequence
+from collections.abc import Container, Hashable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -19,7 +19,7 @@ from numpy.typing import NDArray
 from berth_server.framework.by_row import FEW, RowChain, row_chain, row_leading
 from berth_server.framework.contracts import Codes, Plugin, PluginError, Prepared
 from berth_server.framework.cycle import Cycle
-from berth_server.framework.cycle_state import CycleState, SpeakingFilter, guarded
+from berth_server.framework.cycle_state import CycleState, SpeakingFilter, guarded, on_feasible
 from berth_server.framework.fast_paths import ArgmaxScore, RowArgmaxScore
 from berth_server.framework.scored import Scored, scored
 from berth_server.objects.item import Item
@@ -38,6 +38,7 @@ class _Class:
     key: list[Hashable]
     cycle_state: CycleState
     """The PreFilter results. They are valid for every item of the class on this layout."""
+    custom: Container[str]
     leading: tuple[ArgmaxScore, Prepared] | None
     """The ArgmaxScore that picks the best row, alone or with other scores. None if `scored` picks the row."""
     by_row: tuple[RowChain, RowArgmaxScore, Prepared] | None
@@ -171,8 +172,8 @@ def _compute(cycle: Cycle) -> _Class | None:
     totals: Scored | None = None
     by_row: tuple[RowChain, RowArgmaxScore, Prepared] | None = None
     leader = cycle_state.leader
-    if leader is not None and cycle_state.row_local:
-        codes = _chain(view, cycle_state.filters, slice(None), len(view.columns))
+    if leader is not None and cycle_state.is_cacheable(cycle.profile):
+        codes = _chain(view, cycle_state.filters, cycle.profile.custom, slice(None), len(view.columns))
         measures = _measure(view, leader, slice(None), codes)
         chain, leading = row_chain(cycle.profile, cycle_state.filters), row_leading(cycle.profile, leader)
         by_row = None if chain is None or leading is None else (chain, *leading)
@@ -184,6 +185,7 @@ def _compute(cycle: Cycle) -> _Class | None:
     return _Class(
         _key(cycle_state.speaking, cycle.item),
         cycle_state,
+        cycle.profile.custom,
         leader,
         by_row,
         totals,
@@ -229,7 +231,7 @@ def _patch(known: _Class, changed: list[int], view: View) -> None:
         known.position = view.pool.position()
         return
     assert known.leading is not None
-    codes = _chain(view, known.cycle_state.filters, rows, len(numbers))
+    codes = _chain(view, known.cycle_state.filters, known.custom, rows, len(numbers))
     _recount(known, known.codes[rows].tolist(), codes.tolist())
     known.codes[rows] = codes
     for whole, part in zip(known.measures, _measure(view, known.leading, rows, codes), strict=True):
@@ -255,11 +257,16 @@ def _recount(known: _Class, before: Sequence[int], after: Sequence[int]) -> None
         known.counts[new] += 1
 
 
-def _chain(view: View, filters: Sequence[SpeakingFilter], rows: Rows | slice, count: int) -> Codes:
+def _chain(
+    view: View, filters: Sequence[SpeakingFilter], custom: Container[str], rows: Rows | slice, count: int
+) -> Codes:
     """Run every filter on all `count` rows. Return the code of each row's first rejection, or 0 if it is feasible."""
     codes: Codes | None = None
     for plugin, offset, prepared in filters:
-        verdict = guarded(plugin.NAME, plugin.filter, prepared, view, rows)
+        if codes is not None and plugin.NAME in custom:
+            verdict = on_feasible(plugin.filter, prepared, view, rows, codes)
+        else:
+            verdict = guarded(plugin.NAME, plugin.filter, prepared, view, rows)
         if offset:
             verdict = np.where(verdict, verdict + np.uint8(offset), np.uint8(0))
         codes = verdict if codes is None else np.where(codes, codes, verdict)

@@ -19,6 +19,7 @@ from typing import Any, ClassVar, Protocol, runtime_checkable
 import numpy as np
 from numpy.typing import NDArray
 
+from berth.plugins import Reads
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
 from berth_server.state.pool import Int64s
@@ -119,6 +120,50 @@ class Score(Plugin, Protocol):
         ...
 
 
+class PluginObserver:
+    """Is notified when a custom plugin's code runs. This default does nothing."""
+
+    def ran(self, seconds: float) -> None:
+        """The plugin evaluated one item, on one or more candidates."""
+
+    def failed(self, error: BaseException) -> None:
+        """The plugin raised an exception or returned an invalid answer."""
+
+
+class Custom(Protocol):
+    """A plugin that a user wrote against `berth.plugins`. It is also a CustomFilter, a Score or a QueueOrder.
+
+    The engine passes it only rows that no earlier filter rejected. Its result for a row depends only on the item's
+    class key and on that row, including the row's use.
+    """
+
+    NAME: str
+    reads: Reads
+    arguments: dict[str, object]
+
+    def observe(self, observer: PluginObserver) -> None:
+        """Report to `observer` from now on."""
+        ...
+
+
+@runtime_checkable
+class CustomFilter(Filter, Protocol):
+    """The Filter role of a Custom plugin."""
+
+    def filter_tentatively(self, prepared: Prepared, view: View, rows: Rows) -> Codes:
+        """Like `filter`, for rows that other filters reject for now. A row on which the plugin fails gets 0."""
+        ...
+
+
+@runtime_checkable
+class QueueOrder(Protocol):
+    """The role of a Custom plugin that orders the queue."""
+
+    def sort_key(self, item: Item) -> int:
+        """Return the item's place among those of its priority; smaller goes first. Never raises."""
+        ...
+
+
 class ArgumentError(ValueError):
     """A plugin rejects an argument. The message starts with the argument's name."""
 
@@ -129,3 +174,7 @@ class PluginError(Exception):
     def __init__(self, plugin: str, problem: str) -> None:
         super().__init__(f"plugin {plugin}: {problem}")
         self.plugin = plugin
+
+
+class CustomPluginError(PluginError):
+    """A Custom plugin failed. This is not a bug in Berth, so callers may see the message."""

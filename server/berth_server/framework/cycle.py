@@ -12,15 +12,26 @@ from typing import Any, Final
 import numpy as np
 from numpy.typing import NDArray
 
-from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Filter, Nearest, PluginError, Prepared, Score
-from berth_server.framework.cycle_state import CycleState, guarded, prepare
+from berth_server.framework.contracts import (
+    MAX_NODE_SCORE,
+    Codes,
+    CustomFilter,
+    Filter,
+    Nearest,
+    PluginError,
+    Prepared,
+    Score,
+)
+from berth_server.framework.cycle_state import CycleState, guarded, on_feasible, prepare
 from berth_server.framework.profile import Profile
 from berth_server.objects.assumptions import Assumptions
+from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
 ALL: Final = slice(None)
+_FREED: Final = frozenset({ChangeKind.CAPACITY_RELEASED, ChangeKind.TARGET_REMOVED})
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,14 +96,22 @@ class Cycle:
 
     def filter_one(self, row: int, waived: Container[int] = ()) -> int:
         """Return the code of one row, as `filter` does, but ignore rejections whose code is in `waived`."""
+        is_rejected = False
         for plugin, offset, prepared in self.cycle_state.filters:
-            verdict = self._verdict(plugin, prepared, row)
-            if verdict and verdict + offset not in waived:
-                return verdict + offset
+            if is_rejected and (custom := self.profile.custom_filters.get(plugin.NAME)) is not None:
+                verdict = int(custom.filter_tentatively(prepared, self.view, np.array([row]))[0])
+            else:
+                verdict = self._verdict(plugin, prepared, row)
+            if verdict:
+                if verdict + offset not in waived:
+                    return verdict + offset
+                is_rejected = True
         return 0
 
     def filter_all(self, row: int) -> list[int]:
-        """Run every filter on one row, and return the codes of all rejections."""
+        """Run every filter on one row, and return the codes of all rejections. See `verdicts`."""
+        if self.profile.custom_filters:
+            return [code for code in self.verdicts(slice(row, row + 1))[:, 0].tolist() if code]
         return [
             verdict + offset
             for plugin, offset, prepared in self.cycle_state.filters
@@ -108,11 +127,17 @@ class Cycle:
                     found += guarded(reserver.NAME, reserver.reserve, prepared, self.view, row)
         return found
 
-    def verdicts(self) -> NDArray[np.uint8]:
-        """Run every filter on every row. Return a matrix of codes with one line per filter that is not skipped."""
-        found = np.zeros((len(self.cycle_state.filters), len(self.view.columns)), np.uint8)
+    def verdicts(self, rows: slice = ALL) -> NDArray[np.uint8]:
+        """Run every filter on `rows`. Return a matrix of codes with one line per filter that is not skipped.
+
+        A custom filter sees only the rows that pass the built-in filters, or that could once other items are gone.
+        """
+        found = np.zeros((len(self.cycle_state.filters), len(self.view.columns.availability[rows])), np.uint8)
         for line, (plugin, offset, prepared) in zip(found, self.cycle_state.filters, strict=True):
-            verdict = guarded(plugin.NAME, plugin.filter, prepared, self.view, ALL)
+            if (custom := self.profile.custom_filters.get(plugin.NAME)) is not None:
+                verdict = self._custom_verdicts(custom, prepared, rows, found)
+            else:
+                verdict = guarded(plugin.NAME, plugin.filter, prepared, self.view, rows)
             line[:] = np.where(verdict, verdict + np.uint8(offset), np.uint8(0))
         return found
 
@@ -184,6 +209,17 @@ class Cycle:
         """Return one plugin's normalized scores of `rows`. Raises PluginError if a score is out of range."""
         keys = guarded(plugin.NAME, plugin.score, prepared, self.view, rows)
         return _checked(plugin.NAME, guarded(plugin.NAME, plugin.normalize, keys), len(rows))
+
+    def _custom_verdicts(self, plugin: CustomFilter, prepared: Prepared, rows: slice, earlier: Codes) -> Codes:
+        hints, custom, rejected = self.profile.hints, self.profile.custom, earlier.max(axis=0)
+        lasting = [
+            name not in custom and _FREED.isdisjoint(hint.kind for hint in hints[reason])
+            for name, reason in self.profile.reasons
+        ]
+        verdict = on_feasible(plugin.filter, prepared, self.view, rows, rejected)
+        later = np.flatnonzero((rejected != 0) & ~np.array([False, *lasting])[earlier].any(axis=0))
+        verdict[later] = plugin.filter_tentatively(prepared, self.view, later + (rows.start or 0))
+        return verdict
 
     def _verdict(self, plugin: Filter, prepared: Prepared, row: int) -> int:
         by_row = self.profile.row_filters.get(plugin.NAME)

@@ -7,13 +7,15 @@ the others "speaking". Any exception from a plugin becomes a PluginError that na
 from collections.abc import Callable
 from typing import Any
 
+import numpy as np
 from msgspec import Struct
+from numpy.typing import NDArray
 
 from berth_server.framework.contracts import Filter, Plugin, PluginError, Prepared, Score
 from berth_server.framework.fast_paths import ArgmaxScore
 from berth_server.framework.profile import Profile
 from berth_server.objects.item import Item
-from berth_server.state.view import View
+from berth_server.state.view import Rows, View
 
 SpeakingFilter = tuple[Filter, int, Prepared]
 """A filter that applies to the item, the offset of its codes in `Profile.reasons`, and its prepared value."""
@@ -48,6 +50,10 @@ class CycleState(Struct, frozen=True):
         """Whether every filter's result for a candidate is independent of other candidates (`Filter.ROW_LOCAL`)."""
         return all(plugin.ROW_LOCAL for plugin, _, _ in self.filters)
 
+    def is_cacheable(self, profile: Profile) -> bool:
+        """Whether a row's filter results change only when that row does. This holds for every custom filter."""
+        return all(plugin.ROW_LOCAL or plugin.NAME in profile.custom for plugin, _, _ in self.filters)
+
 
 def prepare(profile: Profile, item: Item, view: View) -> CycleState:
     """Run PreFilter for every plugin of the profile. Raises PluginError."""
@@ -80,6 +86,19 @@ def prepare(profile: Profile, item: Item, view: View) -> CycleState:
         else:
             beside = (index, leader)
     return CycleState(filters, scores, leading, beside, tuple(speaking), tuple(silent))
+
+
+def on_feasible(
+    call: Callable[..., NDArray[Any]], prepared: Prepared, view: View, rows: Rows | slice, rejected: NDArray[Any]
+) -> NDArray[Any]:
+    """Run a custom plugin's `filter` or `score` on the rows whose entry in `rejected` is 0. The others get 0."""
+    if not np.count_nonzero(rejected):
+        return call(prepared, view, rows)
+    feasible = np.flatnonzero(rejected == 0)
+    part = call(prepared, view, feasible + (rows.start or 0) if isinstance(rows, slice) else rows[feasible])
+    found = np.zeros(len(rejected), part.dtype)
+    found[feasible] = part
+    return found
 
 
 def guarded(plugin: str, call: Callable[..., Any], *arguments: Any) -> Any:

@@ -12,6 +12,7 @@ from typing import ClassVar, Protocol
 from berth_server.framework.admission import Admitted
 from berth_server.framework.contracts import Nearest
 from berth_server.framework.eligibility import Ineligibility, Settled
+from berth_server.framework.metadata import KeptMetadata
 from berth_server.framework.profile import Factory
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.changes import ChangeKind
@@ -288,3 +289,5 @@ class Kind(KindDecoding, KindPreemption, KindWrites, KindMessages, KindSimulatio
     """The plugins, in the order in which filters run."""
     follows: Sequence[Followed]
     """The resources to list and watch. Their order does not affect the state."""
+    kept: KeptMetadata = KeptMetadata()
+    """The metadata that `translate` keeps for custom plugins."""

@@ -5,11 +5,12 @@ A configuration mistake is a startup error that names its path in the config fil
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from typing import Final
 
 from berth_server.config.file import PluginConfig
 from berth_server.framework.binding import Reserve
-from berth_server.framework.contracts import ArgumentError, Filter, Plugin, Score
+from berth_server.framework.contracts import ArgumentError, Custom, CustomFilter, Filter, Plugin, QueueOrder, Score
 from berth_server.framework.fast_paths import (
     ArgmaxScore,
     Fixed,
@@ -19,8 +20,11 @@ from berth_server.framework.fast_paths import (
     RowScore,
     Skippable,
 )
-from berth_server.queue.events import QueueingHints
+from berth_server.objects.item import Item
+from berth_server.queue.events import QueueingHint, QueueingHints
 
+_MAX_REASONS: Final = 254
+"""A code is one byte."""
 Factory = Callable[..., Plugin]
 """A plugin class. It is called with the plugin's arguments as keywords."""
 
@@ -31,7 +35,7 @@ class ProfileError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Profile:
-    """The plugins of one profile. They run in registry order."""
+    """The plugins of one profile. They run in registry order, and custom plugins run last."""
 
     name: str
     filters: tuple[Filter, ...]
@@ -53,6 +57,25 @@ class Profile:
     reservers: tuple[Reserve, ...]
     """The filters that also implement Reserve and PreBind."""
     arguments: Mapping[str, Mapping[str, object]]
+    custom: Mapping[str, Custom] = field(default_factory=dict)
+    """The plugins that users wrote, by name."""
+    custom_filters: Mapping[str, CustomFilter] = field(default_factory=dict)
+    queue_order: QueueOrder | None = None
+
+    def sort_key(self, item: Item) -> int:
+        """Return the item's place in the queue among those of its priority. Smaller goes first."""
+        return 0 if self.queue_order is None else self.queue_order.sort_key(item)
+
+    def only_custom(self) -> "Profile":
+        """Return a profile without the built-in plugins."""
+        weights = {plugin.NAME: weight for plugin, weight in self.scores}
+        choices = [PluginConfig(name, weight=weights.get(name)) for name in self.custom]
+        return build(self.name, choices, (), list(self.custom.values()))
+
+    @property
+    def custom_reads_use(self) -> bool:
+        """Whether a custom filter reads use. Placing an item may then make a candidate feasible, or infeasible."""
+        return not all(plugin.ROW_LOCAL for plugin in self.custom_filters.values())
 
     @property
     def reasons(self) -> tuple[tuple[str, str], ...]:
@@ -62,11 +85,22 @@ class Profile:
     @property
     def hints(self) -> QueueingHints:
         """The queueing hints for each reason."""
-        return {reason: hints for plugin in self.filters for reason, hints in plugin.HINTS.items()}
+        return merged_hints(plugin.HINTS for plugin in self.filters)
 
 
-def build(name: str, choices: Iterable[PluginConfig], registry: Sequence[Factory]) -> Profile:
-    """Build a profile from every plugin in `registry` that `choices` does not disable.
+def merged_hints(tables: Iterable[QueueingHints]) -> QueueingHints:
+    """Return the union of the hints of each reason. Custom plugins may share a reason and read different things."""
+    merged: dict[str, frozenset[QueueingHint]] = {}
+    for table in tables:
+        for reason, hints in table.items():
+            merged[reason] = hints | merged.get(reason, hints)
+    return merged
+
+
+def build(
+    name: str, choices: Iterable[PluginConfig], registry: Sequence[Factory], custom: Sequence[Custom] = ()
+) -> Profile:
+    """Build a profile from every plugin in `registry` that `choices` does not disable, followed by `custom`.
 
     Raises ProfileError for an unknown plugin or argument, a value that the plugin does not accept, or a weight for a
     plugin that does not score. Checks that need no registry run when the config file is read.
@@ -76,28 +110,35 @@ def build(name: str, choices: Iterable[PluginConfig], registry: Sequence[Factory
         raise ProfileError("the registry lists one plugin twice")
     chosen: dict[str, PluginConfig] = {}
     for choice in choices:
-        if choice.name not in known:
+        if choice.name not in known and all(choice.name != each.NAME for each in custom):
             raise ProfileError(f"{choice.path}: unknown plugin {choice.name!r}; known plugins: {', '.join(known)}")
         chosen[choice.name] = choice
     filters: list[Filter] = []
     scores: list[tuple[Score, int]] = []
-    arguments = {}
+    arguments: dict[str, Mapping[str, object]] = {}
+
+    def add(plugin: object, choice: PluginConfig, given: Mapping[str, object]) -> None:
+        arguments[choice.name] = given
+        if isinstance(plugin, Filter):
+            filters.append(plugin)
+        if isinstance(plugin, Score):
+            scores.append((plugin, _weight(plugin, choice)))
+        elif choice.weight is not None:
+            raise ProfileError(f"{choice.path}.weight: plugin {choice.name!r} does not score, so it has no weight")
+
     for plugin_name, factory in known.items():
         choice = chosen.get(plugin_name, PluginConfig(plugin_name))
         given = _arguments(factory, choice)
         if not choice.enabled:
             continue
         try:
-            plugin = factory(**given)
+            add(factory(**given), choice, given)
         except ArgumentError as error:
             raise ProfileError(f"{choice.path}.arguments.{error}") from None
-        arguments[plugin_name] = given
-        if isinstance(plugin, Filter):
-            filters.append(plugin)
-        if isinstance(plugin, Score):
-            scores.append((plugin, _weight(plugin, choice)))
-        elif choice.weight is not None:
-            raise ProfileError(f"{choice.path}.weight: plugin {plugin_name!r} does not score, so it has no weight")
+    for each in custom:
+        if isinstance(each, CustomFilter):
+            _check_reasons(each, chosen[each.NAME].path, filters)
+        add(each, chosen[each.NAME], each.arguments)
     # isinstance with a Protocol is slow, so it runs here and not in every cycle.
     leaders = tuple(plugin if isinstance(plugin, ArgmaxScore) else None for plugin, _ in scores)
     patched = tuple(plugin if isinstance(plugin, IncrementalScore) else None for plugin, _ in scores)
@@ -115,25 +156,49 @@ def build(name: str, choices: Iterable[PluginConfig], registry: Sequence[Factory
         row_leaders={plugin.NAME: plugin for plugin, _ in scores if isinstance(plugin, RowArgmaxScore)},
         reservers=tuple(plugin for plugin in filters if isinstance(plugin, Reserve)),
         arguments=arguments,
+        custom={each.NAME: each for each in custom},
+        custom_filters={each.NAME: each for each in filters if isinstance(each, CustomFilter)},
+        queue_order=_queue_order(custom, chosen),
     )
 
 
 def build_all(
-    name: str, choices: Iterable[PluginConfig], registries: Mapping[str, Sequence[Factory]]
+    name: str,
+    choices: Iterable[PluginConfig],
+    registries: Mapping[str, Sequence[Factory]],
+    custom: Mapping[str, Sequence[Custom]] | None = None,
 ) -> dict[str, Profile]:
     """Build one profile per kind from a single list of choices. Plugin names are unique across kinds.
 
-    `registries` maps each kind to its plugins. Raises ProfileError as `build` does.
+    `registries` maps each kind to its built-in plugins, and `custom` to the custom ones that `choices` names. Raises
+    ProfileError as `build` does.
     """
-    chosen = list(choices)
-    kind_of = {_name_of(factory): kind for kind, registry in registries.items() for factory in registry}
+    chosen, own = list(choices), {kind: (custom or {}).get(kind, ()) for kind in registries}
+    names = {kind: [*map(_name_of, registries[kind]), *(each.NAME for each in own[kind])] for kind in registries}
+    known = dict.fromkeys(each for of_kind in names.values() for each in of_kind)
     for choice in chosen:
-        if choice.name not in kind_of:
-            raise ProfileError(f"{choice.path}: unknown plugin {choice.name!r}; known plugins: {', '.join(kind_of)}")
+        if choice.name not in known:
+            raise ProfileError(f"{choice.path}: unknown plugin {choice.name!r}; known plugins: {', '.join(known)}")
     return {
-        kind: build(name, [choice for choice in chosen if kind_of[choice.name] == kind], registry)
+        kind: build(name, [choice for choice in chosen if choice.name in names[kind]], registry, own[kind])
         for kind, registry in registries.items()
     }
+
+
+def _check_reasons(plugin: CustomFilter, path: str, earlier: Sequence[Filter]) -> None:
+    for other in earlier:
+        if shared := set(plugin.REASONS) & set(other.REASONS):
+            raise ProfileError(f"{path}: the reason {min(shared)} already belongs to {other.NAME}; rename it")
+    if sum(len(each.REASONS) for each in (*earlier, plugin)) > _MAX_REASONS:
+        raise ProfileError(f"{path}: the filters of this profile have more than {_MAX_REASONS} reasons")
+
+
+def _queue_order(custom: Sequence[Custom], chosen: Mapping[str, PluginConfig]) -> QueueOrder | None:
+    orders = {each.NAME: each for each in custom if isinstance(each, QueueOrder)}
+    if len(orders) > 1:
+        first, second, *_ = orders
+        raise ProfileError(f"{chosen[second].path}: {first} already orders the queue; keep only one of the two")
+    return next(iter(orders.values()), None)
 
 
 def _name_of(factory: Factory) -> str:

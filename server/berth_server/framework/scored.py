@@ -10,7 +10,7 @@ A row is one candidate, and a key is a row's unnormalized score from one plugin.
 Full and incremental updates use the same expressions.
 """
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -19,7 +19,7 @@ from numpy.typing import NDArray
 
 from berth_server.framework.by_row import FEW, RowChain, RowScores, row_chain, row_scores
 from berth_server.framework.contracts import Codes, Prepared, Score
-from berth_server.framework.cycle_state import CycleState, SpeakingFilter, guarded
+from berth_server.framework.cycle_state import CycleState, SpeakingFilter, guarded, on_feasible
 from berth_server.framework.fast_paths import IncrementalScore
 from berth_server.framework.profile import Profile
 from berth_server.state.pool import Int64s
@@ -70,6 +70,8 @@ class Scored:
     """The moving filters and scores, if all of them can evaluate single rows."""
     uncached: list[tuple[Score, int]]
     """The scores that are not incremental, with their weights. `total` omits them."""
+    custom: Container[str]
+    """The names of the custom plugins. They are all moving, and see only feasible rows."""
 
     def best(self) -> int:
         """Return the row with the highest total, or -1 if no row is feasible. Ties are broken by candidate name."""
@@ -92,10 +94,10 @@ class Scored:
         is_rescaled = False
         for rows in parts:
             before = codes[rows].copy()
-            found = _merge_codes(self.chain.moving, view, rows, self.fixed_codes[rows])
+            found = _merge_codes(self.chain.moving, view, rows, self.fixed_codes[rows], self.custom)
             codes[rows] = found
             for (plugin, _, prepared), keys in zip(self.moving, self.moving_keys, strict=True):
-                keys[rows] = guarded(plugin.NAME, plugin.score, prepared, view, rows)
+                keys[rows] = _score(plugin, prepared, view, rows, found, self.custom)
             feasible = found == 0
             if self.is_scaled and (self.moves_ends or ((before == 0) != feasible).any()):
                 is_rescaled = True
@@ -110,6 +112,8 @@ class Scored:
         codes[row] = code
         sum_of_moving = 0
         for (score, weight, prepared), keys in zip(scores, self.moving_keys, strict=True):
+            if code and score.NAME in self.custom:
+                continue
             keys[row] = key = guarded(score.NAME, score.score_row, prepared, view, row)
             sum_of_moving += key * weight
         if self.is_scaled and (before == 0) != (code == 0) and self._ends_may_move(row, codes):
@@ -163,7 +167,7 @@ def scored(profile: Profile, cycle_state: CycleState, view: View) -> tuple[Score
     """Filter and score all rows. Return None if a filter is not row-local."""
     scores: list[SpeakingScore] = []
     uncached: list[tuple[Score, int]] = []
-    if not cycle_state.row_local:
+    if not cycle_state.is_cacheable(profile):
         return None
     for plugin, (score, weight, prepared) in zip(profile.patched, cycle_state.scores, strict=True):
         if prepared is None:
@@ -180,15 +184,15 @@ def scored(profile: Profile, cycle_state: CycleState, view: View) -> tuple[Score
     fixed = [each for each in scores if each[0].FIXED]
     moving = [each for each in scores if not each[0].FIXED]
     by_row, by_score = row_chain(profile, chain.moving), row_scores(profile, moving)
-    fixed_codes = _merge_codes(chain.fixed, view, _ALL, np.zeros(size, np.uint8))
-    codes = _merge_codes(chain.moving, view, _ALL, fixed_codes).copy()
+    fixed_codes = _merge_codes(chain.fixed, view, _ALL, np.zeros(size, np.uint8), ())
+    codes = _merge_codes(chain.moving, view, _ALL, fixed_codes, profile.custom).copy()
     result = Scored(
         chain=chain,
         fixed=fixed,
         moving=moving,
         fixed_codes=fixed_codes,
-        fixed_keys=_keys(fixed, view),
-        moving_keys=[keys.copy() for keys in _keys(moving, view)],
+        fixed_keys=_keys(fixed, view, codes, ()),
+        moving_keys=[keys.copy() for keys in _keys(moving, view, codes, profile.custom)],
         ends=[],
         base=np.zeros(size, np.int64),
         base_ends=None,
@@ -197,21 +201,34 @@ def scored(profile: Profile, cycle_state: CycleState, view: View) -> tuple[Score
         moves_ends=any(plugin.SCALED for plugin, _, _ in moving),
         by_row=None if by_row is None or by_score is None else (by_row, by_score),
         uncached=uncached,
+        custom=profile.custom,
     )
     result.scale(codes)
     return result, codes
 
 
-def _keys(scores: Sequence[SpeakingScore], view: View) -> list[Int64s]:
+def _keys(scores: Sequence[SpeakingScore], view: View, codes: Codes, custom: Container[str]) -> list[Int64s]:
     if not len(view.columns):
         return [np.zeros(0, np.int64) for _ in scores]
-    return [guarded(plugin.NAME, plugin.score, prepared, view, _ALL) for plugin, _, prepared in scores]
+    return [_score(plugin, prepared, view, _ALL, codes, custom) for plugin, _, prepared in scores]
 
 
-def _merge_codes(filters: Sequence[SpeakingFilter], view: View, rows: Rows | slice, codes: Codes) -> Codes:
+def _score(plugin: Score, prepared: Prepared, view: View, rows: Any, codes: Codes, custom: Container[str]) -> Any:
+    if plugin.NAME in custom:
+        return on_feasible(plugin.score, prepared, view, rows, codes)
+    return guarded(plugin.NAME, plugin.score, prepared, view, rows)
+
+
+def _merge_codes(
+    filters: Sequence[SpeakingFilter], view: View, rows: Rows | slice, codes: Codes, custom: Container[str]
+) -> Codes:
     """Merge the filters' results into `codes`. Each row keeps its first rejection: the smallest nonzero code."""
     for plugin, offset, prepared in filters:
-        verdict: Codes = guarded(plugin.NAME, plugin.filter, prepared, view, rows)
+        verdict: Codes = (
+            on_feasible(plugin.filter, prepared, view, rows, codes)
+            if plugin.NAME in custom
+            else guarded(plugin.NAME, plugin.filter, prepared, view, rows)
+        )
         if not np.count_nonzero(verdict):
             continue
         own = np.where(verdict, verdict + np.uint8(offset), _NONE) if offset else verdict

@@ -4,11 +4,13 @@ The adapter for each kind of item translates its own Kubernetes objects into the
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any, NamedTuple
 
 from msgspec import Struct
+
+from berth_server.objects.sensitive import OMITTED
 
 
 class PoolKey(NamedTuple):
@@ -65,6 +67,8 @@ class Candidate:
     """Other kind-specific data."""
     by_name: bool = False
     """Whether assignments name the candidate without its UID, so that a replacement with the same name keeps them."""
+    annotations: Mapping[str, str] | None = field(default=None, metadata=OMITTED)
+    """The annotations that custom plugins read."""
 
     @property
     def namespace(self) -> str:
@@ -74,7 +78,7 @@ class Candidate:
     @property
     def traits(self) -> object:
         """The fields that decisions read besides capacity and availability. `node` is read for topology domains."""
-        return self.labels, self.status, self.node
+        return self.labels, self.status, self.node, self.annotations
 
     @property
     def ref(self) -> CandidateRef:

@@ -5,7 +5,7 @@ which only the adapter for that kind reads. Whether an item is eligible for sche
 depends on the clock and on reservations.
 """
 
-from collections.abc import Hashable
+from collections.abc import Hashable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import Any
@@ -78,6 +78,8 @@ class Item:
     """When the item started, in wall microseconds, or None if it has not. A Run has it only with `max_run_time`."""
     owners: tuple[str, ...] = ()
     """The `Kind/name` of the workloads that the item belongs to, top first: a Deployment, then its ReplicaSet."""
+    annotations: Mapping[str, str] | None = field(default=None, metadata=OMITTED)
+    """The annotations that custom plugins read."""
 
     @property
     def title(self) -> str:

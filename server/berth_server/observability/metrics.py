@@ -51,16 +51,18 @@ class Metrics:
         *,
         rejections: Iterable[tuple[str, str]] = (),
         resources: Mapping[str, str] = NOTHING,
+        plugins: Sequence[str] = (),
     ) -> None:
         """Register all metrics.
 
         `rejections` lists every (plugin, reason) pair that a filter can report. `resources` maps the kind of each
-        watched resource to its plural name, such as `Pod` to `pods`.
+        watched resource to its plural name, such as `Pod` to `pods`. `plugins` are the names of the custom plugins.
         """
         self._registry = registry
         self._resources = resources
         self._add_calls()
         self._add_scheduling(rejections)
+        self._add_plugins(plugins)
         self._add_state()
         self._add_watches()
 
@@ -155,6 +157,22 @@ class Metrics:
             registry=self._registry,
         )
         self.cycle_duration: Mapping[str, Histogram] = {phase: phases.labels(phase) for phase in CYCLE_PHASES}
+
+    def _add_plugins(self, plugins: Sequence[str]) -> None:
+        durations = Histogram(
+            "berth_plugin_duration_seconds",
+            "Time that a custom plugin took to evaluate one item on uncached candidates, in seconds, by plugin.",
+            ["plugin"],
+            buckets=CALL_BUCKETS,
+            registry=self._registry,
+        )
+        self.plugin_duration: Mapping[str, Histogram] = {name: durations.labels(name) for name in plugins}
+        self.plugin_errors = self._counters(
+            "berth_plugin_errors_total",
+            "Times that a custom plugin raised an exception or returned an invalid answer, by plugin.",
+            "plugin",
+            plugins,
+        )
 
     def _add_state(self) -> None:
         self.pending = self._gauges(

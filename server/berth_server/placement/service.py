@@ -22,6 +22,7 @@ from berth_server.framework.contracts import PluginError
 from berth_server.framework.eligibility import IneligibleReason
 from berth_server.framework.engine import Engines
 from berth_server.framework.kinds import Kinds
+from berth_server.framework.profile import merged_hints
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import Clock
 from berth_server.observability.logging import Log
@@ -292,4 +293,4 @@ def _hints(kinds: Kinds, engines: Engines) -> QueueingHints:
     changes = ChangeKind.RELATED_CHANGED, ChangeKind.TARGET_REMOVED
     hints[IneligibleReason.NOT_JUDGED.value] = frozenset(QueueingHint(each, Scope.NAMESPACE) for each in changes)
     profiles = [engine.profile for each in engines.values() for engine in each.values()]
-    return {reason: hint for profile in profiles for reason, hint in profile.hints.items()} | hints | {**HINTS}
+    return merged_hints([*(profile.hints for profile in profiles), hints, HINTS])

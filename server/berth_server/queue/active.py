@@ -26,7 +26,7 @@ class _Level:
         self.turns: deque[PoolKey] = deque()
 
     def push(self, key: QueueKey) -> None:
-        self.pools.setdefault(key.pool, LazyHeap()).push(key.uid, key.arrival)
+        self.pools.setdefault(key.pool, LazyHeap()).push(key.uid, key.turn)
 
     def discard(self, key: QueueKey) -> None:
         heap = self.pools[key.pool]

@@ -54,6 +54,13 @@ class QueueKey:
     others: tuple[PoolKey, ...] = ()
     """The pools of the tree's members, other than `pool`."""
     rank: Rank = Rank.FRESH
+    sort_key: int = 0
+    """The answer of the QueueSort plugin. Smaller keys go first."""
+
+    @property
+    def turn(self) -> int:
+        """The position within a level: the sort key, then the arrival. Smaller goes first."""
+        return (self.sort_key << 64) + self.arrival
 
     @property
     def level(self) -> int:
@@ -63,8 +70,8 @@ class QueueKey:
 
     @property
     def order(self) -> tuple[int, int, str]:
-        """The sort key for queue order: level, then arrival, then UID. A requeued key keeps its position."""
-        return -self.level, self.arrival, self.uid
+        """The sort key for queue order: level, then turn, then UID. A requeued key keeps its position."""
+        return -self.level, self.turn, self.uid
 
 
 @dataclass(frozen=True, slots=True)

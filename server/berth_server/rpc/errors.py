@@ -18,7 +18,8 @@ from google.rpc import status_pb2
 from grpc import StatusCode
 from grpc_status import rpc_status
 
-from berth_server.api.errors import FieldViolation, PlacementError, Reason
+from berth_server.api.errors import FieldViolation, PlacementError, Reason, plugin_failed
+from berth_server.framework.contracts import CustomPluginError
 
 DOMAIN: Final = "berth.dev"
 _MAX_MESSAGE: Final = 1024  # bytes
@@ -138,7 +139,12 @@ def message_of(error: PlacementError) -> Detail:
 
 
 def of_bug(error: Exception, **context: Any) -> PlacementError:
-    """Log an unexpected exception with `context`. Return an INTERNAL error that reveals only the log line's ID."""
+    """Log an unexpected exception with `context`. Return an INTERNAL error that reveals only the log line's ID.
+
+    The failure of a custom plugin is logged where it happens, and the caller gets its message.
+    """
+    if isinstance(error, CustomPluginError):
+        return plugin_failed(error.plugin, str(error))
     error_id = uuid.uuid4().hex[:12]
     _log.error("unexpected error in a call", error_id=error_id, exc_info=error, **context)
     message = f"Internal error {error_id}: report it with this id. The server's log has the details."

@@ -11,15 +11,16 @@ from pathlib import Path
 from typing import Any, Final
 
 import msgspec
-import structlog
 from prometheus_client import CollectorRegistry
 
 from berth_server.api.decisions import Result
 from berth_server.api.errors import PlacementError
 from berth_server.app.dump_records import RECORDS
+from berth_server.app.embedded.log import StdlibLog
+from berth_server.app.plugins import observe_plugins, reads_in
 from berth_server.app.wiring import Parts, StartError, engines_of, groups_of, kinds_of, metrics_of
 from berth_server.config.faults import ConfigError
-from berth_server.config.file import Config, ProfileConfig, parse_config
+from berth_server.config.file import ProfileConfig, parse_config
 from berth_server.config.settings import Settings
 from berth_server.framework.contracts import PluginError
 from berth_server.framework.kinds import Kinds
@@ -59,15 +60,21 @@ def is_dump(source: str) -> bool:
     return _START.match(start) is not None
 
 
-def restored_parts(source: str, log: Log) -> Parts:
-    """Build a service that answers reads as the dumped server did, with a stopped clock. Raises StartError."""
+def restored_parts(source: str, log: Log, config: str = "") -> Parts:
+    """Build a service that answers reads as the dumped server did, with a stopped clock. Raises StartError.
+
+    The profiles of the file `config`, if any, replace those of the dump.
+    """
+    profiles = read_profiles(config) if config else ()
     with _reading(source):
         dump = _load(source)
         header = dump.header
-        parts = _parts(header, header.config, StoppedClock(header.wall, header.monotonic), log)
+        parts = _parts(header, profiles, StoppedClock(header.wall, header.monotonic), log)
         Restored(parts.service, dump)
     if header.redacted:
         _logger.warning("note: this dump is redacted, so -l and the selectors of manifests do not see its labels")
+    for note in _plugin_notes(header, parts.service):
+        _logger.warning("note: %s", note)
     return parts
 
 
@@ -75,19 +82,32 @@ async def replay_file(
     source: str, config: str, progress: Callable[[int, int], None], warn: Callable[[str], None]
 ) -> list[dict[str, Any]]:
     """See `berth.embedded.replay`. Raises StartError."""
-    profiles = _profiles(config) if config else ()
+    profiles = read_profiles(config) if config else ()
     with _reading(source):
         dump = _load(source)
         if note := dump.version_note():
             warn(note)
         header = dump.header
         clock = StoppedClock(header.wall, header.monotonic)
-        used = replace(header.config, profiles=profiles or header.config.profiles)
-        service = _parts(header, used, clock, structlog.get_logger()).service
+        service = _parts(header, profiles, clock, StdlibLog()).service
+        for note in _plugin_notes(header, service):
+            warn(note)
         return [_row(each) for each in await replay(service, clock, dump, progress)]
 
 
-def _profiles(path: str) -> tuple[ProfileConfig, ...]:
+def _plugin_notes(header: Header, service: PlacementService) -> Iterator[str]:
+    """Yield a warning for each custom plugin that reads something that the dump does not have."""
+    dumped = [plugin for profile in header.config.profiles for plugin in profile.plugins]
+    for name, reads in reads_in(service.reader.engines):
+        annotations = reads.item_annotations or reads.candidate_annotations
+        if header.redacted and (annotations or reads.item_labels):
+            yield f"plugin {name} reads labels or annotations that this dump hides; use `berth dump --no-redact`"
+        elif annotations and all(each.name != name for each in dumped):
+            yield f"plugin {name} reads annotations, and this dump has only those that its server's plugins read"
+
+
+def read_profiles(path: str) -> tuple[ProfileConfig, ...]:
+    """Return the profiles of a server configuration file. Raises StartError."""
     with _reading(path):
         return parse_config(Path(path).read_text(encoding="utf-8", errors="replace")).profiles
 
@@ -110,11 +130,12 @@ def _reading(source: str) -> Iterator[None]:
         raise StartError(f"{name}: the dump is inconsistent ({error!r}); was it edited?") from error
 
 
-def _parts(header: Header, config: Config, clock: StoppedClock, log: Log) -> Parts:
-    settings = Settings(cluster="-")
+def _parts(header: Header, profiles: tuple[ProfileConfig, ...], clock: StoppedClock, log: Log) -> Parts:
+    settings, config = Settings(cluster="-"), replace(header.config, profiles=profiles or header.config.profiles)
     kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
     engines, registry = engines_of(config, kinds), CollectorRegistry()
     store, metrics = EmbeddedStore(Scheme(kinds.followed, kinds.decoder)), metrics_of(registry, kinds, engines)
+    observe_plugins(engines, metrics, log)
     surroundings = Dependencies(
         store=store,
         writer=StatusWriter(store, lambda: instant(clock.wall())),

@@ -11,7 +11,8 @@ from typing import Final
 
 from berth_server.api.ports import KubeError, RefusedError
 from berth_server.app.embedded.gaps import GapError, Gaps
-from berth_server.app.embedded.server import StdlibLog, listening
+from berth_server.app.embedded.log import StdlibLog
+from berth_server.app.embedded.server import config_of, listening
 from berth_server.app.wiring import Cluster, StartError, build_parts, groups_of, kinds_of
 from berth_server.config.file import Config
 from berth_server.config.groups import OFF, VERSIONS, GroupsConfig
@@ -49,9 +50,11 @@ async def serving(
     subjects: Collection[str],
     seconds: float,
     progress: Callable[[str], None],
+    config_file: str = "",
 ) -> AsyncIterator[tuple[str, list[str]]]:
     """See `berth.embedded.snapshot`. Raises StartError."""
     source, total = Source(kubeconfig, context), 0
+    given = config_of(config_file)
 
     def count(objects: int) -> None:
         nonlocal total
@@ -63,7 +66,7 @@ async def serving(
         async with Connection(source, _USER_AGENT, may_write=lambda: False) as connection:
             progress(f"connecting to {connection.server}")
             _, server_time = await Checkup(connection).version()
-            config = Config(groups=await _served_groups(connection))
+            config = Config(given.profiles, groups=await _served_groups(connection))
             kinds = Kinds(kinds_of(_SETTINGS, config), groups_of(_SETTINGS, config))
             scheme = Scheme(kinds.followed, kinds.decoder)
             store = await Lister(connection, scheme, namespace, seconds, count).snapshot()

@@ -5,15 +5,14 @@ problems. `embedded.kubernetes` serves a snapshot of a real cluster.
 """
 
 import asyncio
-import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, Final
 
 from berth_server.app.embedded.cluster import EmbeddedCluster
-from berth_server.app.embedded.dumps import is_dump, restored_parts
+from berth_server.app.embedded.dumps import is_dump, read_profiles, restored_parts
+from berth_server.app.embedded.log import StdlibLog
 from berth_server.app.wiring import Cluster, Parts, StartError, build_parts, groups_of, kinds_of
 from berth_server.config.addresses import UnixAddress
 from berth_server.config.file import Config
@@ -27,36 +26,16 @@ from berth_server.kube.scheme import Scheme
 from berth_server.rpc.deadlines import Deadlines
 from berth_server.rpc.server import RpcServer, build_server
 
-_logger: Final = logging.getLogger(__name__)
-
-
-class StdlibLog:
-    """A `Log` that forwards problems to the `logging` module of the host program."""
-
-    def info(self, event: str, **values: Any) -> None:
-        """Drop the line."""
-
-    def warning(self, event: str, **values: Any) -> None:
-        """Log at level INFO: the host program rarely needs the server's warnings."""
-        _logger.info("%s %s", event, values)
-
-    def error(self, event: str, **values: Any) -> None:
-        """Log at level ERROR."""
-        _logger.error("%s %s", event, values)
-
-    def exception(self, event: str, **values: Any) -> None:
-        """Log at level ERROR, with the exception that is being handled."""
-        _logger.exception("%s %s", event, values)  # noqa: LOG004 - it is called from handlers
-
 
 @asynccontextmanager
-async def serving(cluster: str, *more: str, driver: bool = False) -> AsyncIterator[EmbeddedCluster]:
+async def serving(cluster: str, *more: str, driver: bool = False, config: str = "") -> AsyncIterator[EmbeddedCluster]:
     """Serve a cluster from files (a path, or `-` for standard input, and `more`) until the block ends.
 
     With `driver`, the scheduling loop runs too: every Pod and Run that fits is placed before the block starts, and
-    scheduling continues inside the block. Raises StartError if the files cannot be read.
+    scheduling continues inside the block. `config` is a server configuration file, whose profiles are used. Raises
+    StartError if the files cannot be read.
     """
-    parts = _merged(cluster, more) if more else _build(cluster, driver=driver)
+    parts = _merged(cluster, more, config_of(config)) if more else _build(cluster, config, driver=driver)
     tasks: list[asyncio.Task[None]] = []
     placing = Driver(parts.service, StdlibLog()) if driver else None
     driving = None
@@ -103,24 +82,29 @@ async def listening(parts: Parts, *, grace: float = 0.0) -> AsyncIterator[RpcSer
             await server.stop(grace)
 
 
-def _build(cluster: str, *, driver: bool) -> Parts:
+def config_of(path: str) -> Config:
+    """Return the default configuration, with the profiles of the file at `path`, if any. Raises StartError."""
+    return Config(read_profiles(path)) if path else Config()
+
+
+def _build(cluster: str, config: str, *, driver: bool) -> Parts:
     if cluster == KUBERNETES:
         raise StartError("an embedded server cannot use a live cluster: pass a file, a folder, or -")
     if is_dump(cluster):
         if driver:
             raise StartError(f"{cluster}: a dump is read-only; serve it without a driver")
-        return restored_parts(cluster, StdlibLog())
+        return restored_parts(cluster, StdlibLog(), config)
     try:
-        return build_parts(Settings(cluster=cluster, metrics_listen=None, driver="off"), Config(), StdlibLog())
+        return build_parts(Settings(cluster=cluster, metrics_listen=None, driver="off"), config_of(config), StdlibLog())
     except ManifestError as error:
         raise StartError(str(error)) from None
 
 
-def _merged(cluster: str, more: tuple[str, ...]) -> Parts:
+def _merged(cluster: str, more: tuple[str, ...], config: Config) -> Parts:
     for source in (cluster, *more):
         if source == KUBERNETES or is_dump(source):
             raise StartError(f"{source}: only manifests can be merged; give --cluster once")
-    settings, config = Settings(cluster=cluster, metrics_listen=None, driver="off"), Config()
+    settings = Settings(cluster=cluster, metrics_listen=None, driver="off")
     kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
     scheme = Scheme(kinds.followed, kinds.decoder)
     try:

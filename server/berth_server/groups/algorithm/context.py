@@ -78,6 +78,10 @@ class PlacementContext:
         """Create a scheduling cycle for one member."""
         return self._engines[item.kind].cycle(item, self.trial.view(item))
 
+    def is_independent(self, item: Item) -> bool:
+        """Whether a member's placement stays valid no matter where later members are placed."""
+        return self.kinds.of(item).is_independent(item) and not self._engines[item.kind].profile.custom_reads_use
+
     def rows(self, view: View, region: Region) -> Rows:
         """Return the rows of a pool that are in the region, ascending."""
         if not region:

@@ -111,7 +111,7 @@ async def caused_by_later(context: PlacementContext, placed: Sequence[Placed]) -
 
     This modifies `context.trial`, so discard the trial afterwards. Raises PluginError.
     """
-    dependent = [each for each in placed if not context.kinds.of(each.item).is_independent(each.item)]
+    dependent = [each for each in placed if not context.is_independent(each.item)]
     for some in chunks(placed if dependent else ()):
         await context.pause()
         for each in some:

@@ -77,7 +77,7 @@ class _Searcher:
         self._context = context
         members = [item for leaf in leaves(root) for item in leaf.pending]
         self._steps = STEPS + 2 * len(members)
-        self._is_monotone = all(context.kinds.of(item).is_independent(item) for item in members)
+        self._is_monotone = all(context.is_independent(item) for item in members)
         """Whether placing a member can only take candidates away from the others, so that order does not matter."""
         labels_matter = (
             not self._is_monotone

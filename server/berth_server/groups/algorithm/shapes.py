@@ -13,9 +13,9 @@ from typing import Final, cast
 
 import numpy as np
 
-from berth_server.framework.contracts import Prepared
+from berth_server.framework.contracts import Codes, Prepared
 from berth_server.framework.cycle import Cycle
-from berth_server.framework.cycle_state import guarded
+from berth_server.framework.cycle_state import guarded, on_feasible
 from berth_server.framework.fast_paths import Comparable, IncrementalScore
 from berth_server.groups.algorithm.context import PlacementContext, chunks
 from berth_server.objects.item import Item
@@ -93,9 +93,10 @@ class Shape:
         cycle_state, view = self.cycle.cycle_state, self.cycle.view
         if not self._is_comparable:
             raise IncomparableError
+        rejected = self._rejected(rows)
         if cycle_state.leading is None:
             # Scores often tie. Including the row in the key breaks ties, so BatchPlacer sorts fewer offers.
-            keys = (rows - self._total(rows) * len(view.columns))[np.newaxis]
+            keys = (rows - self._total(rows, rejected) * len(view.columns))[np.newaxis]
         else:
             plugin, prepared = cycle_state.leading
             # `_is_comparable` has checked the type, and isinstance with a Protocol is slow.
@@ -103,8 +104,7 @@ class Shape:
             if parts is None:
                 raise IncomparableError
             keys = np.array(parts)
-        for plugin_filter, _, prepared in cycle_state.filters:
-            np.putmask(keys[0], guarded(plugin_filter.NAME, plugin_filter.filter, prepared, view, rows), INFEASIBLE)
+        np.putmask(keys[0], rejected != 0, INFEASIBLE)
         return keys
 
     def scaled(self, rows: Rows) -> Iterator[Int64s]:
@@ -113,10 +113,22 @@ class Shape:
             if plugin.SCALED:
                 yield guarded(plugin.NAME, plugin.score, prepared, self.cycle.view, rows)
 
-    def _total(self, rows: Rows) -> Int64s:
+    def _rejected(self, rows: Rows) -> Codes:
+        """Return a nonzero value for each of `rows` that a filter rejects."""
+        view, custom, rejected = self.cycle.view, self.cycle.profile.custom, np.zeros(len(rows), np.uint8)
+        for plugin, _, prepared in self.cycle.cycle_state.filters:
+            if plugin.NAME in custom:
+                rejected |= on_feasible(plugin.filter, prepared, view, rows, rejected)
+            else:
+                rejected |= guarded(plugin.NAME, plugin.filter, prepared, view, rows)
+        return rejected
+
+    def _total(self, rows: Rows, rejected: Codes) -> Int64s:
         total = np.zeros(len(rows), np.int64)
         for plugin, weight, prepared in self._scores:
-            if not plugin.SCALED:
+            if plugin.NAME in self.cycle.profile.custom:
+                total += on_feasible(plugin.score, prepared, self.cycle.view, rows, rejected) * weight
+            elif not plugin.SCALED:
                 raw = guarded(plugin.NAME, plugin.score, prepared, self.cycle.view, rows)
                 total += guarded(plugin.NAME, plugin.scale, raw, 0, 0) * weight
         return total

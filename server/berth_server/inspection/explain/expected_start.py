@@ -20,6 +20,7 @@ from berth_server.objects.timestamps import instant
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.standing.forecast import declared_end
+from berth_server.queue.key import QueueKey
 from berth_server.state.view import Rows
 
 HORIZON_SECONDS: Final = 366 * 86400.0
@@ -70,10 +71,10 @@ class _Forecast:
         cells = np.ix_(np.array([columns.resources[resource] for resource, _ in item.requests], np.intp), rows)
         free = view.free()
         self.rival_seconds = 0.0
-        self._item = item
+        self._cycle, self._item = cycle, item
         self._class_keys = [(plugin, plugin.class_key(item)) for plugin in cycle.profile.filters]
         self._now = now
-        self._turn = _turn(item) if queued else (-item.priority, float("inf"), "")
+        self._turn = _turn(cycle, item) if queued else (_turn(cycle, item)[0], float("inf"), "")
         self._needs = self._amounts(item)
         self._free: dict[str, list[int]] = dict(
             zip((columns.uids[row] for row in rows), free[cells].T.tolist(), strict=True)
@@ -94,7 +95,7 @@ class _Forecast:
         An item that the filters treat differently may fit first, whatever its position in the queue.
         """
         amounts = self._amounts(other)
-        follows = other.group is None and _turn(other) > self._turn and self._is_alike(other)
+        follows = other.group is None and _turn(self._cycle, other) > self._turn and self._is_alike(other)
         if not follows and _covers(self._largest_capacity, amounts):
             self.rival_seconds += other.max_run_time or float("inf")
             self._largest_rival = list(map(max, self._largest_rival, amounts))
@@ -152,8 +153,8 @@ def _short_of_room_only(cycle: Cycle) -> Rows | None:
     return np.flatnonzero(np.isin(codes, [code for code, found in nearest.items() if found and found.lacks]))
 
 
-def _turn(item: Item) -> tuple[int, float, str]:
-    return -item.priority, item.arrival, item.uid
+def _turn(cycle: Cycle, item: Item) -> tuple[int, float, str]:
+    return QueueKey(item.uid, item.pool, item.priority, item.arrival, sort_key=cycle.profile.sort_key(item)).order
 
 
 def _covers(have: Sequence[int], needs: Sequence[int]) -> bool:

@@ -51,12 +51,14 @@ class PodKind(Kind):
     def translate(self, resource: Resource, *, monotonic: float, before: Item | None) -> Seen:  # noqa: ARG002 -- see Kind
         """See Kind."""
         if isinstance(resource, Pod):
-            return item_of(resource, before=before)
+            return self.kept.added_to(item_of(resource, before=before), resource)
         if isinstance(resource, policies.PolicyResource):
             return policies.policy_of(resource)
         if isinstance(resource, PodDisruptionBudget):
             return budget_of(resource)
-        return candidate_of(resource) if isinstance(resource, Node) else related_of(resource)
+        return (
+            self.kept.added_to(candidate_of(resource), resource) if isinstance(resource, Node) else related_of(resource)
+        )
 
     def is_assigned(self, resource: Resource, candidate: Candidate) -> bool:
         """See Kind. Compares only the Node's name, because a Pod does not record the Node's UID."""

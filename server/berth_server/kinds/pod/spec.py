@@ -102,6 +102,8 @@ class PodNeeds:
     ephemeral: tuple[ClaimUse, ...] = ()
     """The claims of ephemeral volumes, which the Pod must own. They are also in `claims`."""
     disks: tuple[InlineDisk, ...] = ()
+    metadata: tuple[str | int | None, ...] = field(default=(), metadata=PSEUDONYM)
+    """What custom plugins read of the metadata. See `framework.metadata`."""
 
     @property
     def requests(self) -> Requests:

@@ -40,9 +40,9 @@ class RunKind(Kind):
     def translate(self, resource: Resource, *, monotonic: float, before: Item | None) -> Seen:
         """See Kind."""
         if isinstance(resource, Run):
-            return item_of(resource, monotonic=monotonic, before=before)
+            return self.kept.added_to(item_of(resource, monotonic=monotonic, before=before), resource)
         if isinstance(resource, Pod):
-            return candidate_of(resource)
+            return self.kept.added_to(candidate_of(resource), resource)
         if isinstance(resource, Node):
             return node_of(resource)
         return workspace_of(resource) if isinstance(resource, PersistentWorkspace) else None

@@ -9,6 +9,7 @@ This module does not decide eligibility or placement.
 """
 
 from collections.abc import Callable
+import dataclasses
 from dataclasses import dataclass
 from fractions import Fraction
 from functools import lru_cache
@@ -21,6 +22,7 @@ from berth_server.objects.faults import INVALID_AFFINITY, Fault, Faults, shown
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_REQUEST, parse_quantity
 from berth_server.objects.selectors import Selector, compile_selector
+from berth_server.objects.sensitive import PSEUDONYM
 
 T = TypeVar("T")
 WeightedSelector = tuple[int, Selector]
@@ -66,6 +68,8 @@ class ParsedSpec:
     retry_backoff_seconds: float
     fault: Fault | None
     """The error that prevents the Run from being placed, if any."""
+    metadata: tuple[str | int | None, ...] = dataclasses.field(default=(), metadata=PSEUDONYM)
+    """What custom plugins read of the metadata. See `framework.metadata`."""
 
 
 def parsed(item: Item) -> ParsedSpec:

@@ -162,6 +162,15 @@ class Reader:
             raise invalid_field("read.profile", f"no profile {profile!r}; this server has {', '.join(self.engines)}")
         return engines
 
+    @property
+    def sorts_queue(self) -> bool:
+        """Whether a QueueSort plugin orders the queue."""
+        return any(each.profile.queue_order is not None for each in self.engines_of("").values())
+
+    def sort_key(self, item: Item) -> int:
+        """Return the item's place in the queue among those of its priority. Smaller goes first."""
+        return self.engine("", item.kind).profile.sort_key(item)
+
     def signature(self, item: Item) -> tuple[Hashable, ...]:
         """Return the values of the item that the default profile's filters read. Raises PluginError."""
         view = self.state.view(item)

@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from berth_server.api import results
-from berth_server.api.errors import PlacementError
+from berth_server.api.errors import PlacementError, plugin_failed
 from berth_server.api.requests import PlanRequest, existing
-from berth_server.framework.contracts import PluginError
+from berth_server.framework.contracts import CustomPluginError, PluginError
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.eligibility import (
     Ineligibility,
@@ -102,6 +102,8 @@ class Planner:
         # 3. PreFilter, Filter and Score.
         try:
             row, diagnosis = self._filter_and_score(cycle, request.read.profile)
+        except CustomPluginError as error:
+            return CycleResult(CycleStatus.SELECTION_ERROR, plugin_failed(error.plugin, str(error)), message=str(error))
         except PluginError as error:
             return CycleResult(CycleStatus.SELECTION_ERROR, error)
 

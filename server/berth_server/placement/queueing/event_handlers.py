@@ -137,7 +137,7 @@ class EventHandlers:
         if self._groups.has(item):
             self._queue.remove(item.uid, self._reader.clock.monotonic())
             return
-        key = QueueKey(item.uid, item.pool, item.priority, item.arrival)
+        key = QueueKey(item.uid, item.pool, item.priority, item.arrival, sort_key=self._reader.sort_key(item))
         self._queue.add(key, self._reader.clock.monotonic(), reset=reset)
         self._notifier.notify()
 

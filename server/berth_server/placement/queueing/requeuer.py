@@ -190,8 +190,9 @@ class Requeuer:
     def _report(self, attempt: Attempt, requeue: Requeue) -> None:
         """Report in the items' status why they are pending. Members of an incomplete group get no message."""
         result, item = attempt.result, self._reader.state.items.get(attempt.uid)
+        plugin_failed = result.status is CycleStatus.SELECTION_ERROR and item is not None and bool(result.message)
         if not isinstance(requeue, (Unschedulable, Held, Error)) or (
-            isinstance(requeue, Error) and not requeue.refused
+            isinstance(requeue, Error) and not (requeue.refused or plugin_failed)
         ):
             return
         is_rejected = result.status is CycleStatus.UNSCHEDULABLE

@@ -1,0 +1,6 @@
+profiles:
+  - name: default
+    plugins:
+      Maintenance:
+        arguments:
+          exemptNamespaces: [kube-system]

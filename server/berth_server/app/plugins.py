@@ -1,0 +1,92 @@
+"""Wires the custom plugins that profiles name into the kinds, the engines, the metrics and the log."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from berth.plugins import Reads
+from berth_server.config.file import Config, ProfileConfig
+from berth_server.framework.contracts import PluginObserver, QueueOrder
+from berth_server.framework.custom.adapters import Adapter
+from berth_server.framework.custom.calls import problem_of
+from berth_server.framework.custom.loading import load
+from berth_server.framework.engine import Engines
+from berth_server.framework.kind import Kind
+from berth_server.framework.metadata import KeptMetadata
+from berth_server.framework.profile import Profile, ProfileError, build_all
+from berth_server.observability.logging import Log
+from berth_server.observability.metrics import Metrics
+
+
+def profiles_of(config: Config, kinds: Sequence[Kind]) -> dict[str, dict[str, Profile]]:
+    """Build every profile for each kind, with its custom plugins. Raises ProfileError."""
+    profiles = {each.name: _of_kinds(each, kinds) for each in config.profiles}
+    for later in config.profiles[1:]:
+        for choice in later.plugins:
+            if any(isinstance(each.custom.get(choice.name), QueueOrder) for each in profiles[later.name].values()):
+                first = config.profiles[0].name
+                raise ProfileError(f"{choice.path}: only the first profile orders the queue; move it to {first}")
+    return profiles
+
+
+def _of_kinds(config: ProfileConfig, kinds: Sequence[Kind]) -> dict[str, Profile]:
+    custom = {kind.NAME: [each for each in _load(config, kinds) if kind.NAME in each.kinds] for kind in kinds}
+    # A custom plugin is valid, but unused, if it is disabled or if its kinds are off.
+    used = {*_built_in(kinds), *(each.NAME for of_kind in custom.values() for each in of_kind)}
+    choices = [choice for choice in config.plugins if choice.name in used]
+    return build_all(config.name, choices, {kind.NAME: kind.PLUGINS for kind in kinds}, custom)
+
+
+def keep_metadata(config: Config, kinds: Sequence[Kind]) -> None:
+    """Make each kind keep the metadata that the custom plugins of any profile read. Raises ProfileError."""
+    plugins = [plugin for profile in config.profiles for plugin in _load(profile, kinds)]
+    for kind in kinds:
+        kind.kept = KeptMetadata(each.reads for each in plugins if kind.NAME in each.kinds)
+
+
+def names_in(engines: Engines) -> set[str]:
+    """Return the names of the custom plugins."""
+    return {name for profile in _profiles(engines) for name in profile.custom}
+
+
+def reads_in(engines: Engines) -> list[tuple[str, Reads]]:
+    """Return the name of each custom plugin, with what it reads."""
+    plugins = (each for profile in _profiles(engines) for each in profile.custom.values())
+    return list(dict.fromkeys((each.NAME, each.reads) for each in plugins))
+
+
+def observe_plugins(engines: Engines, metrics: Metrics, log: Log) -> None:
+    """Report the running time and the failures of the custom plugins from now on."""
+    observers = {name: _Observer(name, metrics, log) for name in names_in(engines)}
+    for profile in _profiles(engines):
+        for name, plugin in profile.custom.items():
+            plugin.observe(observers[name])
+
+
+@dataclass
+class _Observer(PluginObserver):
+    _name: str
+    _metrics: Metrics
+    _log: Log
+    _last: str = ""
+
+    def ran(self, seconds: float) -> None:
+        self._metrics.plugin_duration[self._name].observe(seconds)
+
+    def failed(self, error: BaseException) -> None:
+        self._metrics.plugin_errors[self._name].inc()
+        # A broken plugin fails for every item, so a repeated traceback is logged only once.
+        if (problem := problem_of(error)) != self._last:
+            self._last = problem
+            self._log.exception("a plugin failed", plugin=self._name, problem=problem)
+
+
+def _load(config: ProfileConfig, kinds: Sequence[Kind]) -> list[Adapter]:
+    return load(config.plugins, _built_in(kinds))
+
+
+def _built_in(kinds: Sequence[Kind]) -> list[str]:
+    return [factory.NAME for kind in kinds for factory in kind.PLUGINS]  # type: ignore[attr-defined]  # a plugin class
+
+
+def _profiles(engines: Engines) -> list[Profile]:
+    return [engine.profile for of_kinds in engines.values() for engine in of_kinds.values()]

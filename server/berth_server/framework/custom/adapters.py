@@ -1,0 +1,175 @@
+"""Presents a plugin of `berth.plugins` to the engine as a Filter, a Score, both, or a queue order.
+
+The prepared value and the class key are the same: the values that the plugin declares to read of the item.
+"""
+
+from typing import Any, Final
+
+import numpy as np
+
+from berth import plugins
+from berth_server.framework.contracts import Codes, Nearest, PluginError, PluginObserver
+from berth_server.framework.custom.answers import Answers, ArrayAnswers, SimpleAnswers
+from berth_server.framework.custom.calls import Caller, code_of, codes_of, score_of, scores_of, sort_key_of
+from berth_server.framework.custom.views import Values, item_values, item_view
+from berth_server.objects.changes import ChangeKind
+from berth_server.objects.faults import shown
+from berth_server.objects.item import Item
+from berth_server.queue.events import ADDED, QueueingHint, Scope
+from berth_server.state.pool import Int64s
+from berth_server.state.view import Rows, View
+
+LAST: Final = 2**63
+"""The sort key of an item for which the plugin failed. It is larger than every valid key."""
+_MAX_SORT_KEYS: Final = 16_384
+
+
+class Adapter:
+    """What all custom plugins have in common. It implements `contracts.Custom`."""
+
+    def __init__(self, name: str, plugin: Any, reads: plugins.Reads, arguments: dict[str, object]) -> None:
+        self.NAME = name
+        self.ARGUMENTS: dict[str, Any] = {}
+        self.arguments = arguments
+        self.kinds: frozenset[str] = frozenset(plugin.kinds)
+        self.reads = reads
+        self.class_key = item_values(reads)
+        self._plugin = plugin
+        self._caller = Caller(name)
+
+    def prepare(self, item: Item, view: View) -> Values:
+        """See Plugin."""
+        del view
+        return self.class_key(item)
+
+    def observe(self, observer: PluginObserver) -> None:
+        """See Custom."""
+        self._caller.observer = observer
+
+
+class FilterAdapter(Adapter):
+    """A Filter or an ArrayFilter. It implements `fast_paths.RowFilter` and `contracts.CustomFilter`."""
+
+    def __init__(self, name: str, plugin: Any, reads: plugins.Reads, arguments: dict[str, object]) -> None:
+        super().__init__(name, plugin, reads, arguments)
+        self.REASONS = reasons = tuple(plugin.reasons)
+        self.HINTS = dict.fromkeys(reasons, _hints(reads))
+        # Gangs and preemption assume that a row-local filter depends on use only as a capacity limit does. A plugin
+        # may do anything with it, so members are then tried one by one.
+        self.ROW_LOCAL = not reads.candidate_used
+        self._codes = (
+            ArrayAnswers(self._caller, reads, self._ask_array_filter, counts_nominees=True)
+            if isinstance(plugin, plugins.ArrayFilter)
+            else SimpleAnswers(self._caller, reads, self._ask_filter, counts_nominees=True)
+        )
+        self.filter = self._codes.of_rows
+        self.filter_row = self._codes.of_row
+        self.filter_tentatively = self._codes.tentative
+
+    def detail(self, prepared: Values, view: View, row: int, code: int) -> str:
+        """Show the declared labels of the candidate. Annotations may be private, so they are left out."""
+        del prepared, code
+        labels = view.pool.candidates()[row].labels or {}
+        return ", ".join(
+            f"label {key} is {shown(labels[key])}" if key in labels else f"no label {key}"
+            for key in self.reads.candidate_labels
+        )
+
+    def nearest(self, prepared: Values, view: View, rows: Rows, code: int) -> Nearest | None:
+        """Return the first row."""
+        note = self.detail(prepared, view, int(rows[0]), code)
+        return Nearest(int(rows[0]), note) if note else None
+
+    def _ask_filter(self, item: plugins.Item, candidate: plugins.Candidate) -> int:
+        return code_of(self.REASONS, self._plugin.filter(item, candidate))
+
+    def _ask_array_filter(self, item: plugins.Item, candidates: plugins.Candidates) -> Codes:
+        return codes_of(self.REASONS, self._plugin.filter(item, candidates), len(candidates))
+
+
+class ScoreAdapter(Adapter):
+    """A Score or an ArrayScore. It implements `fast_paths.RowScore`."""
+
+    DEFAULT_WEIGHT: Final = 1
+    FIXED: Final = False
+    """A row is scored only while it is feasible, which depends on its use."""
+    SCALED: Final = False
+
+    def __init__(self, name: str, plugin: Any, reads: plugins.Reads, arguments: dict[str, object]) -> None:
+        super().__init__(name, plugin, reads, arguments)
+        self._scores: Answers = (
+            ArrayAnswers(self._caller, reads, self._ask_array_score, counts_nominees=False)
+            if isinstance(plugin, plugins.ArrayScore)
+            else SimpleAnswers(self._caller, reads, self._ask_score, counts_nominees=False)
+        )
+        self.score_row = self.raw = self._scores.of_row
+
+    def score(self, prepared: Values, view: View, rows: Rows | slice) -> Int64s:
+        """See Score."""
+        return self._scores.of_rows(prepared, view, rows).astype(np.int64)
+
+    def normalize(self, keys: Int64s) -> Int64s:
+        """Return the keys, which are already scores."""
+        return keys
+
+    def scale(self, keys: Int64s, low: int, high: int) -> Int64s:
+        """Return the keys, which are already scores."""
+        del low, high
+        return keys
+
+    def _ask_score(self, item: plugins.Item, candidate: plugins.Candidate) -> int:
+        return score_of(self._plugin.score(item, candidate))
+
+    def _ask_array_score(self, item: plugins.Item, candidates: plugins.Candidates) -> Codes:
+        return scores_of(self._plugin.score(item, candidates), len(candidates))
+
+
+class SortAdapter(Adapter):
+    """A QueueSort. It implements `contracts.QueueOrder`."""
+
+    def __init__(self, name: str, plugin: Any, reads: plugins.Reads, arguments: dict[str, object]) -> None:
+        super().__init__(name, plugin, reads, arguments)
+        self._sort_keys: dict[Values, int] = {}
+
+    def sort_key(self, item: Item) -> int:
+        """See QueueOrder."""
+        values = self.class_key(item)
+        key = self._sort_keys.get(values)
+        if key is None:
+            try:
+                key = self._caller.run(self._ask_sort_key, values)
+            except PluginError:
+                key = LAST
+            if len(self._sort_keys) >= _MAX_SORT_KEYS:
+                self._sort_keys.clear()
+            self._sort_keys[values] = key
+        return key
+
+    def _ask_sort_key(self, values: Values) -> int:
+        return sort_key_of(self._plugin.sort_key(item_view(self.reads, values)))
+
+
+def adapted(name: str, plugin: plugins.Plugin, reads: plugins.Reads, arguments: dict[str, object]) -> Adapter:
+    """Return an adapter with each role that the plugin has."""
+    roles = {
+        FilterAdapter: plugins.Filter | plugins.ArrayFilter,
+        ScoreAdapter: plugins.Score | plugins.ArrayScore,
+        SortAdapter: plugins.QueueSort,
+    }
+    cls = type(name, tuple(adapter for adapter, role in roles.items() if isinstance(plugin, role)), {})
+    adapter: Adapter = cls(name, plugin, reads, arguments)
+    return adapter
+
+
+def _hints(reads: plugins.Reads) -> frozenset[QueueingHint]:
+    """Return the events after which a value in `reads` may differ. A change of the item itself always requeues it."""
+    hints = {ADDED}
+    if reads.candidate_labels or reads.candidate_annotations:
+        hints.add(QueueingHint(ChangeKind.CANDIDATE_CHANGED, Scope.POOL))
+    if reads.candidate_capacity:
+        hints.add(QueueingHint(ChangeKind.CANDIDATE_CAPACITY, Scope.POOL))
+    if reads.candidate_used:
+        # More use can help too, for example with a plugin that avoids empty Nodes.
+        hints.add(QueueingHint(ChangeKind.CAPACITY_RELEASED, Scope.POOL))
+        hints.add(QueueingHint(ChangeKind.TARGET_ADDED, Scope.NAMESPACE))
+    return frozenset(hints)

@@ -1,0 +1,192 @@
+"""Caches a plugin's answers (filter codes or scores) by the values that it declares to read.
+
+There are two levels, and neither needs to be told about changes:
+
+- A table has the answers for one class of items on one pool. It is a facet of the pool, so it is dropped when a name,
+  label or annotation changes. It stores the capacity and use that each answer was computed from, and compares them on
+  every read, so it also serves the views of trials and of gangs.
+- The memo of a simple-form plugin is keyed by all the values that the plugin saw. It refills dropped tables.
+"""
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import Any, Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from berth.plugins import Reads
+from berth_server.framework.contracts import Codes, PluginError
+from berth_server.framework.custom.calls import Caller
+from berth_server.framework.custom.views import Values, candidate_values, candidate_view, candidates_view, item_view
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.quantity import MAX_UNITS
+from berth_server.state.pool import Int64s
+from berth_server.state.view import Rows, View
+
+MAX_TABLES: Final = 64
+MAX_MEMO: Final = 65_536
+_UNKNOWN: Final = 255
+
+
+@dataclass(slots=True)
+class _Table:
+    answers: Codes
+    """The answer for each slot, or _UNKNOWN."""
+    amounts: Int64s
+    """int64[K, slots]: the K capacities and uses from which each answer was computed."""
+
+
+@dataclass
+class _Slots:
+    """A pool's declared names, labels and annotations. Rows share a slot if the plugin cannot tell them apart."""
+
+    of_row: Rows
+    values: list[Values]
+    tables: dict[Values, _Table] = field(default_factory=dict)
+
+    @cached_property
+    def columns(self) -> NDArray[np.object_]:
+        """`values`, with one line for each declared name, label or annotation."""
+        return np.array(self.values, object).T
+
+
+class Answers:
+    """The cache of one plugin method. Subclasses call the plugin."""
+
+    def __init__(self, caller: Caller, reads: Reads, *, counts_nominees: bool) -> None:
+        """With `counts_nominees`, use includes the capacity that is held for nominated items, as filters need."""
+        self._caller, self._reads, self._counts_nominees = caller, reads, counts_nominees
+        self._width = len(reads.candidate_capacity) + len(reads.candidate_used)
+
+    def of_rows(self, item: Values, view: View, rows: Rows | slice) -> Codes:
+        """Return the answer for each of `rows`. Raises PluginError."""
+        slots = view.facet(self, self._slots)
+        at = slots.of_row[rows]
+        table = slots.tables.get(item) or self._table(slots, item)
+        answers = table.answers.take(at)
+        stale, amounts = answers == _UNKNOWN, self._amounts(view, rows, len(at))
+        for now, then in zip(amounts, table.amounts, strict=True):
+            stale |= now != then.take(at)
+        if not stale.any():
+            return answers
+        missing, first = np.unique(at[stale], return_index=True)
+        amounts = amounts[:, stale][:, first]
+        table.answers[missing] = self._caller.run(self._compute, item, slots, missing, amounts)
+        table.amounts[:, missing] = amounts
+        return table.answers.take(at)
+
+    def of_row(self, item: Values, view: View, row: int) -> int:
+        """Return the answer for one row. Raises PluginError."""
+        return int(self.of_rows(item, view, slice(row, row + 1))[0])
+
+    def tentative(self, item: Values, view: View, rows: Rows) -> Codes:
+        """Like `of_rows`, for rows that other filters reject. The answer is 0 where the plugin fails."""
+        slots = view.facet(self, self._slots)
+        at, amounts = slots.of_row[rows], self._amounts(view, rows, len(rows))
+        distinct, first, back = np.unique(at, return_index=True, return_inverse=True)
+        amounts, answers = amounts[:, first], np.zeros(len(distinct), np.uint8)
+        # Split a batch that fails, so that one candidate does not hide the answers for the others.
+        batches = [(0, len(distinct))] if len(rows) else []
+        while batches:
+            start, end = batches.pop()
+            with suppress(PluginError):
+                part = item, slots, distinct[start:end], amounts[:, start:end]
+                answers[start:end] = self._caller.run(self._compute, *part, counts_errors=False)
+                continue
+            if end - start > 1:
+                batches += [(start, (start + end) // 2), ((start + end) // 2, end)]
+        return answers[back]
+
+    def _compute(self, item: Values, slots: _Slots, at: Rows, amounts: Int64s) -> Sequence[int] | Codes:
+        """Ask the plugin about the slots `at`, which have the capacities and uses `amounts`."""
+        raise NotImplementedError
+
+    def _slots(self, candidates: Sequence[Candidate]) -> _Slots:
+        values = [candidate_values(self._reads, each) for each in candidates]
+        if self._width:
+            return _Slots(np.arange(len(values)), values)
+        numbers: dict[Values, int] = {}
+        return _Slots(np.array([numbers.setdefault(each, len(numbers)) for each in values], np.intp), list(numbers))
+
+    def _table(self, slots: _Slots, item: Values) -> _Table:
+        if len(slots.tables) >= MAX_TABLES:
+            del slots.tables[next(iter(slots.tables))]
+        size = len(slots.values)
+        slots.tables[item] = _Table(np.full(size, _UNKNOWN, np.uint8), np.zeros((self._width, size), np.int64))
+        return slots.tables[item]
+
+    def _amounts(self, view: View, rows: Rows | slice, count: int) -> Int64s:
+        reads, columns = self._reads, view.columns
+        amounts = np.zeros((self._width, count), np.int64)
+        for line, resource in enumerate(reads.candidate_capacity):
+            if (index := columns.resources.get(resource)) is not None:
+                amounts[line] = np.maximum(columns.capacity[index][rows], 0)
+        for line, resource in enumerate(reads.candidate_used, len(reads.candidate_capacity)):
+            if (index := columns.resources.get(resource)) is not None:
+                amounts[line] = view.used[index][rows]
+                if self._counts_nominees and view.nominated is not None:
+                    amounts[line] += np.minimum(view.nominated[index][rows], MAX_UNITS - amounts[line])
+        return amounts
+
+
+class SimpleAnswers(Answers):
+    """The answers of a Filter or Score. `ask` takes the views of an item and a candidate."""
+
+    def __init__(self, caller: Caller, reads: Reads, ask: Callable[[Any, Any], int], *, counts_nominees: bool) -> None:
+        super().__init__(caller, reads, counts_nominees=counts_nominees)
+        self._ask = ask
+        self._memo: dict[tuple[Values, Values], int] = {}
+
+    def of_row(self, item: Values, view: View, row: int) -> int:
+        """See Answers. This avoids numpy, because the class cache calls it for every decision."""
+        slots = view.facet(self, self._slots)
+        values = slots.values[slots.of_row.item(row)]
+        if self._width:
+            values += self._amounts_of_row(view, row)
+        answer = self._memo.get((item, values))
+        return self._caller.run(self._memoized, item, [values])[0] if answer is None else answer
+
+    def _compute(self, item: Values, slots: _Slots, at: Rows, amounts: Int64s) -> list[int]:
+        pairs = zip(at.tolist(), amounts.T.tolist(), strict=True)
+        return self._memoized(item, [(*slots.values[slot], *numbers) for slot, numbers in pairs])
+
+    def _memoized(self, item: Values, candidates: list[Values]) -> list[int]:
+        memo, reads, shown, answers = self._memo, self._reads, None, []
+        for values in candidates:
+            answer = memo.get((item, values))
+            if answer is None:
+                shown = item_view(reads, item) if shown is None else shown
+                answer = self._ask(shown, candidate_view(reads, values))
+                if len(memo) >= MAX_MEMO:
+                    memo.clear()
+                memo[item, values] = answer
+            answers.append(answer)
+        return answers
+
+    def _amounts_of_row(self, view: View, row: int) -> tuple[int, ...]:
+        columns, held, amounts = view.columns, view.nominated if self._counts_nominees else None, []
+        for resource in self._reads.candidate_capacity:
+            index = columns.resources.get(resource)
+            amounts.append(0 if index is None else max(columns.capacity.item(index, row), 0))
+        for resource in self._reads.candidate_used:
+            index = columns.resources.get(resource)
+            used = 0 if index is None else view.used.item(index, row) + (0 if held is None else held.item(index, row))
+            amounts.append(min(used, MAX_UNITS))
+        return tuple(amounts)
+
+
+class ArrayAnswers(Answers):
+    """The answers of an ArrayFilter or ArrayScore. `ask` takes the views of an item and of many candidates."""
+
+    def __init__(
+        self, caller: Caller, reads: Reads, ask: Callable[[Any, Any], Codes], *, counts_nominees: bool
+    ) -> None:
+        super().__init__(caller, reads, counts_nominees=counts_nominees)
+        self._ask = ask
+
+    def _compute(self, item: Values, slots: _Slots, at: Rows, amounts: Int64s) -> Codes:
+        columns = [*(each.take(at) for each in slots.columns), *(each.copy() for each in amounts)]
+        return self._ask(item_view(self._reads, item), candidates_view(self._reads, columns, len(at)))

@@ -1,0 +1,107 @@
+"""Runs a plugin's own code: measures it, checks what it returns, and turns every failure into a PluginError."""
+
+import reprlib
+from collections.abc import Callable, Mapping, Sequence
+from numbers import Integral, Real
+from time import perf_counter
+from typing import Any, Final, TypeVar
+
+import numpy as np
+
+from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, CustomPluginError, PluginObserver
+
+T = TypeVar("T")
+_MAX_PROBLEM: Final = 200
+_MAX_SORT_KEY: Final = 2**63
+
+
+class BadAnswerError(Exception):
+    """A plugin returned something that its interface does not allow."""
+
+
+class Caller:
+    """Calls one plugin. `observer` is replaced when the metrics exist."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.observer = PluginObserver()
+
+    def run(self, call: Callable[..., T], *arguments: Any, counts_errors: bool = True) -> T:
+        """Return `call(*arguments)`. Raises PluginError."""
+        began = perf_counter()
+        try:
+            return call(*arguments)
+        except KeyboardInterrupt:
+            raise
+        except BaseException as error:  # a plugin's sys.exit() must not stop the server
+            if counts_errors:
+                self.observer.failed(error)
+            raise CustomPluginError(self.name, problem_of(error)) from error
+        finally:
+            self.observer.ran(perf_counter() - began)
+
+
+def problem_of(error: BaseException) -> str:
+    """Describe an exception in one short, printable line, which may end up in a status message."""
+    try:
+        text = str(error)
+    except Exception:  # noqa: BLE001 - the exception class is the plugin's
+        text = ""
+    if not isinstance(error, BadAnswerError):
+        text = f"{type(error).__name__}: {text}" if text else type(error).__name__
+    text = "".join(each if each.isprintable() else " " for each in text[: _MAX_PROBLEM + 1])
+    return text if len(text) <= _MAX_PROBLEM else f"{text[: _MAX_PROBLEM - 3]}..."
+
+
+def code_of(reasons: Sequence[str], answer: object) -> int:
+    """Convert the answer of a Filter to a code."""
+    if answer is None:
+        return 0
+    if isinstance(answer, str) and answer in reasons:
+        return reasons.index(answer) + 1
+    raise BadAnswerError(f"filter returned {reprlib.repr(answer)}; it must return None or one of {', '.join(reasons)}")
+
+
+def codes_of(reasons: Sequence[str], answer: object, count: int) -> Codes:
+    """Convert the answer of an ArrayFilter to codes."""
+    if not isinstance(answer, Mapping):
+        raise BadAnswerError(f"filter returned {_described(answer)}; it must return a dict of arrays by reason")
+    for reason, mask in answer.items():
+        if reason not in reasons:
+            raise BadAnswerError(f"filter returned the reason {reprlib.repr(reason)}; it has {', '.join(reasons)}")
+        if not isinstance(mask, np.ndarray) or mask.dtype != np.bool_ or mask.shape != (count,):
+            raise BadAnswerError(f"filter returned {_described(mask)} for {reason}; it must be bool[{count}]")
+    codes = np.zeros(count, np.uint8)
+    for code in range(len(reasons), 0, -1):
+        if reasons[code - 1] in answer:
+            codes[answer[reasons[code - 1]]] = code
+    return codes
+
+
+def score_of(answer: Any) -> int:
+    """Convert the answer of a Score to an integer."""
+    is_number = type(answer) is int or (isinstance(answer, Real) and not isinstance(answer, bool))
+    if is_number and 0 <= answer <= MAX_NODE_SCORE:
+        return int(answer)
+    raise BadAnswerError(f"score returned {reprlib.repr(answer)}; it must return a number from 0 to {MAX_NODE_SCORE}")
+
+
+def scores_of(answer: object, count: int) -> Codes:
+    """Convert the answer of an ArrayScore to integers."""
+    if not isinstance(answer, np.ndarray) or answer.dtype.kind not in "iuf" or answer.shape != (count,):
+        raise BadAnswerError(f"score returned {_described(answer)}; it must return an array of {count} numbers")
+    values = np.asarray(answer)
+    if len(outside := values[~((values >= 0) & (values <= MAX_NODE_SCORE))]):
+        raise BadAnswerError(f"score returned {outside[0]}; it must return numbers from 0 to {MAX_NODE_SCORE}")
+    return values.astype(np.uint8)
+
+
+def sort_key_of(answer: Any) -> int:
+    """Convert the answer of a QueueSort to an integer."""
+    if isinstance(answer, Integral) and -_MAX_SORT_KEY <= int(answer) < _MAX_SORT_KEY:
+        return int(answer)
+    raise BadAnswerError(f"sort_key returned {reprlib.repr(answer)}; it must return a 64-bit integer")
+
+
+def _described(value: object) -> str:
+    return f"{value.dtype}{list(value.shape)}" if isinstance(value, np.ndarray) else reprlib.repr(value)

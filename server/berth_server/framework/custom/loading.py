@@ -1,0 +1,128 @@
+"""Finds the custom plugins that a profile names, imports them, and validates their declarations and arguments.
+
+Nothing is imported unless a profile names it. Every mistake is a ProfileError that starts with its path in the config
+file.
+"""
+
+import dataclasses
+import inspect
+import re
+from collections.abc import Collection, Iterable, Mapping
+from importlib.metadata import EntryPoint, entry_points
+from typing import Any, Final, get_type_hints
+
+import msgspec
+
+from berth import plugins
+from berth_server.config.file import PluginConfig
+from berth_server.framework.custom.adapters import Adapter, adapted
+from berth_server.framework.custom.calls import problem_of
+from berth_server.framework.profile import ProfileError
+
+GROUP: Final = "berth.plugins"
+MAX_REASONS: Final = 16
+_KINDS: Final = ("Pod", "Run")
+_REASON: Final = re.compile(r"[A-Z][A-Za-z0-9]{0,62}")
+_ROLES: Final = (plugins.Filter, plugins.Score, plugins.ArrayFilter, plugins.ArrayScore, plugins.QueueSort)
+
+
+def load(choices: Iterable[PluginConfig], built_in: Collection[str]) -> list[Adapter]:
+    """Return the enabled custom plugins among `choices`, in their order. `built_in` are the other plugins' names."""
+    wanted = [choice for choice in choices if choice.name not in built_in]
+    installed = entry_points(group=GROUP) if wanted else ()
+    found = []
+    for choice in wanted:
+        points = [point for point in installed if point.name == choice.name]
+        if not points:
+            known = ", ".join([*built_in, *sorted({point.name for point in installed})])
+            raise ProfileError(
+                f"{choice.path}: unknown plugin {choice.name!r}; known plugins: {known}. "
+                f"To add one, install the package that has it in the entry-point group {GROUP}"
+            )
+        if len(values := sorted({point.value for point in points})) > 1:
+            raise ProfileError(f"{choice.path}: several packages have this plugin ({', '.join(values)}); keep only one")
+        if choice.enabled:
+            found.append(_built(choice, _imported(choice, points[0])))
+    return found
+
+
+def _imported(choice: PluginConfig, point: EntryPoint) -> Any:
+    try:
+        cls = point.load()
+    except (Exception, SystemExit) as error:
+        raise ProfileError(f"{choice.path}: cannot import {point.value}: {problem_of(error)}") from error
+    if not (isinstance(cls, type) and issubclass(cls, _ROLES)):
+        bases = ", ".join(role.__name__ for role in _ROLES)
+        raise ProfileError(f"{choice.path}: {point.value} must be a class that derives from one of {bases}")
+    if problem := _class_problem(cls):
+        raise ProfileError(f"{choice.path}: {point.value} {problem}")
+    return cls
+
+
+def _class_problem(cls: Any) -> str:
+    if inspect.isabstract(cls):
+        return f"must define {', '.join(sorted(cls.__abstractmethods__))}"
+    for simple, array in ((plugins.Filter, plugins.ArrayFilter), (plugins.Score, plugins.ArrayScore)):
+        if issubclass(cls, simple) and issubclass(cls, array):
+            return f"must derive from either {simple.__name__} or {array.__name__}"
+    for name in ("filter", "score", "sort_key"):
+        if inspect.iscoroutinefunction(getattr(cls, name, None)):
+            return f"must not define {name} as async: a plugin does no I/O"
+    if declarations := {"kinds", "reads", "reasons"} & {field.name for field in dataclasses.fields(cls)}:
+        return f"must not annotate {min(declarations)}, because that makes it an argument"
+    if not _is_list(cls.kinds) or not set(cls.kinds) <= set(_KINDS):
+        return f"must set kinds to a list of {' or '.join(_KINDS)} or both"
+    if issubclass(cls, plugins.Filter | plugins.ArrayFilter):
+        reasons = cls.reasons
+        if not _is_list(reasons) or not all(map(_REASON.fullmatch, reasons)) or len(set(reasons)) < len(reasons):
+            return 'must set reasons to a list of distinct CamelCase words, such as ["UnderMaintenance"]'
+        if len(reasons) > MAX_REASONS:
+            return f"has {len(reasons)} reasons; the limit is {MAX_REASONS}"
+    return ""
+
+
+def _is_list(value: object) -> bool:
+    return isinstance(value, list | tuple) and bool(value) and all(isinstance(each, str) for each in value)
+
+
+def _built(choice: PluginConfig, cls: Any) -> Adapter:
+    try:
+        plugin = cls(**_arguments(choice, cls))
+        reads = plugin.reads
+    except ProfileError:
+        raise
+    except ValueError as error:
+        raise ProfileError(f"{choice.path}.arguments: {problem_of(error).removeprefix('ValueError: ')}") from None
+    except (Exception, SystemExit) as error:
+        raise ProfileError(f"{choice.path}: cannot create the plugin: {problem_of(error)}") from error
+    if not isinstance(reads, plugins.Reads):
+        raise ProfileError(f"{choice.path}: {cls.__name__}.reads must be a Reads, or a property that returns one")
+    arguments = {key: getattr(plugin, field.name) for key, field in _fields(cls).items()}
+    return adapted(choice.name, plugin, reads, arguments)
+
+
+def _arguments(choice: PluginConfig, cls: Any) -> dict[str, object]:
+    """Return the profile's arguments by field name, converted to the fields' types."""
+    fields, types, found = _fields(cls), get_type_hints(cls), {}
+    for key, value in choice.arguments.items():
+        path = f"{choice.path}.arguments.{key}"
+        if key not in fields:
+            known = ", ".join(fields) or "none"
+            raise ProfileError(f"{path}: unknown argument of {choice.name}; known arguments: {known}")
+        try:
+            found[fields[key].name] = msgspec.convert(value, types[fields[key].name])
+        except msgspec.ValidationError as error:
+            raise ProfileError(f"{path}: {error}") from None
+    for key, field in fields.items():
+        if field.name not in found and field.default is field.default_factory is dataclasses.MISSING:
+            raise ProfileError(f"{choice.path}.arguments.{key}: is required")
+    return found
+
+
+def _fields(cls: Any) -> Mapping[str, dataclasses.Field[Any]]:
+    """Return the arguments by their names in the config file, which are in camelCase like all its keys."""
+    return {
+        re.sub(r"(?<=[^_])_(.)", lambda found: found[1].upper(), field.name): field
+        for field in dataclasses.fields(cls)
+        if field.init
+    }
