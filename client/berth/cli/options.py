@@ -89,14 +89,14 @@ def _with_session(command: F, *, is_read: bool) -> F:
         default="",
         hidden=not is_read,
         metavar="FILE",
-        help="Kubeconfig file to use; implies --cluster kubernetes.",
+        help="Kubeconfig; implies --cluster kubernetes.",
     )
     @click.option(
         "--config",
         default="",
         hidden=not is_read,
         metavar="FILE",
-        help="With --cluster: use the profiles of this server configuration.",
+        help="Server configuration, for --cluster.",
     )
     @click.option(
         "-s", "--server", metavar="HOST:PORT", help="Server address, or unix:///PATH.  [default: 127.0.0.1:50051]"

@@ -115,6 +115,7 @@ WITH_LINES: Final = [
     document
     for document in markdown.documents()
     if any(not line.command.startswith(_SERVER) for line in lines(document))
+    and document.name != "write-a-plugin.md"  # it needs its plugin installed; tests/unit/plugins runs it
 ]
 
 

@@ -171,7 +171,7 @@ def test_every_flag_is_described() -> None:
 def test_every_metric_is_described() -> None:
     """docs/reference/observability.md has each family with its type and labels, in any order."""
     registry = CollectorRegistry()
-    metrics = Metrics(registry, rejections=[("Plugin", "Reason")], resources={"Run": "runs"})
+    metrics = Metrics(registry, rejections=[("Plugin", "Reason")], resources={"Run": "runs"}, plugins=["Plugin"])
     metrics.set_build("1.0.0")
     metrics.call_observer("service", "Method")("OK", 0.1)
     want = {}

@@ -19,6 +19,8 @@ WANT_FAMILIES = {
     "kruntimes_scheduler_pending_run_wakeups": "counter",
     "berth_queue_activations": "counter",
     "berth_scheduling_cycle_duration_seconds": "histogram",
+    "berth_plugin_duration_seconds": "histogram",
+    "berth_plugin_errors": "counter",
     "berth_pending": "gauge",
     "berth_assumed": "gauge",
     "berth_assumed_oldest_age_seconds": "gauge",
