@@ -72,7 +72,7 @@ async def possible(context: PlacementContext, group: Tree, places: Sequence[Regi
     if any(context.kinds.of(item).nominated(item) for item in members):
         # A member's nomination holds capacity against the others only until that member is placed.
         return list(places)
-    is_monotone = all(context.kinds.of(item).is_independent(item) for item in members)
+    is_monotone = all(context.is_independent(item) for item in members)
     mask = await _Counter(context, places, is_monotone).possible(group)
     return [place for place, is_possible in zip(places, mask, strict=True) if is_possible]
 
