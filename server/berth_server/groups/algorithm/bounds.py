@@ -62,7 +62,10 @@ def passing(cycle: Cycle, *, is_monotone: bool) -> Mask:
     for plugin, _, prepared in cycle.cycle_state.filters:
         if is_monotone or plugin.ROW_LOCAL:
             rows = np.flatnonzero(mask)
-            mask[rows] = guarded(plugin.NAME, plugin.filter, prepared, cycle.view, rows) == 0
+            # If filters were left out, a custom filter may see rows that they reject.
+            custom = None if is_monotone else cycle.profile.custom_filters.get(plugin.NAME)
+            call = plugin.filter if custom is None else custom.filter_tentatively
+            mask[rows] = guarded(plugin.NAME, call, prepared, cycle.view, rows) == 0
     return mask
 
 

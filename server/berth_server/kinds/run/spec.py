@@ -8,8 +8,8 @@ still occupies `runs: 1`.
 This module does not decide eligibility or placement.
 """
 
-from collections.abc import Callable
 import dataclasses
+from collections.abc import Callable
 from dataclasses import dataclass
 from fractions import Fraction
 from functools import lru_cache
