@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from berth.client import Client
     from berth.errors import BerthError, FieldViolation
     from berth.items import composite_pod_group, inline_group, manifest, pod, pod_group, ref, run
+    from berth.offline import OfflineClient, SyncOfflineClient
     from berth.outcomes import (
         AlreadyAssigned,
         AlreadyReserved,
@@ -37,10 +38,12 @@ __all__ = [
     "Fits",
     "Ineligible",
     "Invalid",
+    "OfflineClient",
     "Outcome",
     "Reserved",
     "StreamClient",
     "SyncClient",
+    "SyncOfflineClient",
     "Unrecognized",
     "Unschedulable",
     "batch_results",
@@ -63,6 +66,7 @@ _MODULES = {
     "Client": "berth.client",
     "StreamClient": "berth.stream",
     "SyncClient": "berth.sync",
+    **dict.fromkeys(("OfflineClient", "SyncOfflineClient"), "berth.offline"),
     **dict.fromkeys(("BerthError", "FieldViolation"), "berth.errors"),
     **dict.fromkeys(
         ("composite_pod_group", "inline_group", "manifest", "pod", "pod_group", "ref", "run"), "berth.items"

@@ -19,21 +19,34 @@ class EmbeddedError(Exception):
 async def serving(cluster: str, *more: str, driver: bool = False, config: str = "") -> AsyncIterator[str]:
     """Serve a cluster loaded from files until the block ends, and yield the server's address.
 
-    `cluster` is a file, a folder, or `-` for standard input. With `driver`, the server places all schedulable items
-    before the block begins. `more` sources are merged with it. `config` is a server configuration file, whose
-    profiles are used. Raises EmbeddedError.
+    `cluster` is a file, a folder, an archive, or `-` for standard input. With `driver`, the server places all
+    schedulable items before the block begins. `more` sources are merged with it. `config` is a server configuration
+    file, whose profiles are used. Raises EmbeddedError.
     """
     async with running(cluster, *more, driver=driver, config=config) as served:
         yield served.target
 
 
 @asynccontextmanager
-async def running(cluster: str, *more: str, driver: bool, config: str = "") -> AsyncIterator[Any]:
-    """Like `serving`, but yield the server's `EmbeddedCluster`, which `berth.testing` uses to change objects."""
+async def running(
+    cluster: str,
+    *more: str,
+    driver: bool,
+    config: str = "",
+    progress: Callable[[str], None] | None = None,
+    note: Callable[[str], None] | None = None,
+) -> AsyncIterator[Any]:
+    """Like `serving`, but yield the server's `EmbeddedCluster`, which `berth.testing` uses to change objects.
+
+    `progress` is called with a line that describes the current step. `note` is called with each remark about the
+    files, such as which were skipped; by default they are logged.
+    """
     server = _server_module("server")
     async with AsyncExitStack() as stack:
         try:
-            served = await stack.enter_async_context(server.serving(cluster, *more, driver=driver, config=config))
+            served = await stack.enter_async_context(
+                server.serving(cluster, *more, driver=driver, config=config, progress=progress, note=note)
+            )
         except server.StartError as error:
             raise EmbeddedError(str(error)) from None
         yield served

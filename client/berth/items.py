@@ -1,15 +1,17 @@
 """Builds the messages that identify items (Runs or Pods) and groups, from names, manifests or stored objects."""
 
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any
 
 from berth.manifests.exact import half_of_a_pair
+from berth.manifests.models import Model, as_json, is_snake_case
 from berth.v1 import group_service_pb2 as group_pb
 from berth.v1 import inspection_service_pb2 as inspection_pb
 from berth.v1 import queue_service_pb2 as queue_pb
 from berth.v1 import resources_pb2 as pb
 
-ItemLike = str | Mapping[str, Any] | pb.Item
+ItemLike = str | Mapping[str, Any] | Model | pb.Item
 GroupLike = str | pb.Item | inspection_pb.GroupSummary | queue_pb.PoppedItem | group_pb.PlanGroupRequest
 
 
@@ -27,11 +29,13 @@ def pod(name: str, *, namespace: str = "", uid: str = "", min_resource_version: 
     return pb.Item(pod=_key(name, namespace, uid, min_resource_version))
 
 
-def ref(stored: Mapping[str, Any]) -> pb.Item:
+def ref(stored: Mapping[str, Any] | Model) -> pb.Item:
     """Refer to a Run or Pod that the API server returned, with its uid and resourceVersion.
 
     A call with this item waits until Berth has seen that version. Raises ValueError for any other object.
     """
+    if not isinstance(stored, Mapping) or is_snake_case(stored):
+        stored = as_json(stored)
     kind, metadata = stored.get("kind"), stored.get("metadata") or {}
     if kind not in ("Run", "Pod") or not all(metadata.get(key) for key in ("name", "uid", "resourceVersion")):
         raise ValueError("berth.ref needs a stored Run or Pod: kind, metadata.name, .uid and .resourceVersion")
@@ -53,7 +57,9 @@ def composite_pod_group(
     return group_pb.PlanGroupRequest(composite_pod_group=_key(name, namespace, uid, min_resource_version))
 
 
-def inline_group(*objects: Mapping[str, Any] | tuple[Mapping[str, Any], int]) -> group_pb.PlanGroupRequest:
+def inline_group(
+    *objects: Mapping[str, Any] | Model | tuple[Mapping[str, Any] | Model, int],
+) -> group_pb.PlanGroupRequest:
     """Describe a tree of groups that need not exist, from the manifests of the groups and of their members.
 
     A member is a Run, a Pod or an object with a Pod template. `(manifest, 8)` means eight copies of a member. Raises
@@ -83,12 +89,20 @@ def to_group(group: GroupLike) -> group_pb.PlanGroupRequest:
     return request
 
 
-def manifest(content: Mapping[str, Any]) -> pb.Item:
+def manifest(content: Mapping[str, Any] | Model) -> pb.Item:
     """Describe a hypothetical Run, Pod or object with a Pod template by its manifest, for reads and dry runs.
 
+    It may be a model of the `kubernetes` client or the result of its `to_dict()`, and may contain dates and times.
     Numbers are sent as doubles, so write integers of 2^53 or more as strings. Raises ValueError for a value that JSON
     cannot represent.
     """
+    if isinstance(content, Mapping) and not is_snake_case(content):
+        with suppress(ValueError):  # most manifests need no conversion
+            return _manifest(content)
+    return _manifest(as_json(content))
+
+
+def _manifest(content: Mapping[str, Any]) -> pb.Item:
     item = pb.Item()
     try:
         item.manifest.update(content)
@@ -100,12 +114,15 @@ def manifest(content: Mapping[str, Any]) -> pb.Item:
 
 
 def to_item(item: ItemLike) -> pb.Item:
-    """Convert any ItemLike to an Item. A string is the `name` or `namespace/name` of a Run."""
+    """Convert any ItemLike to an Item.
+
+    A string is the `name` or `namespace/name` of a Run, or `pod/name` or `pod/namespace/name` for a Pod.
+    """
     if isinstance(item, pb.Item):
         return item
     if isinstance(item, str):
-        namespace, _, name = item.rpartition("/")
-        return run(name, namespace=namespace)
+        namespace, _, name = item.removeprefix("pod/").rpartition("/")
+        return (pod if item.startswith("pod/") else run)(name, namespace=namespace)
     return manifest(item)
 
 

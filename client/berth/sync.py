@@ -58,7 +58,11 @@ class SyncClient:
 
     def __enter__(self) -> Self:
         self._loop, self._pid = LoopThread("berth client"), os.getpid()
-        self.ask(Client.__aenter__)
+        try:
+            self.ask(type(self._client).__aenter__)
+        except BaseException:
+            self.close()
+            raise
         return self
 
     def __exit__(

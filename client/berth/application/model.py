@@ -17,6 +17,7 @@ _FIELD: Final = re.compile(
     r"\b(?:(?:steps\[(?P<step>\d+)\]\.)?(?:item(?=\.manifest)|inline_group)(?:\.objects(?:\[(?P<member>\d+)\])?)?"
     r"|objects\[(?P<object>\d+)\])(?:\.manifest)?\.?(?P<path>[\w.\[\]/-]*):?"
 )
+_INVALID: Final = re.compile(r"can't be placed: (?P<path>(?:spec|metadata)\.\S+): (?P<problem>.*?)\.?$")
 _Key = tuple[str, str, str]
 """The kind, namespace and name of a group."""
 
@@ -139,10 +140,25 @@ class Application:
                 entry = parts[step][int(found["member"] or 0)]
             else:
                 return found[0]
-            path = tuple(int(each) if each.isdigit() else each for each in re.findall(r"[^.\[\]]+", found["path"]))
-            return entry.origin.say(entry.locate(path), "").rstrip()
+            return entry.origin.say(entry.locate(_path(found["path"])), "").rstrip()
 
         return _FIELD.sub(place, message)
+
+    def invalid_fields(self, messages: Sequence[str]) -> list[str]:
+        """Return the file, line and problem of each field that the message about a step calls invalid."""
+        parts, lines = [part for workload in self.workloads for part in workload.parts], []
+        for part, message in zip(parts, messages, strict=False):
+            if found := _INVALID.search(message):
+                members = [each for each in part if each.manifest["kind"] not in GROUPS] or part
+                named = (each for each in members if f"/{text(each.manifest, 'metadata', 'name')}" in message)
+                entry = max(named, key=lambda each: len(text(each.manifest, "metadata", "name")), default=members[0])
+                own = TEMPLATES.get(entry.manifest["kind"], ())
+                lines.append(entry.origin.say(entry.locate((*own, *_path(found["path"]))), found["problem"]))
+        return list(dict.fromkeys(lines))
+
+
+def _path(dotted_path: str) -> Path:
+    return tuple(int(each) if each.isdigit() else each for each in re.findall(r"[^.\[\]]+", dotted_path))
 
 
 def is_tree(manifests: Sequence[JSON]) -> bool:

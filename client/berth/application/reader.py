@@ -16,6 +16,7 @@ from berth.application.values import GROUPS, JSON, TEMPLATES, api_group, get, ma
 from berth.manifests import files
 from berth.manifests.documents import Document
 from berth.manifests.faults import Fault
+from berth.manifests.models import Model, as_json
 from berth.manifests.objects import Object, objects
 from berth.manifests.places import Path
 
@@ -48,9 +49,15 @@ def read(*sources: str, namespace: str = "default", kinds: str = "", stdin: Bina
     return _Reader(found, namespace, load(kinds)).read()
 
 
-def of_manifests(manifests: Iterable[Mapping[str, Any]], *, namespace: str = "default", kinds: str = "") -> Application:
-    """Like `read`, for manifests that are already parsed."""
-    given = (Document("manifests", number, 0, dict(each), "") for number, each in enumerate(manifests, 1))
+def of_manifests(
+    manifests: Iterable[Mapping[str, Any] | Model | None], *, namespace: str = "default", kinds: str = ""
+) -> Application:
+    """Like `read`, for manifests that are already parsed. It skips None, which PyYAML makes of an empty document."""
+    given = (
+        Document("manifests", number, 0, as_json(each), "")
+        for number, each in enumerate(manifests, 1)
+        if each is not None
+    )
     return _Reader([each for document in given for each in objects(document)], namespace, load(kinds)).read()
 
 

@@ -57,10 +57,18 @@ def application_of(session: Session, files: Sequence[str], kinds: str, *, requir
     return found
 
 
-def located(application: "Application", error: "BerthError", first_step: int = 0) -> ServerError:
+def located(application: "Application", error: "BerthError", first_step: int = 0) -> CliError:
     """Convert an error about the request into one that names the file, the line and the object."""
-    message = application.located(" ".join(error.message.split()), first_step)
+    original = " ".join(error.message.split())
+    if (message := application.located(original, first_step)) != original:
+        return CliError(printable(message))
     return ServerError(error.reason or error.code.name, printable(message))
+
+
+def warn_of_invalid_fields(application: "Application", messages: Sequence[str]) -> None:
+    """Print the file and line of each field that an answer calls invalid. There is one message for each step."""
+    for line in application.invalid_fields(messages):
+        click.echo(f"warning: {line}", err=True)
 
 
 def finish(data: Any, *, blocked: bool, exit_code: bool, strict: bool, warned: bool = False) -> None:

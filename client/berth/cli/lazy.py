@@ -1,6 +1,7 @@
 """A click group that imports a command only when it runs. Listing the commands imports none of them."""
 
 import gc
+import os
 from collections.abc import Mapping
 from importlib import import_module
 from typing import Any, Final
@@ -36,6 +37,8 @@ class LazyGroup(click.Group):
 
         With the default settings, collections during imports and at exit take a sixth of a short command's run time.
         """
+        # gRPC's own log lines, such as "Got goaway", repeat what Berth's errors say or are no problem at all.
+        os.environ.setdefault("GRPC_VERBOSITY", "NONE")
         gc.set_threshold(_YOUNG)
         try:
             return super().__call__(*arguments, **named)

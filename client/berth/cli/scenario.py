@@ -10,7 +10,7 @@ from berth import items, whatif
 from berth.application import Application
 from berth.cli.candidate_specs import CandidateSpec
 from berth.cli.groups import Named, listed
-from berth.cli.inputs import located
+from berth.cli.inputs import located, warn_of_invalid_fields
 from berth.cli.manifests import subjects_of
 from berth.cli.options import ANY_GROUP
 from berth.cli.session import Session
@@ -87,6 +87,8 @@ class Scenario:
             copies=self.copies,
             profile=profile,
         )
+        if not automatic:
+            warn_of_invalid_fields(application, [each.message for each in answer.results[len(named) :]])
         return Verdict(application, answer, counting=self.count == "max", copies=bool(self.copies))
 
     async def _changes(self, client: Client, pool_namespace: str, automatic: int) -> list[pb.ClusterChange]:

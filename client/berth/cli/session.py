@@ -15,7 +15,7 @@ from berth.cli.failures import CliError, failure_of
 from berth.cli.settings import Settings
 from berth.cli.table import printable
 from berth.cli.terminal import Progress
-from berth.embedded import EmbeddedError, serving, snapshot
+from berth.embedded import EmbeddedError, snapshot
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
@@ -148,22 +148,25 @@ class Session:
             if self.kubernetes is not None:
                 target = await self._snapshot(self.kubernetes, stack, progress)
             elif self.cluster:
-                served = serving(self.cluster, *self.more, config=self.config)
-                target, credentials = await stack.enter_async_context(served), None
+                return await ask(await stack.enter_async_context(self._offline(progress)))
             client = Client(target, deadline=self.timeout, credentials=credentials)
             return await ask(await stack.enter_async_context(client))
 
-    async def _snapshot(self, source: Kubernetes, stack: AsyncExitStack, progress: Progress) -> str:
-        def show(text: str) -> None:
-            progress.text = printable(text)
+    def _offline(self, progress: Progress) -> "Client":
+        from berth.offline import OfflineClient  # noqa: PLC0415 - imports gRPC
 
+        return OfflineClient(
+            self.cluster, *self.more, deadline=self.timeout, config=self.config, progress=progress.show, note=progress.note
+        )
+
+    async def _snapshot(self, source: Kubernetes, stack: AsyncExitStack, progress: Progress) -> str:
         opened = snapshot(
             source.kubeconfig,
             source.context,
             namespace="" if source.everywhere else self.settings.namespace,
             subjects=source.subjects,
             seconds=self.timeout,
-            progress=show,
+            progress=progress.show,
             config=self.config,
         )
         target, warnings = await stack.enter_async_context(opened)
@@ -174,8 +177,6 @@ class Session:
     async def explain(self, client: "Client", item: "pb.Item", **options: Any) -> "ExplainResponse":
         """Call Explain. With `--cluster kubernetes`, omit the queue position, because the real queue is unknown."""
         answer = await client.explain(item, **options)
-        if self.cluster and self.kubernetes is None:
-            await _note_missing_claims(client, answer)
         if self.kubernetes is not None:
             answer.ClearField("queue")
             if answer.reason == "PendingEvaluation":
@@ -189,21 +190,6 @@ class Session:
         from berth.items import pod, run  # noqa: PLC0415 - imports protobuf
 
         return (pod if kind == "Pod" else run)(name, namespace=self.settings.namespace, uid=uid)
-
-
-async def _note_missing_claims(client: "Client", answer: "ExplainResponse") -> None:
-    """If a claim is not found in files that contain no claims at all, blame the files."""
-    missing = [
-        each for each in (*answer.plan.diagnosis.reasons, *answer.nearest.reasons) if each.reason == "ClaimNotFound"
-    ]
-    if not missing or any(
-        each.objects for each in (await client.server_info()).views if each.kind == "PersistentVolumeClaim"
-    ):
-        return
-    for each in missing:
-        each.nearest_miss = "the dump contains no claims"
-    answer.ClearField("would_fit_if")
-    answer.notes.append("The dump contains no claims, so the claim may exist: add `pvc,pv` and `sc` to kubectl get.")
 
 
 async def now(client: "Client") -> datetime:

@@ -8,6 +8,8 @@ from typing import Final, Self
 
 import click
 
+from berth.cli.table import printable
+
 DELAY_SECONDS: Final = 1.0
 """Work that ends sooner shows no progress."""
 _REDRAW_SECONDS: Final = 0.2
@@ -45,9 +47,20 @@ class Progress:
         if self._thread.is_alive():
             self._thread.join()
 
+    def show(self, text: str) -> None:
+        """Change the text."""
+        self.text = printable(text)
+
+    def note(self, line: str) -> None:
+        """Print a note on standard error, above the progress line."""
+        self._print(f"note: {printable(line)}")
+
     def warn(self, line: str) -> None:
         """Print a warning on standard error, above the progress line."""
-        click.echo(f"{_CLEAR_LINE if self._thread.is_alive() else ''}warning: {line}", err=True)
+        self._print(f"warning: {line}")
+
+    def _print(self, line: str) -> None:
+        click.echo(f"{_CLEAR_LINE if self._thread.is_alive() else ''}{line}", err=True)
 
     def _draw(self, delay: float) -> None:
         began = time.monotonic()

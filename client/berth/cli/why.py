@@ -105,9 +105,11 @@ def _of_files(session: Session, application: "Application", profile: str) -> "Ex
     async def ask(client: "Client") -> Explanation:
         if single is not None and not needs_simulation(application):
             try:
-                return await explained(client, session, single, profile)
+                answer = await explained(client, session, single, profile)
             except InvalidArgumentError as error:
                 raise inputs.located(application, error) from None
+            inputs.warn_of_invalid_fields(application, answer.lines[:1])
+            return answer
         verdict = await Scenario(session, application).ask(client, profile)
         first = {} if single is None else (await explained(client, session, single, profile)).data
         return Explanation(verdict.lines(remedies=True), verdict.data() | first, not verdict.answer.fits)

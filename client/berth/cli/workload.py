@@ -15,7 +15,8 @@ from berth.lint.run import lint as lint_documents
 from berth.lint.target import Target
 from berth.manifests.documents import Document
 from berth.manifests.faults import Fault, shown
-from berth.manifests.files import STDIN, read
+from berth.manifests.files import read
+from berth.manifests.sources import STDIN
 from berth.workload import NEWEST, RELEASES, Gate, Release, Rules, rules_of
 from berth.workload.releases import open_gates
 

@@ -3,15 +3,18 @@
 An item is a Run or a Pod. A candidate is where an item can go: a Runtime Pod for a Run, a Node for a Pod.
 """
 
-from collections.abc import AsyncGenerator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
 from typing import Any, Literal
 
 from berth import whatif
 from berth.client.transport import Transport, read_options
 from berth.items import ItemLike, to_item
+from berth.manifests.models import Model
 from berth.v1 import history_pb2 as history_pb
 from berth.v1 import inspection_service_pb2 as inspection_pb
 from berth.v1 import simulation_pb2 as simulation_pb
+
+Manifests = Iterable[Mapping[str, Any] | Model | None]
 
 
 class InspectionCalls(Transport):
@@ -64,9 +67,9 @@ class InspectionCalls(Transport):
 
     async def simulate(
         self,
-        *steps: whatif.StepLike | list[Mapping[str, Any]],
+        *steps: whatif.StepLike | Manifests,
         changes: Sequence[simulation_pb.ClusterChange] = (),
-        objects: Sequence[Mapping[str, Any]] = (),
+        objects: Sequence[Mapping[str, Any] | Model] = (),
         copies: int | Literal["max"] | None = None,
         profile: str = "",
         max_view_age: float | None = None,
@@ -228,14 +231,14 @@ class InspectionCalls(Transport):
 
 
 def _flattened(
-    given: Sequence[whatif.StepLike | list[Mapping[str, Any]]],
+    given: Sequence[whatif.StepLike | Manifests],
 ) -> tuple[list[simulation_pb.SimulationStep], list[Mapping[str, Any]], list[list[str]]]:
     """Expand lists of manifests. Return the steps, the objects that affect placement, and each step's caveats."""
     steps: list[simulation_pb.SimulationStep] = []
     objects: list[Mapping[str, Any]] = []
     caveats: list[list[str]] = []
     for each in given:
-        if isinstance(each, list):
+        if isinstance(each, Iterable) and not isinstance(each, str | Mapping):
             from berth.application import of_manifests  # noqa: PLC0415 - imports yaml, which is optional
 
             found = of_manifests(each)

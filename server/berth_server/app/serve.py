@@ -16,16 +16,15 @@ import structlog
 import uvloop
 
 from berth_server.app.demo.console import Console
-from berth_server.app.embedded.dumps import is_dump
 from berth_server.app.leadership import Candidacy, Lead, drive, keep_health
 from berth_server.app.stopping import Stopping, listen_for_signals
 from berth_server.app.wiring import Parts, StartError, build_parts
 from berth_server.config.addresses import TcpAddress
 from berth_server.config.file import Config
-from berth_server.config.settings import KUBERNETES, Settings
+from berth_server.config.settings import Settings
 from berth_server.driver.loop import Driver
 from berth_server.kube.client.credentials import CredentialsError
-from berth_server.kube.memory.documents import ManifestError
+from berth_server.kube.memory.errors import ManifestError
 from berth_server.observability.collector import Collector, reading_much
 from berth_server.observability.exposition import Exposition, ExpositionError, Pair, serve_metrics
 from berth_server.observability.logging import Log, configure_logging
@@ -41,8 +40,6 @@ OPEN_FILES: Final = 65_536
 
 def serve(settings: Settings, config: Config) -> None:
     """Serve until SIGINT or SIGTERM. Raises StartError for problems that the operator can fix."""
-    if settings.cluster not in (KUBERNETES, "-") and is_dump(settings.cluster):
-        raise StartError(f"{settings.cluster}: a dump cannot be served; read it with `berth VERB --cluster FILE`")
     configure_logging(settings.log_format)
     log = structlog.get_logger()
     _raise_file_limit()

@@ -43,6 +43,7 @@ from berth_server.kube.cluster import KubernetesStore
 from berth_server.kube.election.election import Election
 from berth_server.kube.election.elector import Elector
 from berth_server.kube.election.lease import LeaseClient
+from berth_server.kube.memory.bundles import Reporter
 from berth_server.kube.memory.manifests import LoadedCluster, load_cluster
 from berth_server.kube.memory.stamps import brought_to
 from berth_server.kube.memory.store import EmbeddedStore
@@ -272,10 +273,10 @@ def _from_files(
     _metrics: Metrics,
     clock: Clock,
     _replica: Replica,
-    _log: Log,
+    log: Log,
     _tracer: OtelTracer | None,
 ) -> Cluster:
-    loaded = _load(settings, scheme)
+    loaded = _load(settings, scheme, log)
     store = EmbeddedStore(scheme)
     store.load(loaded.objects)
     play = None if settings.play is None else Play(store, clock, duration=settings.play)
@@ -293,10 +294,10 @@ def _tracer(settings: Settings) -> OtelTracer | None:
         raise StartError(str(error)) from None
 
 
-def _load(settings: Settings, scheme: Scheme) -> LoadedCluster:
+def _load(settings: Settings, scheme: Scheme, log: Log) -> LoadedCluster:
     as_of = settings.as_of
     text = "" if as_of is None else as_of if isinstance(as_of, str) else format_time(as_of)
-    loaded = load_cluster(settings.cluster, scheme, as_of=text)
+    loaded = load_cluster(settings.cluster, scheme, as_of=text, reporter=Reporter(note=log.warning))
     # Shift all timestamps by the same amount, so that stale heartbeats stay stale.
     return brought_to(loaded, datetime.now(UTC)) if settings.play is not None else loaded
 

@@ -72,13 +72,15 @@ class Decoder:
             raise DecodeError(_undecodable(kind, data, f"metadata.resourceVersion {text!r} is not a number"))
         return resource
 
-    def decode_all(self, kind: str, every: Iterable[bytes | msgspec.Raw]) -> tuple[list[Resource], list[Undecodable]]:
-        """Decode objects of one kind, in order. Return the decoded objects and the failures separately."""
+    def decode_all(
+        self, kind: str, every: Iterable[bytes | msgspec.Raw | Resource]
+    ) -> tuple[list[Resource], list[Undecodable]]:
+        """Decode objects of one kind, in order, unless they are decoded. Return the objects and the failures."""
         resources: list[Resource] = []
         odd: list[Undecodable] = []
         for data in every:
             try:
-                resources.append(self.decode(kind, data))
+                resources.append(data if isinstance(data, Resource) else self.decode(kind, data))
             except DecodeError as error:
                 odd.append(error.undecodable)
         return resources, odd

@@ -1,6 +1,7 @@
 """Whole applications and custom kinds in `simulate`, `why -f` and `plan --dry-run -f`."""
 
 import json
+import re
 
 import pytest
 import yaml
@@ -173,6 +174,14 @@ def test_own_kind(cluster, tmp_path):
     ("manifest", "old", "new", "want"),
     [
         (deployment(2), "replicas: 2", "replicas: two", "Deployment/x: spec.replicas: must be an integer"),
+        (
+            deployment(2),
+            "cpu: '1'",
+            "cpu: 1x",
+            "Deployment/x: spec.template.spec.containers[0].resources.requests.cpu: ",
+        ),
+        (job_set(2, 1), "cpu: '1'", "cpu: 1x", "JobSet/x: spec.replicatedJobs[0].template.spec.template.spec.conta"),
+        (volcano(2), "cpu: '1'", "cpu: 1x", "Job/x: spec.tasks[0].template.spec.containers[0].resources.requests.cpu"),
         (job_set(2, 1), "replicas: 2", "replicas: -2", "JobSet/x: spec.replicatedJobs[0].replicas: must be an integer"),
         (
             deployment(2),
@@ -187,7 +196,13 @@ def test_messages_name_the_line(cluster, manifest, old, new, want, line_end):
     text = "kind: Secret\n---\n" + yaml.safe_dump(json.loads(json.dumps(manifest))).replace(old, new)
     line = text[: text.index(new)].count("\n") + 1
     result = cluster.ask("simulate", "-f", "-", text=text.replace("\n", line_end))
-    assert f"stdin: line {line}: {want}" in result.stderr
+    assert re.match(rf"(note: .*\n)?(error|warning): stdin: line {line}: {re.escape(want)}", result.stderr)
+
+
+@pytest.mark.parametrize("verb", ["why", "plan --dry-run"])
+def test_a_bad_quantity_in_one_pod(cluster, verb):
+    """The commands that do not simulate a single Pod name the line too."""
+    assert "stdin: line 1: Pod/p: spec.containers[0]" in ask(cluster, verb, pod_json("p", cpu="1x")).stderr
 
 
 def test_directories_and_the_size_limit(tmp_path, monkeypatch):

@@ -7,7 +7,7 @@ import pytest
 
 from berth import SyncClient
 from testkit.pods import node_json, pod_json
-from tests.unit.cli.asking import QUICKSTART, berth
+from tests.unit.cli.asking import QUICKSTART, Cluster, berth
 
 
 def test_files_are_merged_also_before_the_verb(tmp_path):
@@ -34,11 +34,47 @@ def test_a_client_raises_in_another_process(monkeypatch, tmp_path):
             client.server_info()
 
 
-def test_a_dump_without_claims_is_not_a_missing_claim():
-    pod = pod_json("p", volumes=[{"name": "d", "persistentVolumeClaim": {"claimName": "data"}}])
-    said = berth("why", "p", "-n", "ns", "--cluster", "-", text=json.dumps(node_json()) + json.dumps(pod)).stdout
-    assert "add `pvc,pv`" in said
+USER = pod_json("p", volumes=[{"name": "d", "persistentVolumeClaim": {"claimName": "data"}}])
+BOUND = {
+    "kind": "PersistentVolumeClaim",
+    "metadata": {"name": "data", "namespace": "ns", "annotations": {"pv.kubernetes.io/bind-completed": "yes"}},
+    "spec": {"volumeName": "v"},
+    "status": {"phase": "Bound"},
+}
+
+
+@pytest.mark.parametrize("command", ["why p", "why -A", "simulate pod/p", "filter pod/p", "plan --dry-run pod/p"])
+@pytest.mark.parametrize(
+    ("objects", "want"),
+    [
+        pytest.param([node_json(), USER], "contains no claims, but the cluster may: add `pvc,pv`", id="claims"),
+        pytest.param([node_json(), USER, BOUND], "contains no PersistentVolumes, but", id="volumes"),
+        pytest.param([pod_json("p")], "contains no Nodes, but the cluster may: add `nodes`", id="nodes"),
+    ],
+)
+@pytest.mark.slow
+def test_a_lacking_kind_is_not_a_missing_object(command, objects, want):
+    said = berth(*command.split(), "-n", "ns", "--cluster", "-", text="".join(map(json.dumps, objects))).output
+    assert want in said
     assert "It would fit with" not in said
+
+
+@pytest.mark.parametrize(
+    "claims",
+    [{"kind": "PersistentVolumeClaimList", "items": []}, {**BOUND, "metadata": {"name": "other"}}],
+    ids=["empty-list", "another-claim"],
+)
+def test_a_claim_that_is_really_missing(claims):
+    text = "".join(map(json.dumps, [node_json(), USER, claims]))
+    said = berth("why", "p", "-n", "ns", "--cluster", "-", text=text).output
+    assert 'persistentvolumeclaim "data" not found' in said
+    assert "dump" not in said
+
+
+def test_other_lacking_kinds(tmp_path):
+    cluster, pod = Cluster(tmp_path, node_json()), pod_json("p", priorityClassName="high")
+    assert "the dump contains no Pods, but" in cluster.ask("why", "pod/p").stderr
+    assert "contains no PriorityClasses, but" in cluster.ask("simulate", "-f", "-", text=json.dumps(pod)).stderr
 
 
 TWO_NODES = b"kind: Node\nmetadata: {name: a}\n---\nkind: Node\nmetadata: {name: b}\n"
@@ -52,9 +88,23 @@ def test_no_object_is_lost(data):
 
 
 @pytest.mark.parametrize("data", [b"#" * 999, gzip.compress(b"#" * 999, mtime=0)], ids=["plain", "gzip"])
-def test_the_size_is_limited(data, monkeypatch):
-    monkeypatch.setattr("berth_server.kube.memory.documents.MAX_BYTES", 100)
-    assert "stdin: is larger than the limit" in berth("get", "nodes", "--cluster", "-", text=data).stderr
+@pytest.mark.parametrize("command", ["get nodes --cluster -", "simulate -f -", "replay -", "workload lint -"])
+def test_the_size_is_limited(data, command, monkeypatch):
+    monkeypatch.setattr("berth.manifests.sources.LIMIT", 100)
+    monkeypatch.setattr("berth.manifests.files.MANIFEST_LIMIT", 100)
+    assert "is larger than the limit" in berth(*command.split(), text=data).output
+
+
+@pytest.mark.parametrize("on_stdin", [False, True], ids=["file", "stdin"])
+def test_a_compressed_dump(tmp_path, on_stdin):
+    path = tmp_path / "dump.json"
+    berth("dump", str(path), "--cluster", "-", "--no-redact", text=TWO_NODES)
+    path.write_bytes(data := gzip.compress(path.read_bytes()))
+    source = "-" if on_stdin else str(path)
+    assert berth("get", "nodes", "-o", "name", "--cluster", source, text=data).stdout == "node/a\nnode/b\n"
+    assert berth("replay", source, text=data).exit_code == 0
+    merged = berth("get", "nodes", "--cluster", source, "--cluster", str(QUICKSTART), text=data)
+    assert "only manifests can be merged" in merged.stderr
 
 
 def test_the_demo_is_a_copy_of_the_quickstart():

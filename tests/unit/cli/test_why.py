@@ -246,7 +246,9 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
 def test_says_why(tmp_path: Path, objects: list[dict[str, Any]], item: str, want: list[str]) -> None:
     """The verdict, each reason with its count and nearest miss, the remedies, and the status."""
     result = Cluster(tmp_path, *objects).ask("why", item)
-    assert (result.stdout.splitlines(), result.stderr, result.exit_code) == (want, "", 0)
+    lacking = "the dump contains no PodGroups, but the cluster may: add `podgroups.scheduling.k8s.io` to kubectl get"
+    notes = f"note: {lacking}\n" if want[0].startswith("GroupNotFound") else ""
+    assert (result.stdout.splitlines(), result.stderr, result.exit_code) == (want, notes, 0)
 
 
 def test_a_manifest_that_does_not_exist(tmp_path: Path) -> None:

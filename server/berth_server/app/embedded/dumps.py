@@ -1,18 +1,17 @@
 """Builds a service from a dump, for `berth replay` and `--cluster dump.json`. It connects to no cluster."""
 
-import io
-import logging
-import re
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 from prometheus_client import CollectorRegistry
 
+from berth.manifests.faults import Fault
+from berth.manifests.sources import File, files
 from berth_server.api.decisions import Result
 from berth_server.api.errors import PlacementError
 from berth_server.app.dump_records import RECORDS
@@ -25,7 +24,7 @@ from berth_server.config.settings import Settings
 from berth_server.framework.contracts import PluginError
 from berth_server.framework.kinds import Kinds
 from berth_server.inspection.inspector import Inspector
-from berth_server.inspection.replay.dump import FORMAT_KEY, Dump, DumpError, Header, read
+from berth_server.inspection.replay.dump import Dump, DumpError, Header, read
 from berth_server.inspection.replay.replay import Replayed, replay
 from berth_server.inspection.replay.restore import Restored
 from berth_server.kube.memory.store import EmbeddedStore
@@ -37,44 +36,23 @@ from berth_server.observability.logging import Log
 from berth_server.placement.context.reader import Replica
 from berth_server.placement.service import Dependencies, PlacementService
 
-_START: Final = re.compile(rb'\s*\{\s*"%b"' % FORMAT_KEY.encode())
-_START_BYTES: Final = 64
-_logger: Final = logging.getLogger(__name__)
 
 
-def is_dump(source: str) -> bool:
-    """Whether a regular file, or standard input (`-`), starts like a dump. Consumes no input."""
-    try:
-        if source != "-":
-            if not Path(source).is_file():
-                return False
-            with Path(source).open("rb") as file:
-                start = file.read(_START_BYTES)
-        elif isinstance(stdin := sys.stdin.buffer, io.BufferedReader):
-            start = stdin.peek(_START_BYTES)
-        else:
-            start = stdin.read(_START_BYTES)
-            stdin.seek(-len(start), io.SEEK_CUR)
-    except OSError:
-        return False  # the reader of manifests reports it
-    return _START.match(start) is not None
-
-
-def restored_parts(source: str, log: Log, config: str = "") -> Parts:
+def restored_parts(file: File, log: Log, note: Callable[[str], None], config: str = "") -> Parts:
     """Build a service that answers reads as the dumped server did, with a stopped clock. Raises StartError.
 
     The profiles of the file `config`, if any, replace those of the dump.
     """
     profiles = read_profiles(config) if config else ()
-    with _reading(source):
-        dump = _load(source)
+    with _reading(file.name):
+        dump = read(file.data, RECORDS)
         header = dump.header
         parts = _parts(header, profiles, StoppedClock(header.wall, header.monotonic), log)
         Restored(parts.service, dump)
     if header.redacted:
-        _logger.warning("note: this dump is redacted, so -l and the selectors of manifests do not see its labels")
-    for note in _plugin_notes(header, parts.service):
-        _logger.warning("note: %s", note)
+        note("this dump is redacted, so -l and the selectors of manifests do not see its labels")
+    for line in _plugin_notes(header, parts.service):
+        note(line)
     return parts
 
 
@@ -113,7 +91,12 @@ def read_profiles(path: str) -> tuple[ProfileConfig, ...]:
 
 
 def _load(source: str) -> Dump:
-    return read(sys.stdin.buffer.read() if source == "-" else Path(source).read_bytes(), RECORDS)
+    file = next(files(source, getattr(sys.stdin, "buffer", None)))
+    if isinstance(file, Fault):
+        raise StartError(str(file))
+    if file.is_member:
+        raise DumpError("is a folder or an archive; give the file that `berth dump` wrote")
+    return read(file.data, RECORDS)
 
 
 @contextmanager

@@ -5,13 +5,15 @@ problems. `embedded.kubernetes` serves a snapshot of a real cluster.
 """
 
 import asyncio
-from collections.abc import AsyncIterator
+import logging
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from berth_server.app.embedded.cluster import EmbeddedCluster
-from berth_server.app.embedded.dumps import is_dump, read_profiles, restored_parts
+from berth_server.app.embedded.dumps import read_profiles, restored_parts
 from berth_server.app.embedded.log import StdlibLog
 from berth_server.app.wiring import Cluster, Parts, StartError, build_parts, groups_of, kinds_of
 from berth_server.config.addresses import UnixAddress
@@ -19,7 +21,8 @@ from berth_server.config.file import Config
 from berth_server.config.settings import KUBERNETES, Settings
 from berth_server.driver.loop import Driver
 from berth_server.framework.kinds import Kinds
-from berth_server.kube.memory.documents import ManifestError
+from berth_server.kube.memory.bundles import Reporter
+from berth_server.kube.memory.errors import IsDumpError, ManifestError
 from berth_server.kube.memory.manifests import load_cluster
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
@@ -28,21 +31,29 @@ from berth_server.rpc.server import RpcServer, build_server
 
 
 @asynccontextmanager
-async def serving(cluster: str, *more: str, driver: bool = False, config: str = "") -> AsyncIterator[EmbeddedCluster]:
+async def serving(
+    cluster: str,
+    *more: str,
+    driver: bool = False,
+    config: str = "",
+    progress: Callable[[str], None] | None = None,
+    note: Callable[[str], None] | None = None,
+) -> AsyncIterator[EmbeddedCluster]:
     """Serve a cluster from files (a path, or `-` for standard input, and `more`) until the block ends.
 
     With `driver`, the scheduling loop runs too: every Pod and Run that fits is placed before the block starts, and
-    scheduling continues inside the block. `config` is a server configuration file, whose profiles are used. Raises
-    StartError if the files cannot be read.
+    scheduling continues inside the block. `config` is a server configuration file, whose profiles are used. See
+    `berth.embedded.running` for `progress` and `note`. Raises StartError if the files cannot be read.
     """
-    parts = _merged(cluster, more, config_of(config)) if more else _build(cluster, config, driver=driver)
+    reporter = Reporter(progress or Reporter().progress, note or partial(logging.getLogger(__name__).warning, "note: %s"))
+    parts, lacking = _build((cluster, *more), config, reporter, driver=driver)
     tasks: list[asyncio.Task[None]] = []
     placing = Driver(parts.service, StdlibLog()) if driver else None
     driving = None
     try:
         async with listening(parts, grace=0.0 if driver else 1.0) as server:
             tasks += [asyncio.create_task(begin(), name=name) for name, begin in parts.background.items()]
-            served = EmbeddedCluster(str(server.addresses[0]), parts.service, driver=driver)
+            served = EmbeddedCluster(str(server.addresses[0]), parts.service, lacking, driver=driver)
             if placing is not None:
                 driving = asyncio.create_task(placing.run(), name="driver")
                 await served.until_idle()
@@ -87,30 +98,23 @@ def config_of(path: str) -> Config:
     return Config(read_profiles(path)) if path else Config()
 
 
-def _build(cluster: str, config: str, *, driver: bool) -> Parts:
-    if cluster == KUBERNETES:
+def _build(sources: tuple[str, ...], config_file: str, reporter: Reporter, *, driver: bool) -> tuple[Parts, frozenset[str]]:
+    """Return the server's parts, and the kinds about which the files say nothing."""
+    if KUBERNETES in sources:
         raise StartError("an embedded server cannot use a live cluster: pass a file, a folder, or -")
-    if is_dump(cluster):
-        if driver:
-            raise StartError(f"{cluster}: a dump is read-only; serve it without a driver")
-        return restored_parts(cluster, StdlibLog(), config)
-    try:
-        return build_parts(Settings(cluster=cluster, metrics_listen=None, driver="off"), config_of(config), StdlibLog())
-    except ManifestError as error:
-        raise StartError(str(error)) from None
-
-
-def _merged(cluster: str, more: tuple[str, ...], config: Config) -> Parts:
-    for source in (cluster, *more):
-        if source == KUBERNETES or is_dump(source):
-            raise StartError(f"{source}: only manifests can be merged; give --cluster once")
-    settings = Settings(cluster=cluster, metrics_listen=None, driver="off")
+    settings, config = Settings(cluster=sources[0], metrics_listen=None, driver="off"), config_of(config_file)
     kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
     scheme = Scheme(kinds.followed, kinds.decoder)
     try:
-        loaded = load_cluster(cluster, scheme, *more)
+        loaded = load_cluster(sources[0], scheme, *sources[1:], reporter=reporter)
+    except IsDumpError as error:
+        if driver:
+            raise StartError(f"{sources[0]}: a dump is read-only; serve it without a driver") from None
+        return restored_parts(error.file, StdlibLog(), reporter.note, config_file), frozenset()
     except ManifestError as error:
         raise StartError(str(error)) from None
+    reporter.progress(f"evaluating {len(loaded.objects):,} objects")
     store = EmbeddedStore(scheme)
     store.load(loaded.objects)
-    return build_parts(settings, config, StdlibLog(), cluster=Cluster(store, ", ".join((cluster, *more)), loaded.as_of))
+    cluster = Cluster(store, ", ".join(sources), loaded.as_of)
+    return build_parts(settings, config, StdlibLog(), cluster=cluster), loaded.lacking

@@ -42,6 +42,13 @@ class History:
         self._appended += 1
         self.wake()
 
+    def skip_to(self, version: int) -> None:
+        """Forget all changes up to `version`. A watch that has not seen them gets GoneError."""
+        self._changes.clear()
+        self._appended += 1
+        self._floor = version
+        self.wake()
+
     def wake(self) -> None:
         """Wake all tasks that wait in `changed`."""
         for waiter in self._waiting:

@@ -12,9 +12,14 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import BinaryIO, Final
 
-from berth_server.kube.memory.documents import ManifestError, read_documents
-from berth_server.kube.memory.unpack import JSON, Found, unpack
+from msgspec import structs
+
+from berth_server.kube.memory.bundles import BundleReader, Reporter
+from berth_server.kube.memory.decoded import Decoded
+from berth_server.kube.memory.errors import ManifestError
+from berth_server.kube.memory.unpack import JSON, Found
 from berth_server.kube.scheme import Scheme
+from berth_server.objects.resources import is_version
 from berth_server.objects.timestamps import format_time, parse_time
 
 _UIDS: Final = uuid.uuid5(uuid.NAMESPACE_DNS, "berth.dev")
@@ -35,18 +40,26 @@ class _AsOf:
 
 @dataclass(frozen=True, slots=True)
 class LoadedCluster:
-    """A cluster's objects as JSON, in input order and without resource versions, and the cluster's current time."""
+    """A cluster's objects in input order, and the cluster's current time."""
 
-    objects: list[JSON]
+    objects: list[JSON | Decoded]
     as_of: datetime
     as_of_origin: str
     live: bool
+    lacking: frozenset[str] = frozenset()
+    """The kinds about which the files say nothing: they have neither an object nor an empty list of that kind."""
 
 
 def load_cluster(
-    source: str, scheme: Scheme, *more: str, as_of: str = "", now: datetime | None = None, stdin: BinaryIO | None = None
+    source: str,
+    scheme: Scheme,
+    *more: str,
+    as_of: str = "",
+    now: datetime | None = None,
+    stdin: BinaryIO | None = None,
+    reporter: Reporter | None = None,
 ) -> LoadedCluster:
-    """Load a file, a folder (recursively, in path order) or stdin (`-`), and `more` of them. Raises ManifestError.
+    """Load a file, a folder, an archive or stdin (`-`), and `more` of them. Raises ManifestError.
 
     `as_of` sets the cluster's current time: an RFC 3339 time or "now". If it is empty, the first of these that exists
     is used: the newest heartbeat, the newest creationTimestamp, `now`. `now` defaults to the system time, and `stdin`
@@ -54,15 +67,63 @@ def load_cluster(
     """
     now = now or datetime.now(UTC)
     given = _given(as_of, now) if as_of else None
-    documents = (each for one in (source, *more) for each in read_documents(one, stdin or sys.stdin.buffer))
-    found = [one for document in documents for one in unpack(document, scheme)]
+    reader = BundleReader(scheme, reporter or Reporter())
+    stdin = stdin or getattr(sys.stdin, "buffer", None)
+    files = (each for one in (source, *more) for each in reader.read(one, stdin, alone=not more))
+    found = _merged(files, reader.reporter)
     if not found:
         raise ManifestError(f"{'stdin' if source == '-' else source}: there is no Kubernetes object in it")
     told = given or _newest(_heartbeats(found, scheme)) or _newest(_creations(found))
     moment = told or _AsOf(now, "now, the input has no timestamp")
-    objects = [_completed(one, moment.instant) for one in found]
-    _check_unique(found, objects)
-    return LoadedCluster(objects, moment.instant, moment.origin, moment.live)
+    created = format_time(moment.instant)
+    objects = [_completed(one, created) for one in found]
+    _check_uids(one for one in found if one.resource is not None)
+    lacking = frozenset(scheme.followed.keys() - reader.listed - {one.kind for one in found})
+    if "Pod" in lacking and any(map(_is_real_node, found)):
+        reader.reporter.note("the dump contains no Pods, so all Nodes seem empty: add `pods -A` to kubectl get")
+    return LoadedCluster(objects, moment.instant, moment.origin, moment.live, lacking)
+
+
+def _is_real_node(one: Found) -> bool:
+    labels = one.resource.metadata.labels if one.kind == "Node" and one.resource is not None else None
+    return bool(one.version) and "kubernetes.io/os" in (labels or ())
+
+
+# --- merging -------------------------------------------------------------------------------------------------------
+
+
+def _merged(files: Iterable[list[Found]], reporter: Reporter) -> list[Found]:
+    """Keep one copy of each object: the one with the highest resourceVersion, or else the last one.
+
+    Two objects of one name in one file are an error, unless their UID shows that a program listed one object twice.
+    """
+    merged: dict[tuple[str, str, str], Found] = {}
+    differing: dict[tuple[str, str, str], None] = {}
+    for file in files:
+        own: dict[tuple[str, str, str], Found] = {}
+        for one in file:
+            key = one.kind, one.namespace, one.name
+            if (other := own.setdefault(key, one)) is not one and not (one.uid and one.uid == other.uid):
+                raise one.fault(f"the same object is in {other.place}")
+            if (other := merged.setdefault(key, one)) is one:
+                continue
+            if not (is_version(one.version) and is_version(other.version) and int(one.version) < int(other.version)):
+                merged[key] = one
+            if _content(one) != _content(other):
+                differing[key] = None
+    if differing:
+        kept, more = merged[next(iter(differing))], len(differing) - 1
+        others = f" (and {more:,} more like it)" if more else ""
+        reporter.note(f"{kept.title} is given in different versions{others}; using that of {kept.place}")
+    return list(merged.values())
+
+
+def _content(one: Found) -> object:
+    """Return what Berth reads of an object, with the labels and annotations."""
+    if one.resource is None:
+        return None
+    metadata = structs.replace(one.resource.metadata, resource_version="", namespace="")
+    return structs.replace(one.resource, metadata=metadata)
 
 
 # --- as of ---------------------------------------------------------------------------------------------------------
@@ -91,30 +152,29 @@ def _heartbeats(found: list[Found], scheme: Scheme) -> Iterator[_AsOf]:
 
 def _creations(found: list[Found]) -> Iterator[_AsOf]:
     """Yield the creation times. A deletionTimestamp is not used, because it is usually in the future."""
-    for one in found:
-        instant = parse_time(one.raw["metadata"].get("creationTimestamp") or "")
-        if instant is not None:
+    for text, one in {one.created: one for one in reversed(found)}.items():
+        if (instant := parse_time(text)) is not None:
             yield _AsOf(instant, f"newest creationTimestamp, of {one.title}")
 
 
 # --- completion ----------------------------------------------------------------------------------------------------
 
 
-def _completed(one: Found, as_of: datetime) -> JSON:
-    metadata = one.raw["metadata"]
-    uid = metadata.get("uid") or str(uuid.uuid5(_UIDS, f"{one.kind}/{one.namespace}/{one.name}"))
-    created = metadata.get("creationTimestamp") or format_time(as_of)
-    return {**one.raw, "metadata": {**metadata, "uid": uid, "creationTimestamp": created}}
+def _uid(one: Found) -> str:
+    return one.uid or str(uuid.uuid5(_UIDS, f"{one.kind}/{one.namespace}/{one.name}"))
 
 
-def _check_unique(found: list[Found], objects: list[JSON]) -> None:
-    names: dict[tuple[str, str, str], Found] = {}
+def _completed(one: Found, as_of: str) -> JSON | Decoded:
+    if one.uid and one.created:
+        return one.raw
+    uid, created = _uid(one), one.created or as_of
+    if isinstance(one.raw, Decoded):
+        return one.raw.with_metadata(uid=uid, creation_timestamp=created)
+    return {**one.raw, "metadata": {**one.raw["metadata"], "uid": uid, "creationTimestamp": created}}
+
+
+def _check_uids(found: Iterable[Found]) -> None:
     uids: dict[str, Found] = {}
-    for one, raw in zip(found, objects, strict=True):
-        other = names.setdefault((one.kind, one.namespace, one.name), one)
-        if other is not one:
-            raise one.fault(f"the same object is in {other.place}")
-        uid = raw["metadata"]["uid"]
-        other = uids.setdefault(uid, one)
-        if other is not one:
-            raise one.fault(f"metadata.uid {uid} is also that of {other.title} in {other.place}")
+    for one in found:
+        if (other := uids.setdefault(_uid(one), one)) is not one:
+            raise one.fault(f"metadata.uid {_uid(one)} is also that of {other.title} in {other.place}")

@@ -15,6 +15,7 @@ from typing import Any, Final
 import msgspec
 
 from berth_server.api.ports import ConflictError, EventType, Listing, NotFoundError, ObjectRef, RefusedError
+from berth_server.kube.memory.decoded import Decoded
 from berth_server.kube.memory.history import History, StoredChange
 from berth_server.kube.memory.mergepatch import merge_by_type, merge_patch
 from berth_server.kube.memory.watch import Watch
@@ -34,10 +35,13 @@ MINOR: Final = 38
 
 
 @dataclass(frozen=True, slots=True)
-class _Stored:
+class _Encoded:
     json: bytes
     uid: str
     version: int
+
+
+_Stored = _Encoded | Decoded
 
 
 class EmbeddedStore:
@@ -72,11 +76,14 @@ class EmbeddedStore:
 
     async def list(self, kind: str) -> AsyncIterator[Listing]:
         """See Store. Objects are sorted by namespace and name."""
-        version, every = self._version, [stored.json for _, stored in sorted(self._objects.get(kind, {}).items())]
+        version, every = self._version, [stored for _, stored in sorted(self._objects.get(kind, {}).items())]
         for start in range(0, len(every) or 1, PAGE):
             is_last = start + PAGE >= len(every)
-            page = self._scheme.decoder.decode_all(kind, every[start : start + PAGE])
-            yield Listing(kind, version, *page, first=not start, last=is_last)
+            page = every[start : start + PAGE]
+            resources, undecodable = self._scheme.decoder.decode_all(
+                kind, (each.resource if isinstance(each, Decoded) else each.json for each in page)
+            )
+            yield Listing(kind, version, resources, undecodable, first=not start, last=is_last)
 
     def watch(self, kind: str, since: int) -> Watch:
         """See Store. Iteration raises GoneError if `since` has expired or is newer than the store."""
@@ -153,14 +160,17 @@ class EmbeddedStore:
 
     # --- writes of other clients -------------------------------------------------------------------------------
 
-    def load(self, objects: Iterable[JSON]) -> None:
+    def load(self, objects: Iterable[JSON | Decoded]) -> None:
         """Add objects with their status, as when restoring a backup. Versions are assigned in the given order.
 
         A missing uid or creationTimestamp is generated. Raises ConflictError if an object already exists.
         """
         for raw in objects:
-            ref, stored = self._new(raw, raw["metadata"])
-            self._record(ref, EventType.ADDED, stored)
+            if isinstance(raw, Decoded):
+                self._add_decoded(raw)
+            else:
+                ref, stored = self._new(raw, raw["metadata"])
+                self._record(ref, EventType.ADDED, stored)
 
     async def create(self, raw: JSON) -> JSON:
         """Create an object as POST does: assign a new UID, and drop the status if the kind has a status subresource.
@@ -202,6 +212,15 @@ class EmbeddedStore:
 
     # --- helpers -----------------------------------------------------------------------------------------------
 
+    def _add_decoded(self, new: Decoded) -> None:
+        """Add an object that has its UID and creation time. Watches get no event for it, so they must list again."""
+        objects, metadata = self._objects.setdefault(new.kind, {}), new.resource.metadata
+        if (metadata.namespace, metadata.name) in objects:
+            raise ConflictError(f"{_named(ObjectRef(new.kind, metadata.namespace, metadata.name))} already exists")
+        self._version += 1
+        objects[metadata.namespace, metadata.name] = new.with_metadata(resource_version=str(self._version))
+        self._history(new.kind).skip_to(self._version)
+
     def _decoded(self, kind: str, stored: _Stored) -> Resource:
         try:
             return self._scheme.decoder.decode(kind, stored.json)
@@ -233,13 +252,13 @@ class EmbeddedStore:
         uid = metadata.get("uid") or self._new_uid()
         created = metadata.get("creationTimestamp") or format_time(self._now())
         metadata = {**metadata, "uid": uid, "creationTimestamp": created}
-        return ref, self._successor(_Stored(b"", uid, 0), {**raw, "metadata": metadata})
+        return ref, self._successor(_Encoded(b"", uid, 0), {**raw, "metadata": metadata})
 
     def _successor(self, stored: _Stored, raw: JSON) -> _Stored:
         """Return `raw` encoded with the next resource version, without storing it."""
         version = self._version + 1
         metadata = {**raw["metadata"], "resourceVersion": str(version)}
-        return _Stored(msgspec.json.encode({**raw, "metadata": metadata}), stored.uid, version)
+        return _Encoded(msgspec.json.encode({**raw, "metadata": metadata}), stored.uid, version)
 
     async def _commit(self, ref: ObjectRef, event: EventType, stored: _Stored) -> None:
         self._record(ref, event, stored)

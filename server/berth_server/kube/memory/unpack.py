@@ -9,11 +9,11 @@ from typing import Any, Final
 
 import msgspec
 
-from berth.manifests.documents import Document
 from berth.manifests.exact import InexactError, plain
 from berth.manifests.faults import shown
 from berth.manifests.metadata import no_texts, with_texts
-from berth_server.kube.memory.documents import ManifestError
+from berth_server.kube.memory.decoded import Decoded
+from berth_server.kube.memory.errors import ManifestError
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.decode import DecodeError
 from berth_server.objects.followed import Api
@@ -24,8 +24,7 @@ JSON = dict[str, Any]
 _DEFAULT_NAMESPACE: Final = "default"
 
 
-@dataclass(frozen=True, slots=True)
-class Found:
+class Found(msgspec.Struct, frozen=True, gc=False):
     """An object from a manifest."""
 
     place: str
@@ -34,7 +33,11 @@ class Found:
     """The kind, as `Scheme.store_name` returns it."""
     namespace: str
     name: str
-    raw: JSON
+    uid: str
+    created: str
+    version: str
+    """The UID, creationTimestamp and resourceVersion are empty if the manifest has none."""
+    raw: JSON | Decoded
     """The JSON, with the default namespace filled in."""
     resource: Resource | None
     """The decoded object, or None for a kind that Berth does not decode."""
@@ -49,49 +52,78 @@ class Found:
         return ManifestError(f"{self.place}: {self.title}: {problem}")
 
 
-def unpack(document: Document, scheme: Scheme) -> Iterator[Found]:
-    """Yield the object in a document, or the items of a List such as `kubectl get` prints. Raises ManifestError."""
-    try:
-        yield from _unpack(document.where, document.value, scheme)
-    except RecursionError:
-        raise ManifestError(f"{document.where}: is nested too deeply, or contains itself") from None
+@dataclass(frozen=True, slots=True)
+class Unpacker:
+    """Finds the objects in documents. It adds the kind of each typed list, such as a PodList, to `listed`."""
+
+    scheme: Scheme
+    listed: set[str]
+
+    def unpack(self, where: str, value: Any, implied: JSON) -> Iterator[Found]:
+        """Yield the object in a document, or the items of a List or an array. Raises ManifestError.
+
+        `implied` has the apiVersion and kind of objects that omit them.
+        """
+        try:
+            if isinstance(value, list) and all(isinstance(each, dict) for each in value):
+                value = {"kind": "List", "items": value}
+            yield from self._unpack(where, value, implied)
+        except RecursionError:
+            raise ManifestError(f"{where}: is nested too deeply, or contains itself") from None
+
+    def item_type(self, of_list: JSON, implied: JSON) -> JSON:
+        """Return the apiVersion and kind that the items of a list may omit, as those from an API server do."""
+        if of_list["kind"] != "List":
+            implied = {"apiVersion": of_list.get("apiVersion"), "kind": of_list["kind"].removesuffix("List")}
+        if implied:
+            self.listed.add(self.scheme.store_name(implied))
+        return implied
+
+    def misspelling(self, value: JSON) -> str:
+        """Return the fix if an object would be lost because its kind or API group is almost one that Berth reads."""
+        if self.scheme.store_name(value) in self.scheme.followed:
+            return ""
+        kind, group = value["kind"].strip().lower(), (value.get("apiVersion") or "").rpartition("/")[0]
+        for api in (each.api for each in self.scheme.followed.values()):
+            if kind in (api.name.lower(), api.plural):
+                if group in ("", api.group):
+                    return f"kind must be written {api.name}"
+                if "." not in group and group != "extensions":  # the group of a custom resource has a dot
+                    return f"apiVersion must be {api.group}{'/' if api.group else ''}{api.version}"
+        return ""
+
+    def _unpack(self, where: str, value: Any, implied: JSON) -> Iterator[Found]:
+        if not isinstance(value, dict):
+            raise ManifestError(f"{where}: {_type(value)} is not a Kubernetes object")
+        if implied and not value.get("kind") and "items" in value:
+            value = {**value, "kind": "List"}
+        if not value.get("kind") or value["kind"] == implied.get("kind"):
+            value = {**value, **{key: each for key, each in implied.items() if each and not value.get(key)}}
+        kind = _text(value, "kind", where)
+        if not kind:
+            raise ManifestError(f"{where}: kind is missing")
+        if kind != "List" and not (kind.endswith("List") and "items" in value):
+            yield _found(where, kind, value, self)
+            return
+        items, of_items = value.get("items"), self.item_type(value, implied)
+        if not isinstance(items, list | None):
+            raise ManifestError(f"{where}: {kind}: items must be a list, not {_type(items)}")
+        for index, item in enumerate(items or ()):
+            yield from self._unpack(f"{where}, items[{index}]", item, of_items)
 
 
-def _unpack(where: str, value: Any, scheme: Scheme) -> Iterator[Found]:
-    if not isinstance(value, dict):
-        raise ManifestError(f"{where}: {_type(value)} is not a Kubernetes object")
-    kind = _text(value, "kind", where)
-    if not kind:
-        raise ManifestError(f"{where}: kind is missing")
-    if kind != "List" and not (kind.endswith("List") and "items" in value):
-        yield _found(where, kind, value, scheme)
-        return
-    items = value.get("items")
-    if items is None:
-        return
-    if not isinstance(items, list):
-        raise ManifestError(f"{where}: {kind}: items must be a list, not {_type(items)}")
-    # The items of a typed list from the API server omit apiVersion and kind.
-    implied = {} if kind == "List" else {"apiVersion": value.get("apiVersion"), "kind": kind.removesuffix("List")}
-    for index, item in enumerate(items):
-        whole = {**implied, **item} if isinstance(item, dict) else item
-        yield from _unpack(f"{where}, items[{index}]", whole, scheme)
-
-
-def _found(where: str, kind: str, value: JSON, scheme: Scheme) -> Found:
-    metadata = value.get("metadata")
+def _found(where: str, kind: str, value: JSON, unpacker: Unpacker) -> Found:
+    metadata, scheme = value.get("metadata"), unpacker.scheme
     name = _text(metadata, "name", f"{where}: {kind}: metadata") if isinstance(metadata, dict) else ""
     if not name or not isinstance(metadata, dict):
         raise ManifestError(f"{where}: {kind}: metadata.name is missing")
     _text(value, "apiVersion", f"{where}: {_title(kind, '', name)}")
+    if fix := unpacker.misspelling(value):
+        raise ManifestError(f"{where}: {_title(kind, '', name)}: {fix}")
     kind = scheme.store_name(value)
-    if kind not in scheme.followed:
-        for known in scheme.followed.values():
-            if kind.strip().lower() in (known.kind.lower(), known.api.plural):
-                raise ManifestError(f"{where}: {_title(kind, '', name)}: kind must be written {known.kind}")
     namespace = _namespace(where, scheme.api(kind), name, metadata)
     title = _title(kind, namespace, name)
-    _text(metadata, "uid", f"{where}: {title}: metadata")
+    uid = _text(metadata, "uid", f"{where}: {title}: metadata")
     created = _text(metadata, "creationTimestamp", f"{where}: {title}: metadata")
     if created and parse_time(created) is None:
         raise ManifestError(f"{where}: {title}: metadata.creationTimestamp {created!r} is not an RFC 3339 time")
@@ -99,7 +131,8 @@ def _found(where: str, kind: str, value: JSON, scheme: Scheme) -> Found:
         raw = plain({**value, "metadata": _completed(metadata, namespace)})
     except InexactError as error:
         raise ManifestError(f"{where}: {title}: {shown(str(error))}") from None
-    return Found(where, kind, namespace, name, raw, _decoded(where, title, kind, raw, scheme))
+    version = str(metadata.get("resourceVersion") or "")
+    return Found(where, kind, namespace, name, uid, created, version, raw, _decoded(where, title, kind, raw, scheme))
 
 
 def _completed(metadata: JSON, namespace: str) -> JSON:

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from berth_server.kube.memory.documents import ManifestError
+from berth_server.kube.memory.errors import ManifestError
 from berth_server.kube.memory.manifests import LoadedCluster, load_cluster
 from testkit.builders import SCHEME
 
@@ -348,16 +348,6 @@ def test_a_fault_is_one_sentence(load: Load, text: str, want: str) -> None:
     with pytest.raises(ManifestError) as caught:
         load(text)
     assert str(caught.value) == want
-
-
-def test_a_name_and_a_place_are_told_across_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The error for an object that is in two files names both files."""
-    monkeypatch.chdir(tmp_path)
-    for name in ("a.yaml", "b.yaml"):
-        Path(name).write_text(RUN)
-    with pytest.raises(ManifestError) as caught:
-        load_cluster(".", SCHEME)
-    assert str(caught.value) == "b.yaml: document 1: Run team/a: the same object is in a.yaml: document 1"
 
 
 def test_one_name_in_two_namespaces_or_kinds(load: Load) -> None:

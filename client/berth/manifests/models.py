@@ -1,0 +1,88 @@
+"""Converts the Python values that programs have for manifests to JSON values.
+
+These are the models of the `kubernetes` and `kubernetes_asyncio` clients, the snake_case result of their `to_dict()`,
+and the dates and times that PyYAML makes of timestamps. Neither client is imported.
+"""
+
+import re
+from collections.abc import Mapping
+from datetime import UTC, date, datetime
+from typing import Any, Final, Protocol
+
+_FREE_KEYS: Final = frozenset(
+    {"labels", "annotations", "matchLabels", "nodeSelector", "limits", "requests", "overhead", "capacity", "parameters"}
+    | {"options", "volumeAttributes", "allocatedResources", "allocatedResourceStatuses", "allocatable", "podFixed"}
+    | {"hard", "used", "default", "defaultRequest", "max", "min", "maxLimitRequestRatio", "data", "stringData"}
+)
+"""The fields whose keys are the user's, and so keep their underscores."""
+_ACRONYMS: Final = re.compile(r"(Api|Cidr|Fqdn|Id|Io|Ip|Ipc|Pid|Uri|Uuid)(?![a-z])|(Wwn|Cidr|WwN|CidR|Ip)(?=s)")
+_API_VERSIONS: Final = {
+    **dict.fromkeys(("Deployment", "ReplicaSet", "StatefulSet", "DaemonSet"), "apps/v1"),
+    **dict.fromkeys(("Job", "CronJob"), "batch/v1"),
+    **dict.fromkeys(("Pod", "PodTemplate", "ReplicationController", "Service", "PersistentVolumeClaim"), "v1"),
+}
+
+
+class Model(Protocol):
+    """An object of a Kubernetes client, such as a V1Job."""
+
+    def to_dict(self) -> Any:
+        """Return the fields, with snake_case names."""
+
+
+def as_json(manifest: Mapping[str, Any] | Model) -> dict[str, Any]:
+    """Return a manifest as JSON values. Raises TypeError if it is neither a mapping nor a model."""
+    if isinstance(manifest, Mapping):
+        plain: dict[str, Any] = _plain(manifest)
+        return _camel(plain) if is_snake_case(manifest) else plain
+    if not hasattr(manifest, "attribute_map"):
+        raise TypeError(f"a manifest must be a mapping or a Kubernetes model, not {type(manifest).__name__}")
+    # Models that a program built, and the items of a list, have no kind.
+    kind = re.sub(r"^V\d+(?:(?:alpha|beta)\d+)?", "", type(manifest).__name__)
+    implied = {"apiVersion": _API_VERSIONS[kind]} if kind in _API_VERSIONS else {}
+    return {**implied, "kind": kind, **_plain(manifest)}
+
+
+def is_snake_case(manifest: Mapping[str, Any]) -> bool:
+    """Whether a manifest is the result of a model's `to_dict()`."""
+    return "api_version" in manifest
+
+
+def _plain(value: Any) -> Any:
+    match value:
+        case Mapping():
+            return {key: _plain(each) for key, each in value.items()}
+        case list() | tuple():
+            return [_plain(each) for each in value]
+        case datetime():
+            return (value.astimezone(UTC) if value.tzinfo else value).replace(tzinfo=None).isoformat() + "Z"
+        case date():
+            return value.isoformat()
+    if (names := getattr(value, "attribute_map", None)) is not None:
+        return {key: _plain(each) for name, key in names.items() if (each := getattr(value, name)) is not None}
+    return value
+
+
+def _camel(value: Any) -> Any:
+    if isinstance(value, list):
+        return [_camel(each) for each in value]
+    if not isinstance(value, dict):
+        return value
+    named = ((field_name(key), each) for key, each in value.items() if each is not None)
+    return {key: each if _has_free_keys(key, each) else _camel(each) for key, each in named}
+
+
+def _has_free_keys(field: str, value: Any) -> bool:
+    # `selector` is a map of labels in a Service, and a LabelSelector in a Deployment.
+    return (
+        isinstance(value, dict)
+        and (field in _FREE_KEYS or field == "selector")
+        and all(isinstance(each, str | int | float) for each in value.values())
+    )
+
+
+def field_name(attribute: str) -> str:
+    """Return the API's name for an attribute of a model: `hostIP` for `host_ip`."""
+    first, *others = attribute.lstrip("_").split("_")
+    rest = "".join(each[:1].upper() + each[1:] for each in others)
+    return first + _ACRONYMS.sub(lambda word: word[0].upper(), rest)

@@ -1,0 +1,153 @@
+"""Support bundles, `kubectl cluster-info dump`, and merging. Each test runs with both readers of objects."""
+
+import json
+from pathlib import Path
+
+import pytest
+import yaml
+
+from berth_server.app.wiring import groups_of, kinds_of
+from berth_server.config.file import Config
+from berth_server.config.settings import Settings
+from berth_server.framework.kinds import Kinds
+from berth_server.kube.memory import bulk
+from berth_server.kube.memory.bundles import Reporter
+from berth_server.kube.memory.decoded import Decoded
+from berth_server.kube.memory.errors import ManifestError
+from berth_server.kube.memory.manifests import load_cluster
+from berth_server.kube.scheme import Scheme
+
+KINDS = Kinds(kinds_of(Settings(cluster="-"), Config()), groups_of(Settings(cluster="-"), Config()))
+SCHEME = Scheme(KINDS.followed, KINDS.decoder)
+
+
+def thing(name, kind="", **metadata):
+    return {"metadata": {"name": name, **metadata}} | ({"kind": kind} if kind else {})
+
+
+def listed(kind, *items):
+    return {"apiVersion": "v1", "items": list(items), "kind": f"{kind}List"}
+
+
+@pytest.fixture(params=[0, bulk.LARGE], ids=["bulk", "small"])
+def load(request, tmp_path, monkeypatch):
+    """Write files, and return the objects and the notes of the sources, by default of the whole folder."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(bulk, "LARGE", request.param)
+
+    def write_and_load(files, *sources):
+        for name, content in files.items():
+            Path(name).parent.mkdir(parents=True, exist_ok=True)
+            Path(name).write_text(content if isinstance(content, str) else json.dumps(content, indent=4))
+        notes = []
+        first, *more = sources or ["."]
+        loaded = load_cluster(first, SCHEME, *more, reporter=Reporter(note=notes.append))
+        return [each.whole() if isinstance(each, Decoded) else each for each in loaded.objects], notes
+
+    return write_and_load
+
+
+def titles(objects):
+    return [f"{each['kind']}/{each['metadata']['name']}" for each in objects]
+
+
+def test_a_support_bundle(load):
+    """Newer bundles have typed lists, and older ones arrays of objects without a kind."""
+    run = thing("r", "Run", uid="r")
+    objects, notes = load(
+        {
+            "analysis.json": [{"name": "check", "severity": "debug"}],
+            "cluster-info/cluster_version.json": {"info": {"major": "1"}},
+            "cluster-resources/custom-resources/runs.kruntimes.io/default.json": [run],
+            "cluster-resources/custom-resources/runs.kruntimes.io/default.yaml": yaml.safe_dump([run]),
+            "cluster-resources/nodes.json": listed("Node", thing("n")),
+            "cluster-resources/pods-errors.json": ["forbidden"],
+            "cluster-resources/pods/default.json": [thing("p")],
+            "cluster-resources/pods/logs/default/p/c.log": "kind: Pod",
+            "cluster-resources/pvcs/default.json": {"metadata": {}, "items": [thing("c")]},
+            "cluster-resources/pvs.json": [],
+            "cluster-resources/resources.json": [{"kind": "APIResourceList", "resources": [{"kind": "Pod"}]}],
+            "empty.json": "",
+            "status.json": "<html>",
+            "version.yaml": "apiVersion: troubleshoot.sh/v1beta2\nkind: SupportBundle\nspec: {}",
+        }
+    )
+    assert titles(objects) == ["Run/r", "Node/n", "Pod/p", "PersistentVolumeClaim/c"]
+    first = "cluster-resources/pods/logs/default/p/c.log, analysis.json, cluster-info/cluster_version.json"
+    assert notes == [f"skipped 8 files that are not Kubernetes objects: {first} and 5 more"]
+
+
+@pytest.mark.parametrize(("namespaces", "warned"), [("default kube-system", True), ("a default kube-system", False)])
+def test_a_cluster_info_folder(load, namespaces, warned):
+    files = {"nodes.json": listed("Node", thing("n"))}
+    for each in namespaces.split():
+        files[f"{each}/pods.json"] = listed("Pod", thing("p", namespace=each))
+        files[f"{each}/replication-controllers.json"] = listed("ReplicationController")
+    objects, notes = load(files)
+    assert titles(objects).count("Pod/p") == len(namespaces.split())
+    assert ["--all-namespaces" in each for each in notes] == [True] * warned
+
+
+@pytest.mark.parametrize("log", ["", '{"kind": "Pod"}\n---\n', "no line end"])
+def test_cluster_info_on_standard_output(load, log):
+    logs = f"==== START logs for container c of pod a/p ====\n{log}==== END logs for container c of pod a/p ====\n"
+    text = f"{json.dumps(listed('Pod', thing('p')), indent=4)}\n{logs}{json.dumps(listed('Pod', thing('q')))}\n"
+    assert titles(load({"dump": text}, "dump")[0]) == ["Pod/p", "Pod/q"]
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "want"),
+    [
+        pytest.param("a.json", json.dumps(listed("", thing("p", "Pod")))[:-30], "broken JSON", id="truncated"),
+        pytest.param("cluster-resources/pods/a.json", "[{", "broken JSON", id="truncated-in-a-bundle"),
+        pytest.param("a.yaml", "kind: Node\nmetadata: {", "broken YAML", id="broken"),
+        pytest.param("a.yaml", "kind: Node", "metadata.name is missing", id="no-name"),
+        pytest.param("a.json", listed("", thing("p")), r"items\[0\]: kind is missing", id="no-kind"),
+        pytest.param("a.json", listed("", thing("n", "node")), "kind must be written Node", id="lower-case"),
+        pytest.param("a.json", listed("", thing("n", "Node", namespace="a")), "must be empty", id="namespace"),
+        pytest.param("a.json", listed("Pod", thing("p", creationTimestamp="x")), "RFC 3339", id="time"),
+        pytest.param("a.json", listed("Pod", thing("p", labels={"a": 1})), r"labels\[a\] must be a str", id="label"),
+        pytest.param("a.json", listed("Pod", thing("p"), thing("p")), "the same object is in", id="twice"),
+        pytest.param("a.json", listed("Pod", 7), "a number is not a Kubernetes object", id="number"),
+        pytest.param(
+            "a.json",
+            listed("", thing("g", "podgroup") | {"apiVersion": "scheduling.k8s.io/v1beta1"}),
+            "kind must be written PodGroup",
+            id="lower-case-in-a-group",
+        ),
+        pytest.param(
+            "a.json", listed("", thing("n", "Node") | {"apiVersion": "core/v1"}), "apiVersion must be v1", id="group"
+        ),
+    ],
+)
+def test_a_broken_file_of_objects_is_not_skipped(load, name, content, want):
+    with pytest.raises(ManifestError, match=want):
+        load({name: content, "good.json": thing("n", "Node")})
+
+
+@pytest.mark.parametrize(
+    ("one", "other", "want", "noted"),
+    [
+        pytest.param(("x", "1"), ("x", "2"), "x", "", id="equal"),
+        pytest.param(("x", "10"), ("y", "9"), "x", "a", id="the-newer-is-first"),
+        pytest.param(("x", "9"), ("y", "10"), "y", "b", id="the-newer-is-last"),
+        pytest.param(("x", "9"), ("y", ""), "y", "b", id="written-by-hand"),
+    ],
+)
+def test_one_object_in_two_files(load, one, other, want, noted):
+    a, b = (listed("Run", thing("r", labels={"l": label}, resourceVersion=version)) for label, version in (one, other))
+    objects, notes = load({"a": a, "b": b}, "a", "b")
+    assert [each["metadata"]["labels"]["l"] for each in objects] == [want]
+    note = f"Run default/r is given in different versions; using that of {noted}: document 1, items[0]"
+    assert notes == [note] * bool(noted)
+
+
+def test_one_object_listed_twice(load):
+    """`kubectl get all,pods` prints each Pod twice."""
+    assert titles(load({"a": listed("Pod", *[thing("p", uid="u")] * 2)}, "a")[0]) == ["Pod/p"]
+
+
+def test_real_nodes_without_pods(load):
+    node = thing("n", resourceVersion="7", labels={"kubernetes.io/os": "linux"})
+    assert "the dump contains no Pods" in load({"a": listed("Node", node)}, "a")[1][0]
+    assert load({"b": listed("Pod")}, "a", "b")[1] == []
