@@ -19,6 +19,7 @@ from berth.embedded import running
 from berth.errors import NotFoundError
 from berth.sync import SyncClient
 from berth.v1.inspection_service_pb2 import ExplainResponse
+from berth.v1.placement_service_pb2 import FilterResponse
 
 _REASONS: Final = {
     "ClaimNotFound": "PersistentVolumeClaim",
@@ -110,6 +111,8 @@ class OfflineClient(Client):
                 for each in [value] if isinstance(value, Message) else value:
                     kinds += self._reword(each)
         fields: Any = answer
+        if isinstance(answer, FilterResponse) and answer.pool.kind == "Pod" and "Node" in self._lacking:
+            kinds.append("Node")
         if kinds and isinstance(miss := getattr(answer, "nearest_miss", None), str) and miss:
             fields.nearest_miss = f"the dump contains no {self._words(kinds[0])[0]}"
         if kinds and hasattr(answer, "would_fit_if"):

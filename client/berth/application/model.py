@@ -17,7 +17,7 @@ _FIELD: Final = re.compile(
     r"\b(?:(?:steps\[(?P<step>\d+)\]\.)?(?:item(?=\.manifest)|inline_group)(?:\.objects(?:\[(?P<member>\d+)\])?)?"
     r"|objects\[(?P<object>\d+)\])(?:\.manifest)?\.?(?P<path>[\w.\[\]/-]*):?"
 )
-_INVALID: Final = re.compile(r"can't be placed: (?P<path>(?:spec|metadata)\.\S+): (?P<problem>.*?)\.?$")
+_INVALID: Final = re.compile(r"(?:can't be placed|invalid): (?P<path>(?:spec|metadata)\.\S+): (?P<problem>.*?)\.?$")
 _Key = tuple[str, str, str]
 """The kind, namespace and name of a group."""
 

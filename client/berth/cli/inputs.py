@@ -65,10 +65,15 @@ def located(application: "Application", error: "BerthError", first_step: int = 0
     return ServerError(error.reason or error.code.name, printable(message))
 
 
-def warn_of_invalid_fields(application: "Application", messages: Sequence[str]) -> None:
-    """Print the file and line of each field that an answer calls invalid. There is one message for each step."""
-    for line in application.invalid_fields(messages):
+def warn_of_invalid_fields(application: "Application", messages: Sequence[str]) -> bool:
+    """Print the file and line of each field that an answer calls invalid, and return whether there is one.
+
+    `messages` has the answer about each step.
+    """
+    lines = application.invalid_fields(messages)
+    for line in lines:
         click.echo(f"warning: {line}", err=True)
+    return bool(lines)
 
 
 def finish(data: Any, *, blocked: bool, exit_code: bool, strict: bool, warned: bool = False) -> None:

@@ -68,8 +68,8 @@ def plan(
     if strict and not files:
         raise click.UsageError("--strict needs manifests: give them with -f")
     asked = [session.item(*each) for each in items]
-    if files:
-        application = inputs.application_of(session, files, kinds)
+    application = inputs.application_of(session, files, kinds) if files else None
+    if application is not None:
         asked = single_items(application) or []
         if strict or needs_simulation(application):
             data, fits = _simulated(session, application, asked, profile, form)
@@ -103,7 +103,9 @@ def plan(
     failed = [each for each in results if each.WhichOneof("result") == "failure"]
     if failed:
         raise CliError(f"{len(failed)} of {len(results)} could not be planned")
-    if exit_code and any(each.response.WhichOneof("result") == "unschedulable" for each in results):
+    texts = [_outcome_text(each.response) for each in results]
+    is_invalid = application is not None and inputs.warn_of_invalid_fields(application, texts)
+    if exit_code and (is_invalid or any(each.response.HasField("unschedulable") for each in results)):
         raise click.exceptions.Exit(UNSCHEDULABLE)
 
 

@@ -9,6 +9,7 @@ import click
 from berth import items, whatif
 from berth.application import Application
 from berth.cli.candidate_specs import CandidateSpec
+from berth.cli.group_text import members_of
 from berth.cli.groups import Named, listed
 from berth.cli.inputs import located, warn_of_invalid_fields
 from berth.cli.manifests import subjects_of
@@ -88,7 +89,7 @@ class Scenario:
             profile=profile,
         )
         if not automatic:
-            warn_of_invalid_fields(application, [each.message for each in answer.results[len(named) :]])
+            warn_of_invalid_fields(application, list(map(_message, answer.results[len(named) :])))
         return Verdict(application, answer, counting=self.count == "max", copies=bool(self.copies))
 
     async def _changes(self, client: Client, pool_namespace: str, automatic: int) -> list[pb.ClusterChange]:
@@ -115,6 +116,12 @@ class Scenario:
         if kind in _GROUPS:
             return _GROUPS[kind](name, namespace=self.session.settings.namespace)
         return self.session.item(kind, name)
+
+
+def _message(result: pb.SimulationResult) -> str:
+    """Return the message about a step, or about the first member of its group that can never be placed."""
+    members = (each.message for each in members_of(result.group))
+    return next((each for each in members if "can't be placed" in each), result.message)
 
 
 async def _fewest(attempt: Callable[[int], Awaitable[Verdict]], room: int, copies: int) -> Verdict:

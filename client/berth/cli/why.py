@@ -108,8 +108,8 @@ def _of_files(session: Session, application: "Application", profile: str) -> "Ex
                 answer = await explained(client, session, single, profile)
             except InvalidArgumentError as error:
                 raise inputs.located(application, error) from None
-            inputs.warn_of_invalid_fields(application, answer.lines[:1])
-            return answer
+            is_invalid = inputs.warn_of_invalid_fields(application, answer.lines[:1])
+            return Explanation(answer.lines, answer.data, answer.blocked or is_invalid)
         verdict = await Scenario(session, application).ask(client, profile)
         first = {} if single is None else (await explained(client, session, single, profile)).data
         return Explanation(verdict.lines(remedies=True), verdict.data() | first, not verdict.answer.fits)

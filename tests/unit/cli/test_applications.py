@@ -202,7 +202,11 @@ def test_messages_name_the_line(cluster, manifest, old, new, want, line_end):
 @pytest.mark.parametrize("verb", ["why", "plan --dry-run"])
 def test_a_bad_quantity_in_one_pod(cluster, verb):
     """The commands that do not simulate a single Pod name the line too."""
-    assert "stdin: line 1: Pod/p: spec.containers[0]" in ask(cluster, verb, pod_json("p", cpu="1x")).stderr
+    result = ask(cluster, f"{verb} --exit-code", pod_json("p", cpu="1x"))
+    assert (result.stderr.startswith("warning: stdin: line 1: Pod/p: spec.containers[0]"), result.exit_code) == (
+        True,
+        3,
+    )
 
 
 def test_directories_and_the_size_limit(tmp_path, monkeypatch):

@@ -25,7 +25,7 @@ TEMPLATE = k8s.V1PodTemplateSpec(
             k8s.V1Container(
                 name="c",
                 resources=k8s.V1ResourceRequirements(requests={"cpu": "1"}),
-                ports=[k8s.V1ContainerPort(container_port=80, host_ip="0.0.0.0")],
+                ports=[k8s.V1ContainerPort(container_port=80, host_ip="10.0.0.1")],
             )
         ],
     ),
@@ -83,7 +83,7 @@ def test_every_field_of_the_models_keeps_its_name_and_its_keys():
             seen.add(name)
             model = getattr(k8s, name)
             for attribute, key in model.attribute_map.items():
-                pending += re.findall(r"V1\w+", kind := model.openapi_types[attribute])
+                pending += re.findall(r"\w*V1\w+", kind := model.openapi_types[attribute])
                 assert field_name(attribute) == key
                 if kind.startswith("dict"):
                     assert as_json({"api_version": "v1", attribute: LABELS})[key] == LABELS, key
@@ -142,6 +142,7 @@ with berth.SyncClient(sys.argv[1]) as client:
 
 @pytest.mark.slow
 def test_a_forked_child_gets_an_error_and_the_parent_continues(client):
-    done = subprocess.run([sys.executable, "-c", FORKING, client.target], capture_output=True, text=True, check=True)
+    command = [sys.executable, "-c", FORKING, client.target]
+    done = subprocess.run(command, capture_output=True, text=True, check=True)  # noqa: S603
     error, parent = done.stdout.splitlines()
     assert (error.startswith("the client was opened before fork()"), parent) == (True, "0 1")
