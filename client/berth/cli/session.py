@@ -156,7 +156,12 @@ class Session:
         from berth.offline import OfflineClient  # noqa: PLC0415 - imports gRPC
 
         return OfflineClient(
-            self.cluster, *self.more, deadline=self.timeout, config=self.config, progress=progress.show, note=progress.note
+            self.cluster,
+            *self.more,
+            deadline=self.timeout,
+            config=self.config,
+            progress=progress.show,
+            note=progress.note,
         )
 
     async def _snapshot(self, source: Kubernetes, stack: AsyncExitStack, progress: Progress) -> str:

@@ -37,7 +37,6 @@ from berth_server.placement.context.reader import Replica
 from berth_server.placement.service import Dependencies, PlacementService
 
 
-
 def restored_parts(file: File, log: Log, note: Callable[[str], None], config: str = "") -> Parts:
     """Build a service that answers reads as the dumped server did, with a stopped clock. Raises StartError.
 

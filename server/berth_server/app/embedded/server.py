@@ -45,7 +45,9 @@ async def serving(
     scheduling continues inside the block. `config` is a server configuration file, whose profiles are used. See
     `berth.embedded.running` for `progress` and `note`. Raises StartError if the files cannot be read.
     """
-    reporter = Reporter(progress or Reporter().progress, note or partial(logging.getLogger(__name__).warning, "note: %s"))
+    reporter = Reporter(
+        progress or Reporter().progress, note or partial(logging.getLogger(__name__).warning, "note: %s")
+    )
     parts, lacking = _build((cluster, *more), config, reporter, driver=driver)
     tasks: list[asyncio.Task[None]] = []
     placing = Driver(parts.service, StdlibLog()) if driver else None
@@ -98,7 +100,9 @@ def config_of(path: str) -> Config:
     return Config(read_profiles(path)) if path else Config()
 
 
-def _build(sources: tuple[str, ...], config_file: str, reporter: Reporter, *, driver: bool) -> tuple[Parts, frozenset[str]]:
+def _build(
+    sources: tuple[str, ...], config_file: str, reporter: Reporter, *, driver: bool
+) -> tuple[Parts, frozenset[str]]:
     """Return the server's parts, and the kinds about which the files say nothing."""
     if KUBERNETES in sources:
         raise StartError("an embedded server cannot use a live cluster: pass a file, a folder, or -")
