@@ -13,6 +13,7 @@ _FREE_KEYS: Final = frozenset(
     {"labels", "annotations", "matchLabels", "nodeSelector", "limits", "requests", "overhead", "capacity", "parameters"}
     | {"options", "volumeAttributes", "allocatedResources", "allocatedResourceStatuses", "allocatable", "podFixed"}
     | {"resources", "hard", "used", "default", "defaultRequest", "max", "min", "maxLimitRequestRatio", "data"}
+    | {"userAnnotations"}
 )
 """The fields whose keys are the user's, and so keep their underscores."""
 _ACRONYMS: Final = re.compile(r"(Api|Cidr|Fqdn|Id|Io|Ip|Ipc|Pid|Uri|Uuid)(?![a-z])|(Wwn|Cidr|WwN|CidR|Ip)(?=s)")
