@@ -109,7 +109,7 @@ class Harness:
             )
         )
         self.inspector = Inspector(self.service, Config(), None, RECORDS)
-        self.driver = Driver(self.service, self.log)
+        self.driver = Driver(self.service, self.log, monotonic=self.clock.monotonic)
         self.seen: dict[str, dict[Named, Resource]] = {kind: {} for kind in kinds.followed}
         self._told: dict[str, int] = {}
 

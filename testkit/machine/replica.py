@@ -67,7 +67,7 @@ class Replica(Harness):
         self.cluster = cast("Cluster", network.api)
         self.loop = loop
         self._gates = gates
-        self.driver = Driver(cast("Any", _SlowCalls(self.service, gates)), self.log)
+        self.driver = Driver(cast("Any", _SlowCalls(self.service, gates)), self.log, monotonic=clock.monotonic)
         self.log.exception = self._bug  # type: ignore[method-assign]
         self._permanent = {
             loop.spawn(self._serve(), "serve"),

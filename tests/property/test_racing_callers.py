@@ -196,7 +196,7 @@ async def follow(client: Client, seed: int) -> int:
     """Repeat the driver's decisions in order with individual RPCs, and return the number of Runs placed."""
     alone, twin = await a_world(seed), await a_world(seed)
     recorder: Any = Recorder(alone.service)
-    alone.driver = Driver(recorder, alone.log)
+    alone.driver = Driver(recorder, alone.log, monotonic=alone.clock.monotonic)
     await alone.drive()
     client.switch.service = twin.service
     for asked, result in recorder.decisions:

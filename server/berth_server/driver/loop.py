@@ -7,6 +7,8 @@ A key is a queue entry: an item (a Pod or Run) or a tree of groups. An attempt i
 """
 
 import asyncio
+import time
+from collections.abc import Callable
 from itertools import islice
 from typing import Final
 
@@ -22,16 +24,26 @@ BATCH: Final = 32
 MAX_BINDS: Final = 64
 WAIT_SECONDS: Final = 20.0
 PIPELINED_TURN: Final = 8
-"""How many Plan calls a pipelined driver sends in one message.
+"""How many Plan calls a pipelined driver sends in one message."""
+TURN_SECONDS: Final = 0.015
+"""How long the in-process driver plans a batch before it lets other tasks run.
 
-The in-process driver instead starts one Plan per iteration of the event loop, which spreads out the writes.
+Planning a batch in a row, and then writing it in a row, takes a third less CPU than alternating between the two.
 """
 
 
 class Driver:
     """Schedules the keys of one queue. Start it only once."""
 
-    def __init__(self, service: Placing, log: Log, *, owner: str = OWNER, pipelined: bool = False) -> None:
+    def __init__(
+        self,
+        service: Placing,
+        log: Log,
+        *,
+        owner: str = OWNER,
+        pipelined: bool = False,
+        monotonic: Callable[[], float] = time.monotonic,
+    ) -> None:
         """Set `pipelined` if `service` handles calls in the order in which they are sent.
 
         Items that do not depend on each other can then share one round trip.
@@ -40,6 +52,8 @@ class Driver:
         self._log = log
         self._owner = owner
         self._pipelined = pipelined
+        self._monotonic = monotonic
+        self._turn_ends = 0.0
         self._order = PlanOrder()
         self._placing: set[asyncio.Task[None]] = set()
 
@@ -55,7 +69,8 @@ class Driver:
         """Pop one batch of keys, start placing them, and return their number."""
         popped = await self._service.pop(max_items=BATCH, wait=wait)
         items = iter(popped)
-        while turn := list(islice(items, PIPELINED_TURN if self._pipelined else 1)):
+        while turn := list(islice(items, PIPELINED_TURN if self._pipelined else BATCH)):
+            self._turn_ends = self._monotonic() + TURN_SECONDS
             for item in turn:
                 task = asyncio.create_task(self._place(item), name=f"drive {item.item.name}")
                 self._placing.add(task)
@@ -76,6 +91,7 @@ class Driver:
 
     async def _place_item(self, popped: PoppedItem) -> None:
         async with self._order.turn(overlapping=self._pipelined and popped.is_independent):
+            await self._share_loop()
             reservation_id = await self._plan(popped)
         # Unless plans overlap, this bind is sent before the next item is planned. Otherwise the next plan could
         # invalidate this reservation: for example, only the first Pod that matches its own affinity term may go
@@ -88,6 +104,7 @@ class Driver:
         group = GroupRef(popped.item.kind, popped.item.namespace, popped.item.name, popped.item.uid)
         try:
             async with self._order.turn(overlapping=False):
+                await self._share_loop()
                 request = ReserveGroupRequest(group, self._owner, attempt_id=popped.attempt_id)
                 decided = await self._service.reserve_group(request)
             if decided.held:
@@ -96,6 +113,11 @@ class Driver:
             self._log_error(popped, error)
         except Exception:  # noqa: BLE001 -- see _plan
             self._log.exception("placing a group failed", group_uid=group.uid, namespace=group.namespace)
+
+    async def _share_loop(self) -> None:
+        """Yield to the event loop if the turn is over. Later plans wait for this one, so the order stays."""
+        if not self._pipelined and self._monotonic() >= self._turn_ends:
+            await asyncio.sleep(0)
 
     async def _plan(self, popped: PoppedItem) -> str | None:
         """Plan the item, and return the id of its reservation, or None if it got none."""

@@ -63,7 +63,7 @@ async def scripted(*objects: Any, **failures: Exception) -> tuple[Harness, Scrip
     service = Scripted(harness.service, named)
     log = NullLog()
     harness.log = log
-    return harness, service, Driver(service, log)
+    return harness, service, Driver(service, log, monotonic=harness.clock.monotonic)
 
 
 async def test_order_of_calls() -> None:
@@ -96,16 +96,23 @@ async def test_pipelined_order() -> None:
     assert [call for call in service.calls if call[0] != "done"] == want
 
 
-async def test_others_get_their_turn() -> None:
-    """A batch is planned a few items at a time."""
-    _, service, driver = await scripted(*(run(f"r{number}") for number in range(BATCH)), pod("p1"))
-    stepping = asyncio.create_task(driver.step(wait=0))
-    planned = []
-    while not stepping.done():
+@pytest.mark.parametrize(("seconds", "in_a_row"), [(0, BATCH), (0.004, 4), (1, 1)], ids=["fast", "slow", "very slow"])
+async def test_others_get_their_turn(seconds, in_a_row) -> None:
+    """A batch is planned in a row until its turn is over, and then one item at a time, in order."""
+    names = [f"r{number:02}" for number in range(BATCH)]
+    _, service, _ = await scripted(*map(run, names), pod("p1"))
+
+    def planned():
+        return [name for what, name in service.calls if what == "plan"]
+
+    driver = Driver(service, NullLog(), monotonic=lambda: seconds * len(planned()))
+    stepping, counts = asyncio.create_task(driver.step(wait=0)), [0]
+    while counts[-1] < BATCH:
         await asyncio.sleep(0)
-        planned.append(sum(what == "plan" for what, _ in service.calls))
-    assert max(after - before for before, after in pairwise(planned)) == 1
-    assert planned[-1] == BATCH
+        counts.append(len(planned()))
+    assert max(after - before for before, after in pairwise(counts)) == in_a_row
+    assert planned() == names
+    await stepping
     await driver.settle()
 
 
