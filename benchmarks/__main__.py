@@ -22,6 +22,7 @@ from benchmarks.linting import linting
 from benchmarks.lists import lists
 from benchmarks.measure import Figure, yardstick
 from benchmarks.memory import memory
+from benchmarks.plugins import plugins
 from benchmarks.pod_driving import pod_driving
 from benchmarks.remote_driving import remote_driving
 from benchmarks.serving import serving
@@ -35,6 +36,7 @@ from benchmarks.watching import watching
 LIMITS = Path(__file__).parent / "limits.yaml"
 SUITES: dict[str, Callable[[], Iterable[Figure]]] = {
     "decisions": decisions,
+    "plugins": plugins,
     "gangs": gangs,
     "gang-steps": gang_steps,
     "waiting-gangs": waiting_gangs,

@@ -33,6 +33,22 @@
   limit: {at_least: 0.2, of: "Pod decision, cold, 5,000 Nodes"}
 - name: Pod decision, default spreading, 5,000 Nodes, 2,000 Services
   limit: {at_least: 0.333, of: "Pod decision and reservation, class seen, 5,000 Nodes"}
+- name: plugin, filter of labels, class seen
+  goal: "<= 2 x"
+  limit: {at_most: 2}
+- name: plugin, filter of use, class seen
+  goal: "<= 2 x"
+  limit: {at_most: 2}
+- name: plugin, score of use, class seen
+  goal: "<= 2 x"
+  limit: {at_most: 2}
+- name: plugin, array score of use, class seen
+- name: plugin, filter of use, spread over zones
+  goal: "<= 2 x"
+  limit: {at_most: 2}
+- name: plugin, filter of labels, new class
+- name: plugin, score of use, new class
+- name: plugin, array score of use, new class
 - name: gang of 1,000, 50 racks that all take it
   goal: "<= 10 ms"
   limit: {at_least: 0.002, of: yardstick}

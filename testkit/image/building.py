@@ -35,6 +35,8 @@ def missing() -> str:
 
 @dataclass(frozen=True, slots=True)
 class Image:
+    name: str = IMAGE
+
     def command(self, *arguments: str, entrypoint: str = "", mounts: tuple[str, ...] = ()) -> list[str]:
         """Return the podman command that runs the image read-only, as non-root and without capabilities."""
         command = ["podman", *_RESTRICTED]
@@ -42,7 +44,7 @@ class Image:
             command += ["--volume", mount]
         if entrypoint:
             command += ["--entrypoint", entrypoint]
-        return [*command, IMAGE, *arguments]
+        return [*command, self.name, *arguments]
 
     def run(self, *arguments: str, entrypoint: str = "") -> str:
         """Run the image to completion, and return its stdout."""
@@ -66,6 +68,13 @@ def build() -> Image:
     return Image()
 
 
+def build_on_top(folder: Path, name: str) -> Image:
+    """Build a Dockerfile that takes Berth's image as BERTH, and its base as BASE."""
+    arguments = ["--build-arg", f"BERTH={IMAGE}", "--build-arg", f"BASE={BASE}"]
+    _run(["buildah", "build", *_flags().split(), *arguments, "-t", name, str(folder)])
+    return Image(name)
+
+
 def export(image: str, archive: Path, name: str) -> None:
     """Write an image to an archive, from which containerd imports it as `name`."""
     _run(["buildah", "push", "--quiet", image, f"docker-archive:{archive}:{name}"])
@@ -85,9 +94,12 @@ def _build() -> None:
             archive = Path(folder) / "base.tar"
             _run(["mmdebstrap", "--quiet", "--variant=minbase", f"--include={PACKAGES}", SUITE, str(archive)])
             _run(["podman", "import", "--quiet", str(archive), BASE])
+    _run(["make", "--no-print-directory", "image", f"BASE={BASE}", f"IMAGE={IMAGE}", f"BUILD_FLAGS={_flags()}"])
+
+
+def _flags() -> str:
     mounts = " ".join(f"-v {file}:{file}:ro" for file in _HOST_FILES if Path(file).exists())
-    flags = f"--layers --isolation chroot --network host {mounts}"
-    _run(["make", "--no-print-directory", "image", f"BASE={BASE}", f"IMAGE={IMAGE}", f"BUILD_FLAGS={flags}"])
+    return f"--layers --isolation chroot --network host {mounts}"
 
 
 def _inspected(image: str) -> dict[str, Any]:

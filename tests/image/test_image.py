@@ -8,7 +8,8 @@ import subprocess
 import pytest
 
 from testkit.e2e.process import ROOT
-from testkit.image.building import Image, build, missing
+from testkit.image.building import Image, build, build_on_top, missing
+from testkit.plugins import EXAMPLE
 
 pytestmark = [pytest.mark.slow, pytest.mark.programs, pytest.mark.timeout(900)]
 MIB = 2**20
@@ -79,3 +80,11 @@ def test_it_serves(image: Image) -> None:
         server.terminate()
         assert "train-llm" in asked
         assert server.wait(30) == 0
+
+
+@pytest.mark.usefixtures("image")
+def test_the_example_plugin_runs_in_an_image_built_on_it() -> None:
+    extended = build_on_top(EXAMPLE, "localhost/berth-maintenance:test")
+    arguments = "why", "pod/web", "--cluster", "/example/cluster.yaml", "--config", "/example/config.yaml"
+    command = extended.command(*arguments, entrypoint="berth", mounts=(f"{EXAMPLE}:/example:ro",))
+    assert "UnderMaintenance" in subprocess.check_output(command, text=True)  # noqa: S603 - our own image

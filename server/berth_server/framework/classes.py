@@ -107,9 +107,13 @@ class ClassCache:
     def _find(self, cycle: Cycle) -> tuple[Hashable, _Class | None]:
         """Return the cache slot for the item's class, and the class if it is cached.
 
-        Items with equal requests can belong to different classes, so each request vector has `WAYS` slots.
+        Items with equal requests can belong to different classes, so each request vector has `WAYS` slots. Custom
+        plugins can split a class into many, for example by namespace, so each of their class keys has its own slots.
         """
-        pool, requests = cycle.view.pool.key, cycle.item.requests
+        pool, custom = cycle.view.pool.key, cycle.profile.custom
+        requests: Hashable = cycle.item.requests
+        if custom:
+            requests = (requests, *[each.class_key(cycle.item) for each in custom.values()])
         free: Hashable | None = None
         for way in range(WAYS):
             slot = (pool, requests, way)

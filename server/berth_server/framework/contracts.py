@@ -141,6 +141,10 @@ class Custom(Protocol):
     reads: Reads
     arguments: dict[str, object]
 
+    def class_key(self, item: Item) -> Hashable:
+        """Return the values of the item that the plugin declares. Never raises."""
+        ...
+
     def observe(self, observer: PluginObserver) -> None:
         """Report to `observer` from now on."""
         ...

@@ -39,6 +39,8 @@ class KeptMetadata:
         The queue, groups and preemption treat items with equal specs as interchangeable, and retry an item whose spec
         changes. With the copy, both rules also hold for custom plugins.
         """
+        if not self._of_items:
+            return item
         values = (
             item.name if self._name else None,
             item.arrival if self._created else None,

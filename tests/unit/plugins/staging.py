@@ -18,7 +18,7 @@ from testkit.harness import Harness
 def installed(*classes):
     """Return a context in which each class has an entry point with its own name."""
     points = [SimpleNamespace(name=cls.__name__, value=f"m:{cls.__name__}", load=lambda c=cls: c) for cls in classes]
-    return mock.patch.object(loading, "entry_points", lambda group: points)
+    return mock.patch.object(loading, "entry_points", return_value=points)
 
 
 def config_of(*classes, **settings):
@@ -47,3 +47,7 @@ def with_metadata(thing, **fields):
     for name, values in fields.items():
         thing["metadata"][name] = (thing["metadata"].get(name) or {}) | values
     return thing
+
+
+def pod_of(harness, name="a"):
+    return harness.service.state.items[harness.service.state.item_uids["Pod", "ns", name]]

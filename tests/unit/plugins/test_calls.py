@@ -11,7 +11,7 @@ from berth_server.framework.contracts import CustomPluginError
 from berth_server.objects.timestamps import instant
 from testkit.builders import NOW
 from testkit.pods import condition_of, node_json, node_of, pod_json
-from tests.unit.plugins.staging import stage, with_metadata
+from tests.unit.plugins.staging import pod_of, stage, with_metadata
 
 DECLARED = Reads(item_labels=["a"], candidate_labels=["c"], candidate_used=["cpu"])
 
@@ -22,7 +22,7 @@ def plugin(base, answer, reads=DECLARED):
 
 
 def decide(harness, name="a"):
-    cycle = harness.service.reader.new_cycle(harness.item(name))
+    cycle = harness.service.reader.new_cycle(pod_of(harness, name))
     return harness.service.reader.engine("", "Pod").decide(cycle)
 
 
@@ -125,7 +125,7 @@ async def test_the_views_show_the_declared_values():
     assert (item.labels, item.annotations, item.requests) == ({"k": "1"}, {"k": "3"}, {"cpu": 250, "gpu": 0})
     assert (node.name, node.labels, node.annotations) == ("n1", {"k": "1"}, {"k": "3"})
     assert (node.capacity, node.used) == ({"cpu": 4000, "gpu": 0}, {"cpu": 1500, "gpu": 0})
-    assert harness.item("a").annotations == {"k": "3"}
+    assert pod_of(harness).annotations == {"k": "3"}
 
 
 async def test_a_plugin_is_called_once_for_each_distinct_input_and_its_time_is_measured():
@@ -149,3 +149,11 @@ async def test_the_first_declared_reason_of_an_array_filter_wins():
     harness = await stage([both], node_json(), pod_json())
     await harness.drive()
     assert condition_of(harness, "a")["message"] == "0/1 nodes: 1 No"
+
+
+async def test_the_class_cache_keeps_a_class_for_each_value_that_a_plugin_reads():
+    pods = [pod_json(f"p{number}", labels={"a": str(number)}) for number in range(10)]
+    harness = await stage([plugin(Filter, lambda *_: None)], node_json(), *pods)
+    for number in range(10):
+        decide(harness, f"p{number}")
+    assert len(harness.service.reader.engine("", "Pod").classes) == 10

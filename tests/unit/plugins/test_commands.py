@@ -11,6 +11,7 @@ import yaml
 from berth.plugins import Filter, Reads
 from berth.testing import Cluster
 from testkit import builders, markdown
+from testkit.group_objects import member_pod, pod_group
 from testkit.plugins import EXAMPLE, install_example
 from testkit.pods import node_json, pod_json
 from tests.unit.cli.asking import berth
@@ -76,8 +77,8 @@ def test_the_examples_of_the_reference_work():
 
 
 def test_the_reference_lists_every_field_of_reads():
-    rows = markdown.table(REFERENCE, "field of `Reads`", "allows", "value")
-    assert [name.strip("`") for name, *_ in rows] == list(Reads.__dataclass_fields__)
+    rows = markdown.table(REFERENCE, "field of Reads", "allows", "value")
+    assert [name for name, *_ in rows] == list(Reads.__dataclass_fields__)
 
 
 def test_a_remedy_never_names_a_node_that_the_plugin_rejects(ask):
@@ -145,7 +146,7 @@ def dumps(tmp_path):
 
 
 def comparisons(result):
-    return {row["comparison"] for row in json.loads(result.stdout)}
+    return {row["comparison"] for row in json.loads(result.stdout)["decisions"]}
 
 
 def test_a_dump_replays_with_its_plugins(dumps, tmp_path):
@@ -169,3 +170,21 @@ def test_a_plugin_that_fails_in_a_replay_is_named(dumps):
         shown = berth("replay", dumps[0]).output
     assert "plugin Tier: UndeclaredReadError" in shown
     assert "edited" not in shown
+
+
+def test_another_configuration_tells_the_members_of_a_dumped_gang_apart(ask, tmp_path):
+    class Home(Filter):
+        reasons, reads = ("NotHome",), Reads(item_name=True, candidate_name=True)
+
+        def filter(self, item, candidate):
+            return None if candidate.name == f"n-{item.name}" else "NotHome"
+
+    objects, dump = [node_json("n-a"), node_json("n-b"), member_pod("a"), member_pod("b"), pod_group()], tmp_path / "d"
+    assert ask([], objects, "get", "pods").exit_code == 0
+    assert berth("dump", str(dump), "--cluster", str(tmp_path / "cluster.json")).exit_code == 0
+    (tmp_path / "home.json").write_text(json.dumps(config_of(Home)))
+    files = "--cluster", str(dump), "--config", str(tmp_path / "home.json")
+    with installed(Home):
+        planned = berth("plan", "group/g", "--dry-run", "-n", "ns", *files).stdout
+    assert "n-a" in planned
+    assert "n-b" in planned

@@ -7,7 +7,7 @@ from berth_server.placement.preemption.planner import NoPreemption, PreemptionPl
 from testkit import builders
 from testkit.group_objects import RACK, member_pod, pod_group
 from testkit.pods import condition_of, node_json, node_of, pod_json
-from tests.unit.plugins.staging import stage, with_metadata
+from tests.unit.plugins.staging import pod_of, stage, with_metadata
 
 
 class Tier(Filter):
@@ -161,13 +161,14 @@ async def test_a_failure_for_a_member_names_the_plugin_on_the_group():
 
     harness = await stage([Broken], node_json(), member_pod("a"), pod_group(minimum=1))
     await harness.drive()
+    await settle(harness)
     (condition,) = harness.api.get(harness.ref("PodGroup", "g"))["status"]["conditions"]
     assert condition["reason"] == "SchedulerError"
     assert "plugin Broken: UndeclaredReadError" in condition["message"]
 
 
 async def victims_of(harness):
-    plan = await PreemptionPlanner(harness.service.reader).for_item(harness.item("a"))
+    plan = await PreemptionPlanner(harness.service.reader).for_item(pod_of(harness))
     return plan.reason.value if isinstance(plan, NoPreemption) else sorted(item.name for item in plan.items)
 
 
@@ -190,6 +191,7 @@ async def test_preemption_frees_what_a_filter_of_use_needs():
 
 
 def queued(harness):
+    harness.service.run_due_timers()
     return [row.key.uid.rpartition("/")[2] for row in harness.service.queue.rows()]
 
 

@@ -21,7 +21,7 @@ from berth_server.app.wiring import Parts, StartError, engines_of, groups_of, ki
 from berth_server.config.faults import ConfigError
 from berth_server.config.file import ProfileConfig, parse_config
 from berth_server.config.settings import Settings
-from berth_server.framework.contracts import PluginError
+from berth_server.framework.contracts import CustomPluginError, PluginError
 from berth_server.framework.kinds import Kinds
 from berth_server.inspection.inspector import Inspector
 from berth_server.inspection.replay.dump import Dump, DumpError, Header, read
@@ -31,6 +31,7 @@ from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from berth_server.kube.writer import StatusWriter
 from berth_server.objects.clock import StoppedClock
+from berth_server.objects.item import Item
 from berth_server.objects.timestamps import instant
 from berth_server.observability.logging import Log
 from berth_server.placement.context.reader import Replica
@@ -47,7 +48,7 @@ def restored_parts(file: File, log: Log, note: Callable[[str], None], config: st
         dump = read(file.data, RECORDS)
         header = dump.header
         parts = _parts(header, profiles, StoppedClock(header.wall, header.monotonic), log)
-        Restored(parts.service, dump)
+        Restored(parts.service, _marked(dump, parts.service.kinds) if profiles else dump)
     if header.redacted:
         note("this dump is redacted, so -l and the selectors of manifests do not see its labels")
     for line in _plugin_notes(header, parts.service):
@@ -69,7 +70,18 @@ async def replay_file(
         service = _parts(header, profiles, clock, StdlibLog()).service
         for note in _plugin_notes(header, service):
             warn(note)
+        dump = _marked(dump, service.kinds) if profiles else dump
         return [_row(each) for each in await replay(service, clock, dump, progress)]
+
+
+def _marked(dump: Dump, kinds: Kinds) -> Dump:
+    """Prepare the dump's items for custom plugins that its server did not have."""
+
+    def marked(value: Any) -> Any:
+        return kinds.of(value).kept.marked(value) if isinstance(value, Item) else value
+
+    journal = [(*entry[:3], marked(entry[3])) for entry in dump.journal]
+    return replace(dump, items=[marked(item) for item in dump.items], journal=journal)
 
 
 def _plugin_notes(header: Header, service: PlacementService) -> Iterator[str]:
@@ -105,7 +117,7 @@ def _reading(source: str) -> Iterator[None]:
         yield
     except OSError as error:
         raise StartError(f"{name}: {error.strerror}") from None
-    except (DumpError, ConfigError, PlacementError) as error:
+    except (DumpError, ConfigError, PlacementError, CustomPluginError) as error:
         raise StartError(f"{name}: {error}") from None
     except (AttributeError, LookupError, TypeError, ValueError, PluginError) as error:
         # Decoding checks neither field types nor consistency between records, so a bad dump can raise any of these.

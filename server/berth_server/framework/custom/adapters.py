@@ -11,7 +11,7 @@ from berth import plugins
 from berth_server.framework.contracts import Codes, Nearest, PluginError, PluginObserver
 from berth_server.framework.custom.answers import Answers, ArrayAnswers, SimpleAnswers
 from berth_server.framework.custom.calls import Caller, code_of, codes_of, score_of, scores_of, sort_key_of
-from berth_server.framework.custom.views import Values, item_values, item_view
+from berth_server.framework.custom.views import Values, Views, item_values
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.faults import shown
 from berth_server.objects.item import Item
@@ -129,6 +129,7 @@ class SortAdapter(Adapter):
 
     def __init__(self, name: str, plugin: Any, reads: plugins.Reads, arguments: dict[str, object]) -> None:
         super().__init__(name, plugin, reads, arguments)
+        self._views = Views(reads)
         self._sort_keys: dict[Values, int] = {}
 
     def sort_key(self, item: Item) -> int:
@@ -146,7 +147,7 @@ class SortAdapter(Adapter):
         return key
 
     def _ask_sort_key(self, values: Values) -> int:
-        return sort_key_of(self._plugin.sort_key(item_view(self.reads, values)))
+        return sort_key_of(self._plugin.sort_key(self._views.item(values)))
 
 
 def adapted(name: str, plugin: plugins.Plugin, reads: plugins.Reads, arguments: dict[str, object]) -> Adapter:

@@ -5,7 +5,8 @@ There are two levels, and neither needs to be told about changes:
 - A table has the answers for one class of items on one pool. It is a facet of the pool, so it is dropped when a name,
   label or annotation changes. It stores the capacity and use that each answer was computed from, and compares them on
   every read, so it also serves the views of trials and of gangs.
-- The memo of a simple-form plugin is keyed by all the values that the plugin saw. It refills dropped tables.
+- The memo is keyed by all the values that the plugin saw. It answers for single rows, and refills the tables of a
+  simple-form plugin.
 """
 
 from collections.abc import Callable, Sequence
@@ -20,7 +21,7 @@ from numpy.typing import NDArray
 from berth.plugins import Reads
 from berth_server.framework.contracts import Codes, PluginError
 from berth_server.framework.custom.calls import Caller
-from berth_server.framework.custom.views import Values, candidate_values, candidate_view, candidates_view, item_view
+from berth_server.framework.custom.views import Values, Views, candidate_values
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.state.pool import Int64s
@@ -56,9 +57,14 @@ class _Slots:
 class Answers:
     """The cache of one plugin method. Subclasses call the plugin."""
 
-    def __init__(self, caller: Caller, reads: Reads, *, counts_nominees: bool) -> None:
-        """With `counts_nominees`, use includes the capacity that is held for nominated items, as filters need."""
-        self._caller, self._reads, self._counts_nominees = caller, reads, counts_nominees
+    def __init__(self, caller: Caller, reads: Reads, ask: Callable[[Any, Any], Any], *, counts_nominees: bool) -> None:
+        """`ask` calls the plugin with the views of an item and its candidates, and checks the answer.
+
+        With `counts_nominees`, use includes the capacity that is held for nominated items, as filters need.
+        """
+        self._caller, self._reads, self._ask, self._counts_nominees = caller, reads, ask, counts_nominees
+        self._views = Views(reads)
+        self._memo: dict[tuple[Values, Values], int] = {}
         self._width = len(reads.candidate_capacity) + len(reads.candidate_used)
 
     def of_rows(self, item: Values, view: View, rows: Rows | slice) -> Codes:
@@ -79,8 +85,13 @@ class Answers:
         return table.answers.take(at)
 
     def of_row(self, item: Values, view: View, row: int) -> int:
-        """Return the answer for one row. Raises PluginError."""
-        return int(self.of_rows(item, view, slice(row, row + 1))[0])
+        """Return the answer for one row. This avoids numpy, because every decision calls it. Raises PluginError."""
+        slots = view.facet(self, self._slots)
+        values = slots.values[slots.of_row.item(row)]
+        if self._width:
+            values += self._amounts_of_row(view, row)
+        answer = self._memo.get((item, values))
+        return self._caller.run(self._memoize, item, values) if answer is None else answer
 
     def tentative(self, item: Values, view: View, rows: Rows) -> Codes:
         """Like `of_rows`, for rows that other filters reject. The answer is 0 where the plugin fails."""
@@ -103,6 +114,15 @@ class Answers:
     def _compute(self, item: Values, slots: _Slots, at: Rows, amounts: Int64s) -> Sequence[int] | Codes:
         """Ask the plugin about the slots `at`, which have the capacities and uses `amounts`."""
         raise NotImplementedError
+
+    def _compute_one(self, item: Values, candidate: Values) -> int:
+        raise NotImplementedError
+
+    def _memoize(self, item: Values, candidate: Values) -> int:
+        if len(self._memo) >= MAX_MEMO:
+            self._memo.clear()
+        answer = self._memo[item, candidate] = self._compute_one(item, candidate)
+        return answer
 
     def _slots(self, candidates: Sequence[Candidate]) -> _Slots:
         values = [candidate_values(self._reads, each) for each in candidates]
@@ -131,41 +151,6 @@ class Answers:
                     amounts[line] += np.minimum(view.nominated[index][rows], MAX_UNITS - amounts[line])
         return amounts
 
-
-class SimpleAnswers(Answers):
-    """The answers of a Filter or Score. `ask` takes the views of an item and a candidate."""
-
-    def __init__(self, caller: Caller, reads: Reads, ask: Callable[[Any, Any], int], *, counts_nominees: bool) -> None:
-        super().__init__(caller, reads, counts_nominees=counts_nominees)
-        self._ask = ask
-        self._memo: dict[tuple[Values, Values], int] = {}
-
-    def of_row(self, item: Values, view: View, row: int) -> int:
-        """See Answers. This avoids numpy, because the class cache calls it for every decision."""
-        slots = view.facet(self, self._slots)
-        values = slots.values[slots.of_row.item(row)]
-        if self._width:
-            values += self._amounts_of_row(view, row)
-        answer = self._memo.get((item, values))
-        return self._caller.run(self._memoized, item, [values])[0] if answer is None else answer
-
-    def _compute(self, item: Values, slots: _Slots, at: Rows, amounts: Int64s) -> list[int]:
-        pairs = zip(at.tolist(), amounts.T.tolist(), strict=True)
-        return self._memoized(item, [(*slots.values[slot], *numbers) for slot, numbers in pairs])
-
-    def _memoized(self, item: Values, candidates: list[Values]) -> list[int]:
-        memo, reads, shown, answers = self._memo, self._reads, None, []
-        for values in candidates:
-            answer = memo.get((item, values))
-            if answer is None:
-                shown = item_view(reads, item) if shown is None else shown
-                answer = self._ask(shown, candidate_view(reads, values))
-                if len(memo) >= MAX_MEMO:
-                    memo.clear()
-                memo[item, values] = answer
-            answers.append(answer)
-        return answers
-
     def _amounts_of_row(self, view: View, row: int) -> tuple[int, ...]:
         columns, held, amounts = view.columns, view.nominated if self._counts_nominees else None, []
         for resource in self._reads.candidate_capacity:
@@ -178,15 +163,30 @@ class SimpleAnswers(Answers):
         return tuple(amounts)
 
 
-class ArrayAnswers(Answers):
-    """The answers of an ArrayFilter or ArrayScore. `ask` takes the views of an item and of many candidates."""
+class SimpleAnswers(Answers):
+    """The answers of a Filter or Score."""
 
-    def __init__(
-        self, caller: Caller, reads: Reads, ask: Callable[[Any, Any], Codes], *, counts_nominees: bool
-    ) -> None:
-        super().__init__(caller, reads, counts_nominees=counts_nominees)
-        self._ask = ask
+    def _compute(self, item: Values, slots: _Slots, at: Rows, amounts: Int64s) -> list[int]:
+        answers = []
+        for slot, numbers in zip(at.tolist(), amounts.T.tolist(), strict=True):
+            values = (*slots.values[slot], *numbers)
+            answer = self._memo.get((item, values))
+            answers.append(self._memoize(item, values) if answer is None else answer)
+        return answers
+
+    def _compute_one(self, item: Values, candidate: Values) -> int:
+        answer: int = self._ask(self._views.item(item), self._views.candidate(candidate))
+        return answer
+
+
+class ArrayAnswers(Answers):
+    """The answers of an ArrayFilter or ArrayScore."""
 
     def _compute(self, item: Values, slots: _Slots, at: Rows, amounts: Int64s) -> Codes:
         columns = [*(each.take(at) for each in slots.columns), *(each.copy() for each in amounts)]
-        return self._ask(item_view(self._reads, item), candidates_view(self._reads, columns, len(at)))
+        answers: Codes = self._ask(self._views.item(item), self._views.candidates(columns, len(at)))
+        return answers
+
+    def _compute_one(self, item: Values, candidate: Values) -> int:
+        columns = [np.array([value], np.int64 if isinstance(value, int) else object) for value in candidate]
+        return int(self._ask(self._views.item(item), self._views.candidates(columns, 1))[0])

@@ -5,9 +5,10 @@ anything that its cached answers do not depend on.
 """
 
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from functools import lru_cache
+from itertools import count
 from typing import Any, Final, NoReturn
 
-import numpy as np
 from numpy.typing import NDArray
 
 from berth.plugins import Reads
@@ -26,31 +27,34 @@ class UndeclaredReadError(Exception):
 
 
 class _Keyed(Mapping[str, Any]):
-    """The values of the declared keys. Keys whose value is None are absent."""
+    """The values of the declared keys. `places` has each key's index in `values`. A key with None is absent."""
 
-    __slots__ = ("_field", "_values")
+    __slots__ = ("_field", "_places", "_values")
 
-    def __init__(self, field: str, values: dict[str, Any]) -> None:
-        self._field, self._values = field, values
+    def __init__(self, field: str, places: Mapping[str, int], values: Sequence[Any]) -> None:
+        self._field = field
+        self._places = places
+        self._values = values
 
     def __getitem__(self, key: str) -> Any:
-        if key not in self._values:
+        place = self._places.get(key)
+        if place is None:
             raise UndeclaredReadError(f"add {key!r} to Reads({self._field}=[...])")
-        value = self._values[key]
+        value = self._values[place]
         if value is None:
             raise KeyError(key)
         return value
 
     def __iter__(self) -> Iterator[str]:
-        if not self._values:
+        if not self._places:
             raise UndeclaredReadError(f"list the keys to read in Reads({self._field}=[...])")
-        return (key for key, value in self._values.items() if value is not None)
+        return (key for key, place in self._places.items() if self._values[place] is not None)
 
     def __len__(self) -> int:
         return sum(1 for _ in self)
 
     def __repr__(self) -> str:
-        return repr({key: value for key, value in self._values.items() if value is not None})
+        return repr(dict(self) if self._places else {})
 
 
 class _View:
@@ -86,15 +90,15 @@ class _CandidateView(_View):
 
 
 class _CandidatesView(_CandidateView):
-    __slots__ = ("_count",)
-    _count: int
+    __slots__ = ("_size",)
+    _size: int
 
-    def __init__(self, attributes: dict[str, Any], count: int) -> None:
+    def __init__(self, attributes: dict[str, Any], size: int) -> None:
         super().__init__(attributes)
-        object.__setattr__(self, "_count", count)
+        object.__setattr__(self, "_size", size)
 
     def __len__(self) -> int:
-        return self._count
+        return self._size
 
 
 def item_values(reads: Reads) -> Callable[[Item], Values]:
@@ -118,15 +122,6 @@ def item_values(reads: Reads) -> Callable[[Item], Values]:
     return extract
 
 
-def item_view(reads: Reads, values: Values) -> Any:
-    """Return the `berth.plugins.Item` that shows these `item_values`."""
-    rest: Iterator[Any] = iter(values)
-    attributes = {"kind": next(rest)} | {name: next(rest) for name in _ITEM_FIELDS if getattr(reads, f"item_{name}")}
-    if reads.item_created:
-        attributes["created"] = instant(attributes["created"])
-    return _ItemView(attributes | _mappings(reads, "item", ("labels", "annotations", "requests"), rest))
-
-
 def candidate_values(reads: Reads, candidate: Candidate) -> Values:
     """Return the declared name, labels and annotations of a candidate."""
     return (
@@ -136,27 +131,53 @@ def candidate_values(reads: Reads, candidate: Candidate) -> Values:
     )
 
 
-def candidate_view(reads: Reads, values: Sequence[Any]) -> Any:
-    """Return a `berth.plugins.Candidate`. `values` are the `candidate_values`, then the capacities, then the use."""
-    return _CandidateView(_candidate_attributes(reads, values))
+class _Layout:
+    """Where each attribute of a view is in the declared values: first the `fields`, then the keys of each mapping."""
+
+    def __init__(self, reads: Reads, subject: str, fields: Sequence[str], mappings: Sequence[str]) -> None:
+        self._fields = list(enumerate(fields))
+        self._mappings = []
+        self._empty: dict[str, Any] = {}
+        places = count(len(fields))
+        for name in mappings:
+            field = f"{subject}_{name}"
+            if keys := getattr(reads, field):
+                self._mappings.append((name, field, {key: next(places) for key in keys}))
+            else:
+                self._empty[name] = _Keyed(field, {}, ())
+
+    def attributes(self, values: Sequence[Any]) -> dict[str, Any]:
+        found = self._empty.copy()
+        for place, name in self._fields:
+            found[name] = values[place]
+        for name, field, places in self._mappings:
+            found[name] = _Keyed(field, places, values)
+        return found
 
 
-def candidates_view(reads: Reads, columns: Sequence[NDArray[np.generic]], count: int) -> Any:
-    """Return a `berth.plugins.Candidates`. `columns` has one array for each value of `candidate_view`."""
-    for column in columns:
-        column.flags.writeable = False
-    return _CandidatesView(_candidate_attributes(reads, columns), count)
+class Views:
+    """Builds the views for one plugin."""
 
+    def __init__(self, reads: Reads) -> None:
+        fields = ["kind", *(name for name in _ITEM_FIELDS if getattr(reads, f"item_{name}"))]
+        self._item = _Layout(reads, "item", fields, ("labels", "annotations", "requests"))
+        named = ["name"] if reads.candidate_name else []
+        self._candidate = _Layout(reads, "candidate", named, ("labels", "annotations", "capacity", "used"))
+        self.item = lru_cache(maxsize=16)(self._item_view)
+        """Returns the `berth.plugins.Item` that shows some `item_values`."""
 
-def _candidate_attributes(reads: Reads, values: Sequence[Any]) -> dict[str, Any]:
-    rest = iter(values)
-    named = {"name": next(rest)} if reads.candidate_name else {}
-    return named | _mappings(reads, "candidate", ("labels", "annotations", "capacity", "used"), rest)
+    def candidate(self, values: Values) -> Any:
+        """Return a `berth.plugins.Candidate`. `values` are the `candidate_values`, the capacities and the uses."""
+        return _CandidateView(self._candidate.attributes(values))
 
+    def candidates(self, columns: Sequence[NDArray[Any]], size: int) -> Any:
+        """Return a `berth.plugins.Candidates`. `columns` has one array for each value of `candidate`."""
+        for column in columns:
+            column.setflags(write=False)
+        return _CandidatesView(self._candidate.attributes(columns), size)
 
-def _mappings(reads: Reads, subject: str, names: Sequence[str], rest: Iterator[Any]) -> dict[str, _Keyed]:
-    found = {}
-    for name in names:
-        field = f"{subject}_{name}"
-        found[name] = _Keyed(field, dict(zip(getattr(reads, field), rest, strict=False)))
-    return found
+    def _item_view(self, values: Values) -> Any:
+        attributes = self._item.attributes(values)
+        if "created" in attributes:
+            attributes["created"] = instant(attributes["created"])
+        return _ItemView(attributes)

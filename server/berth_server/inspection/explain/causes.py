@@ -15,11 +15,13 @@ from berth_server.api.group_results import PlanGroupResult
 from berth_server.api.ports import Service
 from berth_server.api.requests import ExistingItem, PlanGroupRequest, ReadOptions
 from berth_server.api.results import ReasonCount
+from berth_server.framework.contracts import CustomPluginError
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, IneligibleReason, Invalid
 from berth_server.framework.kind import Kind
 from berth_server.inspection.explain.nearest import nearest_candidate
 from berth_server.inspection.explain.reason import WaitReason
+from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.diagnosis import summarize
@@ -82,7 +84,10 @@ class CauseFinder:
         engine = self._reader.engine(self._read.profile, item.kind)
         key = item.pool, engine.signature(item, self._reader.state.view(item))
         if key not in self._classes:
-            self._classes[key] = _no_fit(kind, self._reader.new_cycle(item, self._read.profile), self._now)
+            try:
+                self._classes[key] = _no_fit(kind, self._reader.new_cycle(item, self._read.profile), self._now)
+            except CustomPluginError as error:
+                self._classes[key] = Cause((SCHEDULER_ERROR,), str(error), unschedulable=True)
         return self._classes[key]
 
     def _waiting(self, kind: Kind, item: Item) -> Cause:
@@ -129,8 +134,15 @@ def _no_fit(kind: Kind, cycle: Cycle, now: int) -> Cause | None:
         return Cause((kind.MESSAGES.none,), summary, unschedulable=True, message=message)
     # The result of a row-local filter comes from the candidate's own labels or taints, which many items run into.
     row_local = {plugin.NAME for plugin in cycle.profile.filters if plugin.ROW_LOCAL}
-    shared = [_phrase(kind, each, exact=each.plugin in row_local) for each in nearest.reasons]
-    own = [_phrase(kind, each, exact=True) for each in nearest.reasons]
+    custom = {
+        each.reason: f"{each.reason} (plugin {each.plugin})"
+        for each in nearest.reasons
+        if each.plugin in cycle.profile.custom
+    }
+    shared = [
+        custom.get(each.reason) or _phrase(kind, each, exact=each.plugin in row_local) for each in nearest.reasons
+    ]
+    own = [custom.get(each.reason) or _phrase(kind, each, exact=True) for each in nearest.reasons]
     reasons = tuple(each.reason for each in nearest.reasons)
     return Cause(reasons, _joined(shared), unschedulable=True, detail=_joined(own), message=message)
 
