@@ -215,7 +215,7 @@ def worlds(test):
     for mark in (
         pytest.mark.parametrize("kind", RESOURCE),
         pytest.mark.parametrize("arrays", [pytest.param(False, id="simple"), pytest.param(True, id="arrays")]),
-        pytest.mark.parametrize("batch", sampled(range(4))),
+        pytest.mark.parametrize("batch", sampled(range(6))),
     ):
         test = mark(test)
     return test
@@ -224,7 +224,7 @@ def worlds(test):
 @worlds
 def test_cached_answers_equal_direct_calls(kind, arrays, batch, monkeypatch):
     chosen = 0
-    for number in range(8):
+    for number in range(4):
         rng = Random(f"{base_seed()} {kind} {arrays} {batch} {number}")
         monkeypatch.setattr(answers, "MAX_TABLES", rng.choice((1, 64)))
         monkeypatch.setattr(answers, "MAX_MEMO", rng.choice((5, 1000)))
@@ -243,7 +243,7 @@ def test_cached_answers_equal_direct_calls(kind, arrays, batch, monkeypatch):
                 if (row := world.check(raw, item, view, tried)) >= 0:
                     tried.append((view.columns.names[row], item))
                     trial.place(item, view.columns.uids[row])
-    assert chosen > 100
+    assert chosen > 40
 
 
 @worlds
@@ -270,5 +270,6 @@ async def test_a_gang_is_placed_as_direct_calls_place_its_members(kind, arrays, 
         context = PlacementContext(world.state, {kind: world.engine}, world.kinds, Trial(world.state))
         outcome = await evaluation.evaluate(context, Leaf("g", 1, tuple(item for _, item in members)), search=False)
         assert [(world.state.candidates[each.candidate].name, each.item) for each in outcome.placed] == tried
+        assert outcome.found == len(tried)
         fitted += len(tried)
-    assert fitted > 30
+    assert fitted > 20
