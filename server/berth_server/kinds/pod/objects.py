@@ -232,10 +232,14 @@ class PersistentVolumeClaimSpec(msgspec.Struct, frozen=True, rename="camel"):
     volume_name: str | None = None
     access_modes: list[str] | None = None
     storage_class_name: str | None = None
+    resources: Any = None
+    selector: Any = None
+    volume_mode: str | None = None
+    volume_attributes_class_name: str | None = None
 
 
-class PersistentVolumeClaimStatus(msgspec.Struct, frozen=True):
-    """The fields that Berth reads from the `status` of a PersistentVolumeClaim."""
+class StorageStatus(msgspec.Struct, frozen=True):
+    """The field that Berth reads from the `status` of a PersistentVolumeClaim or a PersistentVolume."""
 
     phase: str | None = None
 
@@ -259,7 +263,7 @@ class PersistentVolumeClaim(Resource, frozen=True, rename="camel"):
     kind: ClassVar[str] = "PersistentVolumeClaim"
     metadata: ClaimMeta
     spec: PersistentVolumeClaimSpec | None = None
-    status: PersistentVolumeClaimStatus | None = None
+    status: StorageStatus | None = None
 
 
 class CSIVolumeSource(msgspec.Struct, frozen=True, rename="camel"):
@@ -269,9 +273,23 @@ class CSIVolumeSource(msgspec.Struct, frozen=True, rename="camel"):
     volume_handle: str = ""
 
 
+class ClaimReference(msgspec.Struct, frozen=True):
+    """The claim that a volume is bound to or reserved for."""
+
+    namespace: str | None = None
+    name: str | None = None
+    uid: str | None = None
+
+
 class PersistentVolumeSpec(msgspec.Struct, frozen=True, rename="camel"):
     """The fields that Berth reads from the `spec` of a PersistentVolume."""
 
+    capacity: Any = None
+    access_modes: list[str] | None = None
+    claim_ref: ClaimReference | None = None
+    storage_class_name: str | None = None
+    volume_mode: str | None = None
+    volume_attributes_class_name: str | None = None
     node_affinity: Any = None
     csi: CSIVolumeSource | None = None
     gce_persistent_disk: Any = None
@@ -286,6 +304,7 @@ class PersistentVolume(Resource, frozen=True, rename="camel"):
 
     kind: ClassVar[str] = "PersistentVolume"
     spec: PersistentVolumeSpec | None = None
+    status: StorageStatus | None = None
 
 
 class CSINodeDriver(msgspec.Struct, frozen=True, rename="camel"):
@@ -331,12 +350,14 @@ FOLLOWS: Final = (
         PersistentVolume,
         Role.RELATED,
         limitation=_NO_VOLUMES,
+        writes=(("patch", ""),),
     ),
     Followed(
         Api("PersistentVolumeClaim", plural="persistentvolumeclaims"),
         PersistentVolumeClaim,
         Role.RELATED,
         limitation=_NO_VOLUMES,
+        writes=(("patch", ""),),
     ),
     *WORKLOADS,
     Followed(Api("Pod", plural="pods", merges_conditions=True), Pod, Role.ITEM),

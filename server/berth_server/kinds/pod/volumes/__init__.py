@@ -1,1 +1,1 @@
-"""The storage objects that restrict where a Pod can run. The NodeVolumes plugin filters by them."""
+"""The storage objects that restrict where a Pod can run. The NodeVolumes and VolumeBinding plugins use them."""

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from berth_server.kinds.pod.spec import VOLUME_BINDING, ClaimUse, needs_of
-from berth_server.kinds.pod.volumes.facts import CLAIM, VOLUME, ClaimFacts, claim_of, class_of, volume_of
-from berth_server.kinds.pod.volumes.objects import StorageClass
+from berth_server.kinds.pod.volumes.facts import CLAIM, NO_PROVISIONER, VOLUME, ClaimFacts, ClassFacts, claim_of, class_of, driver_named, volume_of
+from berth_server.kinds.pod.volumes.objects import CSIDriver, CSIStorageCapacity, StorageClass
 from berth_server.objects.item import Item
 from berth_server.state.view import View
 
@@ -17,6 +17,8 @@ class Refusal(NamedTuple):
 
     reason: str
     message: str
+    note: str = ""
+    """Names the claim, if the message does not."""
 
 
 def refusal(item: Item, view: View) -> Refusal | None:
@@ -27,17 +29,18 @@ def refusal(item: Item, view: View) -> Refusal | None:
     for use, claim in uses:
         if found := _unusable(item, use, claim):
             return found
-    stored = [claim for _, claim in uses if claim is not None and not claim.is_provisional]
-    if any(_is_unbound_immediate(view, claim) for claim in stored):
-        return Refusal("ClaimUnbound", UNBOUND_IMMEDIATE)
-    for claim in () if view.is_forbidden(VOLUME) else stored:
+    stored = {use: claim for use, claim in uses if claim is not None and not claim.is_provisional}
+    for use, claim in stored.items():
+        if why := _not_waiting(view, claim):
+            return Refusal("ClaimUnbound", UNBOUND_IMMEDIATE, f"claim {use.name} {why}")
+    for claim in () if view.is_forbidden(VOLUME) else stored.values():
         if claim.volume and volume_of(view, claim) is None:
             return Refusal("VolumeNotFound", f'persistentvolume "{claim.volume}" not found')
     return None
 
 
 def binding_caveats(item: Item, view: View) -> Iterator[str]:
-    """Yield a caveat if Berth does not know the volume of a claim. A Pod that is refused anyway gets none."""
+    """Yield a caveat if Berth can neither look up nor choose the volume of a claim. A Pod that is refused anyway gets none."""
     uses = needs_of(item).claims
     if not uses or refusal(item, view):
         return
@@ -45,8 +48,30 @@ def binding_caveats(item: Item, view: View) -> Iterator[str]:
         yield f"{VOLUME_BINDING} (cannot list persistentvolumeclaims)"
     elif view.is_forbidden(VOLUME):
         yield f"{VOLUME_BINDING} (cannot list persistentvolumes)"
-    elif unbound := sum(volume_of(view, claim_of(view, use)) is None for use in uses):
-        yield f"{VOLUME_BINDING} ({unbound} unbound claim{'' if unbound == 1 else 's'})"
+    elif unbound := [claim for use in uses if (claim := claim_of(view, use)) and volume_of(view, claim) is None]:
+        if unseen := next(filter(None, (_unlisted(view, claim) for claim in unbound)), ""):
+            yield f"{VOLUME_BINDING} (cannot list {unseen})"
+        elif count := sum(waiting_class(view, claim) is None for claim in unbound):
+            yield f"{VOLUME_BINDING} ({count} unbound claim{'' if count == 1 else 's'})"
+
+
+def waiting_class(view: View, claim: ClaimFacts) -> ClassFacts | None:
+    """Return the class of a claim that waits for its first consumer, or None for any other claim."""
+    found = None if claim.volume else class_of(view, claim)
+    return found if found is not None and found.waits else None
+
+
+def _unlisted(view: View, claim: ClaimFacts) -> str:
+    """Return a resource that an unbound claim depends on and that Berth may not list, or an empty string."""
+    if view.is_forbidden(StorageClass.kind):
+        return "storageclasses"
+    found = waiting_class(view, claim)
+    if found is None or found.provisioner in NO_PROVISIONER:
+        return ""
+    if view.is_forbidden(CSIDriver.kind):
+        return "csidrivers"
+    is_reported = driver_named(view, found.provisioner).reports_capacity
+    return "csistoragecapacities" if is_reported and view.is_forbidden(CSIStorageCapacity.kind) else ""
 
 
 def _unusable(item: Item, use: ClaimUse, claim: ClaimFacts | None) -> Refusal | None:
@@ -66,11 +91,13 @@ def _unusable(item: Item, use: ClaimUse, claim: ClaimFacts | None) -> Refusal | 
     return None
 
 
-def _is_unbound_immediate(view: View, claim: ClaimFacts) -> bool:
-    """Whether the claim is known to wait for the volume controller, and not for its first consumer."""
+def _not_waiting(view: View, claim: ClaimFacts) -> str:
+    """Explain why a claim waits for the volume controller, and not for its first consumer. Empty if it does not."""
     if claim.volume:
-        return not claim.is_completed
-    if claim.storage_class and view.is_forbidden(StorageClass.kind):
-        return False
+        return "" if claim.is_completed else f"is being bound to the volume {claim.volume}"
+    if not claim.storage_class:
+        return "has no class"
     found = class_of(view, claim)
-    return found is None or not found.waits
+    if found is None:
+        return "" if view.is_forbidden(StorageClass.kind) else f"has the class {claim.storage_class}, which is missing"
+    return "" if found.waits else f"has the class {claim.storage_class}, whose binding mode is Immediate"

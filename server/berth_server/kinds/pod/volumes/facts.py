@@ -2,7 +2,8 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Final
+from math import ceil
+from typing import Any, Final
 
 from berth_server.kinds.pod import disks
 from berth_server.kinds.pod.objects import (
@@ -12,12 +13,14 @@ from berth_server.kinds.pod.objects import (
     PersistentVolumeClaimSpec,
     PersistentVolumeSpec,
 )
-from berth_server.kinds.pod.selection import NodeTerm, compile_node_selector
+from berth_server.kinds.pod.selection import NodeOperator, NodeRequirement, NodeTerm, compile_node_selector
 from berth_server.kinds.pod.spec import ClaimUse
-from berth_server.kinds.pod.volumes.objects import CSIDriver, StorageClass, VolumeAttachment
+from berth_server.kinds.pod.volumes.objects import CSIDriver, CSIStorageCapacity, StorageClass, VolumeAttachment
 from berth_server.objects.faults import Faults
+from berth_server.objects.quantity import MAX_UNITS, parse_quantity
 from berth_server.objects.related import Referring
 from berth_server.objects.resources import Resource
+from berth_server.objects.selectors import EVERYTHING, NOTHING, Selector, compile_selector
 from berth_server.objects.sensitive import PSEUDONYM
 from berth_server.state.view import View
 
@@ -26,8 +29,23 @@ VOLUME: Final = PersistentVolume.kind
 CSI_NODE: Final = CSINode.kind
 UNSUBMITTED: Final = "berth/unsubmitted"
 """The annotation that marks a claim which a simulation creates from a manifest."""
+SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
+"""The annotation of a claim that asks its provisioner for a volume on a Node."""
+NO_PROVISIONER: Final = ("", "kubernetes.io/no-provisioner")
 
+_BETA_CLASS: Final = "volume.beta.kubernetes.io/storage-class"
 _MAX_COUNT: Final = 2**31 - 1
+
+
+@dataclass(frozen=True, slots=True)
+class Storage:
+    """What a claim requests, or what a volume offers."""
+
+    size: int = 0
+    """In bytes."""
+    access_modes: frozenset[str] = frozenset()
+    volume_mode: str = "Filesystem"
+    attributes_class: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +64,9 @@ class ClaimFacts:
     storage_class: str = ""
     controller: str = ""
     """The UID of the controlling owner."""
+    request: Storage = Storage()
+    selector: Selector = EVERYTHING
+    selected_node: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +83,14 @@ class VolumeFacts:
     """The in-tree plugin of a volume that is migrated to `driver`."""
     migrated_nodes: tuple[NodeTerm, ...] | None = None
     """Replaces `nodes` on the Nodes that have migrated `plugin`."""
+    storage_class: str = ""
+    offer: Storage = Storage()
+    labels: Mapping[str, str] = field(default_factory=dict, metadata=PSEUDONYM)
+    claim: ClaimUse | None = None
+    """The claim that `claimRef` names."""
+    claim_uid: str = ""
+    is_available: bool = False
+    is_deleting: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +111,27 @@ class ClassFacts:
     provisioner: str
     waits: bool
     """Whether the binding mode is WaitForFirstConsumer."""
+    nodes: tuple[NodeTerm, ...] | None = None
+    """The allowed topologies, or None if the class can provision for every Node."""
+    is_default: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class DriverFacts:
+    """The fields of a CSIDriver."""
+
+    must_be_installed: bool
+    reports_capacity: bool
+
+
+@dataclass(frozen=True, slots=True)
+class CapacityReport:
+    """A CSIStorageCapacity. Sizes are in bytes, and None if the driver does not state them."""
+
+    storage_class: str
+    nodes: tuple[NodeTerm, ...] | None
+    capacity: int | None
+    largest_volume: int | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,9 +152,11 @@ def storage_value(resource: Resource) -> object | None:
         case CSINode():
             return _drivers(resource)
         case StorageClass():
-            return ClassFacts(resource.provisioner or "", resource.volume_binding_mode == "WaitForFirstConsumer")
-        case CSIDriver():
-            return bool(resource.spec and resource.spec.prevent_pod_scheduling_if_missing)
+            return _class(resource)
+        case CSIDriver(spec=driver) if driver:
+            return DriverFacts(bool(driver.prevent_pod_scheduling_if_missing), bool(driver.storage_capacity))
+        case CSIStorageCapacity():
+            return _report(resource)
         case VolumeAttachment(spec=spec) if spec and spec.attacher and spec.source:
             return Attachment(spec.node_name or "", spec.attacher, spec.source.persistent_volume_name or "")
     return None
@@ -128,6 +180,12 @@ def class_of(view: View, claim: ClaimFacts) -> ClassFacts | None:
     return found
 
 
+def driver_named(view: View, name: str) -> DriverFacts:
+    """Return a CSIDriver, or the defaults if there is none. Older dumps have only `must_be_installed`."""
+    found: DriverFacts | bool | None = view.related(CSIDriver.kind, "", name)
+    return found if isinstance(found, DriverFacts) else DriverFacts(bool(found), reports_capacity=False)
+
+
 def drivers_on(view: View, node: str) -> NodeDrivers | None:
     """Return a Node's CSINode, or None if it has none. A dump of format 1 has only the limits."""
     found: NodeDrivers | Mapping[str, int] | None = view.related(CSI_NODE, "", node)
@@ -144,8 +202,11 @@ def _claim(claim: PersistentVolumeClaim) -> ClaimFacts:
         is_once_pod="ReadWriteOncePod" in (spec.access_modes or ()),
         is_completed="pv.kubernetes.io/bind-completed" in annotations,
         is_provisional=UNSUBMITTED in annotations,
-        storage_class=annotations.get("volume.beta.kubernetes.io/storage-class", spec.storage_class_name or ""),
+        storage_class=annotations.get(_BETA_CLASS, spec.storage_class_name or ""),
         controller=next((each.uid or "" for each in metadata.owner_references or () if each.controller), ""),
+        request=_storage(spec, spec.resources.get("requests") if isinstance(spec.resources, dict) else None),
+        selector=EVERYTHING if spec.selector is None else compile_selector(spec.selector, "", Faults()) or NOTHING,
+        selected_node=annotations.get(SELECTED_NODE),
     )
 
 
@@ -154,13 +215,73 @@ def _volume(volume: PersistentVolume) -> VolumeFacts:
     nodes = _affinity(spec)
     keys = (disks.ZONE, disks.REGION, disks.BETA_ZONE, disks.BETA_REGION)
     zones = tuple((key, frozenset(labels[key].split("__"))) for key in keys if key in labels)
+    driver, handle, plugin, translated = "", "", "", None
     if spec.csi is not None:
-        return VolumeFacts(nodes, zones, spec.csi.driver, spec.csi.volume_handle)
-    if (found := disks.migrated(spec, labels)) is None:
-        return VolumeFacts(nodes, zones, "", "")
-    migration, handle = found
-    translated = disks.translated_affinity(nodes, labels, migration.zone_key)
-    return VolumeFacts(nodes, zones, migration.driver, handle, migration.plugin, translated)
+        driver, handle = spec.csi.driver, spec.csi.volume_handle
+    elif (found := disks.migrated(spec, labels)) is not None:
+        migration, handle = found
+        driver, plugin = migration.driver, migration.plugin
+        translated = disks.translated_affinity(nodes, labels, migration.zone_key)
+    claim = spec.claim_ref
+    return VolumeFacts(
+        nodes,
+        zones,
+        driver,
+        handle,
+        plugin,
+        translated,
+        storage_class=(volume.metadata.annotations or {}).get(_BETA_CLASS, spec.storage_class_name or ""),
+        offer=_storage(spec, spec.capacity),
+        labels=labels,
+        claim=None if claim is None else ClaimUse(claim.namespace or "", claim.name or ""),
+        claim_uid="" if claim is None else claim.uid or "",
+        # Only a manifest has no phase. The volume controller would make it Available.
+        is_available=volume.status is None or volume.status.phase in (None, "Available"),
+        is_deleting=volume.metadata.deletion_timestamp is not None,
+    )
+
+
+def _storage(spec: PersistentVolumeClaimSpec | PersistentVolumeSpec, amounts: Any) -> Storage:
+    return Storage(
+        _bytes(amounts.get("storage") if isinstance(amounts, dict) else None) or 0,
+        frozenset(spec.access_modes or ()),
+        spec.volume_mode or "Filesystem",
+        spec.volume_attributes_class_name or "",
+    )
+
+
+def _bytes(quantity: object) -> int | None:
+    value = None if quantity is None else parse_quantity(str(quantity))
+    return None if value is None else min(max(ceil(value), 0), MAX_UNITS)
+
+
+def _class(found: StorageClass) -> ClassFacts:
+    terms = [
+        [NodeRequirement(each.key, NodeOperator.IN, tuple(each.values or ())) for each in labels or ()]
+        for labels in (term.match_label_expressions for term in found.allowed_topologies or ())
+    ]
+    annotations = found.metadata.annotations or {}
+    return ClassFacts(
+        found.provisioner or "",
+        found.volume_binding_mode == "WaitForFirstConsumer",
+        tuple(NodeTerm(tuple(each)) for each in terms) or None,
+        any(annotations.get(f"storageclass.{beta}kubernetes.io/is-default-class") == "true" for beta in ("", "beta.")),
+    )
+
+
+def _report(report: CSIStorageCapacity) -> CapacityReport | None:
+    """Translate a report. One without `nodeTopology` selects no Node, and an empty one selects all."""
+    selector = compile_selector(report.node_topology, "", Faults())
+    if selector is None or selector.requirements is None:
+        return None
+    rules = tuple(
+        NodeRequirement(each.key, NodeOperator(each.operator), tuple(sorted(each.values)))
+        for each in selector.requirements
+    )
+    nodes = (NodeTerm(rules),) if rules else None
+    return CapacityReport(
+        report.storage_class_name or "", nodes, _bytes(report.capacity), _bytes(report.maximum_volume_size)
+    )
 
 
 def _affinity(spec: PersistentVolumeSpec) -> tuple[NodeTerm, ...] | None:

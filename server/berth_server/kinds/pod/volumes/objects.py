@@ -1,11 +1,24 @@
-"""StorageClasses, CSIDrivers and VolumeAttachments, as msgspec structs. This module only decodes."""
+"""The objects of the API group storage.k8s.io, as msgspec structs. This module only decodes."""
 
-from typing import ClassVar, Final
+from typing import Any, ClassVar, Final
 
 import msgspec
 
 from berth_server.objects.followed import Api, Followed, Role
 from berth_server.objects.resources import Resource
+
+
+class TopologyLabel(msgspec.Struct, frozen=True):
+    """A label key with its allowed values."""
+
+    key: str = ""
+    values: list[str] | None = None
+
+
+class TopologyTerm(msgspec.Struct, frozen=True, rename="camel"):
+    """One entry of `allowedTopologies`."""
+
+    match_label_expressions: list[TopologyLabel] | None = None
 
 
 class StorageClass(Resource, frozen=True, rename="camel"):
@@ -14,12 +27,24 @@ class StorageClass(Resource, frozen=True, rename="camel"):
     kind: ClassVar[str] = "StorageClass"
     provisioner: str | None = None
     volume_binding_mode: str | None = None
+    allowed_topologies: list[TopologyTerm] | None = None
+
+
+class CSIStorageCapacity(Resource, frozen=True, rename="camel"):
+    """A driver's report of how much it can provision for one StorageClass on some Nodes."""
+
+    kind: ClassVar[str] = "CSIStorageCapacity"
+    storage_class_name: str | None = None
+    node_topology: Any = None
+    capacity: Any = None
+    maximum_volume_size: Any = None
 
 
 class CSIDriverSpec(msgspec.Struct, frozen=True, rename="camel"):
-    """The field that Berth reads from the `spec` of a CSIDriver."""
+    """The fields that Berth reads from the `spec` of a CSIDriver."""
 
     prevent_pod_scheduling_if_missing: bool | None = None
+    storage_capacity: bool | None = None
 
 
 class CSIDriver(Resource, frozen=True, rename="camel"):
@@ -50,13 +75,21 @@ class VolumeAttachment(Resource, frozen=True, rename="camel"):
     spec: AttachmentSpec | None = None
 
 
-def _followed(struct: type[Resource], plural: str, limitation: str, *, has_status: bool = False) -> Followed:
-    api = Api(struct.kind, "storage.k8s.io", "v1", plural, namespaced=False, has_status=has_status)
+def _followed(
+    struct: type[Resource], plural: str, limitation: str, *, namespaced: bool = False, has_status: bool = False
+) -> Followed:
+    api = Api(struct.kind, "storage.k8s.io", "v1", plural, namespaced=namespaced, has_status=has_status)
     return Followed(api, struct, Role.RELATED, limitation=limitation)
 
 
 STORAGE: Final = (
-    _followed(StorageClass, "storageclasses", "unbound claims are not evaluated"),
-    _followed(CSIDriver, "csidrivers", "a Pod may be bound to a Node that lacks its CSI driver"),
+    _followed(StorageClass, "storageclasses", "Pods with unbound claims are not bound"),
+    _followed(
+        CSIStorageCapacity,
+        "csistoragecapacities",
+        "no volumes are provisioned by drivers that report their capacity",
+        namespaced=True,
+    ),
+    _followed(CSIDriver, "csidrivers", "no volumes are provisioned, and a Pod's Node may lack its CSI driver"),
     _followed(VolumeAttachment, "volumeattachments", "attach limits count only the volumes of Pods", has_status=True),
 )

@@ -1,0 +1,102 @@
+"""Finds or provisions the volumes of claims that wait for their first consumer, as kube-scheduler's VolumeBinding does.
+
+The NodeVolumes plugin checks all other claims. Nothing is rolled back: the volume controller or a provisioner may
+already have acted on a write, so it stays, and restricts the Pod's next attempt.
+"""
+
+from collections.abc import Hashable, Sequence
+from typing import ClassVar
+
+import numpy as np
+
+from berth_server.framework.binding import PreBindStep
+from berth_server.framework.contracts import Codes, Nearest
+from berth_server.kinds.pod.plugins.flat import Flat
+from berth_server.kinds.pod.plugins.hints import STORAGE
+from berth_server.kinds.pod.spec import VOLUME_BINDING, needs_of
+from berth_server.kinds.pod.volumes.choices import next_step
+from berth_server.kinds.pod.volumes.claims import waiting_class
+from berth_server.kinds.pod.volumes.facts import CLAIM, VOLUME, claim_of
+from berth_server.kinds.pod.volumes.planning import VolumePlan, WaitingClaim
+from berth_server.objects.assumptions import Assumptions
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.item import Item
+from berth_server.objects.writes import ObjectWrite
+from berth_server.queue.events import QueueingHints
+from berth_server.state.pool import Int64s
+from berth_server.state.view import Rows, View
+
+
+class VolumeBinding(Flat):
+    """Filter, Score, Reserve and PreBind: Nodes on which each waiting claim can get a volume, the roomiest first."""
+
+    NAME: ClassVar[str] = VOLUME_BINDING
+    DEFAULT_WEIGHT: ClassVar[int] = 1
+    ROW_LOCAL: ClassVar[bool] = False
+    REASONS: ClassVar[tuple[str, ...]] = ("NoVolumeToBind", "InsufficientStorage")
+    MESSAGES: ClassVar[tuple[str, ...]] = (
+        "node(s) didn't find available persistent volumes to bind",
+        "node(s) did not have enough free storage",
+    )
+    HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, STORAGE)
+
+    def prepare(self, item: Item, view: View) -> VolumePlan | None:
+        """Plan the waiting claims on all Nodes."""
+        uses = needs_of(item).claims
+        if not uses or view.is_forbidden(VOLUME):
+            return None
+        waiting = [
+            WaitingClaim(stored, claim, storage_class)
+            for use in uses
+            if (claim := claim_of(view, use))
+            and (storage_class := waiting_class(view, claim))
+            and (stored := view.related_object(CLAIM, use.namespace, use.name))
+        ]
+        return VolumePlan(view, waiting) if waiting else None
+
+    def class_key(self, item: Item) -> Hashable:
+        """Return the claims."""
+        return needs_of(item).claims
+
+    def filter(self, prepared: VolumePlan, view: View, rows: Rows | slice) -> Codes:
+        """See Filter."""
+        del view
+        return prepared.codes[rows]
+
+    def detail(self, prepared: VolumePlan, view: View, row: int, code: int) -> str:
+        """Return kube-scheduler's message, followed by the claim and its class."""
+        del view
+        return f"{self.MESSAGES[code - 1]}: {prepared.explain(row)}"
+
+    def nearest(self, prepared: VolumePlan, view: View, rows: Rows, code: int) -> Nearest | None:
+        """Return the Node with the most available storage."""
+        row = prepared.nearest(rows)
+        return Nearest(row, self.detail(prepared, view, row, code))
+
+    def score(self, prepared: VolumePlan, view: View, rows: Rows) -> Int64s:
+        """See Score."""
+        del view
+        return prepared.scores(rows)
+
+    def normalize(self, keys: Int64s) -> Int64s:
+        """Return the keys, which are percentages."""
+        return keys
+
+    def raw(self, prepared: VolumePlan, view: View, row: int) -> int:
+        """See Score."""
+        return int(self.score(prepared, view, np.array([row]))[0])
+
+    def reserve(self, prepared: VolumePlan, view: View, row: int) -> Assumptions:
+        """See Reserve."""
+        del view
+        return prepared.choices(row)
+
+    def pre_bind(self, item: Item, candidate: Candidate, assumed: Assumptions, view: View, wall: int) -> PreBindStep:
+        """See Reserve."""
+        del item, candidate, wall
+        return next_step(assumed, view)
+
+    def roll_back(self, item: Item, assumed: Assumptions, view: View) -> Sequence[ObjectWrite]:
+        """Return no writes."""
+        del item, assumed, view
+        return ()

@@ -1,0 +1,91 @@
+"""Checks that a CSI driver has reported enough capacity for the claims that it would provision.
+
+kube-scheduler compares each claim with the reports alone. Berth also subtracts the Pod's other claims, and the claims
+that are still being provisioned. A claim is charged to the first report, by name, that selects its Node and fits it.
+A row is the index of a Node.
+"""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+
+import numpy as np
+
+from berth_server.kinds.pod.plugins.nodes import Mask
+from berth_server.kinds.pod.volumes.facts import CapacityReport
+from berth_server.kinds.pod.volumes.index import StorageIndex
+from berth_server.kinds.pod.volumes.objects import CSIStorageCapacity
+from berth_server.kinds.pod.volumes.sites import cached, pairs
+from berth_server.objects.quantity import MAX_UNITS
+from berth_server.state.pool import Int64s
+from berth_server.state.view import Rows, View
+
+
+@dataclass(frozen=True, slots=True)
+class _Reports:
+    """The reports of one class. The arrays have an extra last entry, for a report that fits nothing."""
+
+    of_row: Rows
+    """intp[K, N]: the reports that select each row, padded with -1."""
+    capacity: Int64s
+    """MAX_UNITS if the driver does not state it."""
+    largest: Int64s
+    """The largest volume that can be provisioned."""
+
+
+class ClassCapacity:
+    """The capacity of one class on every row, as one Pod's claims use it up."""
+
+    def __init__(self, view: View, storage_class: str, pending: Iterable[tuple[str, int]]) -> None:
+        """`pending` has the Node's name and the size of each other claim that is being provisioned."""
+        index = view.index(StorageIndex)
+        stamp = index, index.changes[CSIStorageCapacity.kind]
+        reports = cached(
+            view, ("reports", storage_class), stamp, lambda: _reports(view, index.reports.get(storage_class, {}))
+        )
+        used = np.zeros(len(reports.capacity), np.int64)
+        for node, size in pending:
+            if (row := view.columns.row_of_name.get(node)) is not None:
+                _charge(reports, used, row, size)
+        self._capacity, self._largest = reports.capacity[reports.of_row], reports.largest[reports.of_row]
+        self._used = used[reports.of_row]
+        self.scored = np.zeros(len(view.columns), np.int64)
+        """The capacity of the report that was charged last on each row, or 0 if it states none."""
+
+    def available(self) -> Int64s:
+        """Return the size of the largest claim that fits on each row."""
+        return np.maximum(self._limits().max(axis=0), 0)
+
+    def take(self, size: int, rows: Mask) -> Mask:
+        """Charge a claim on `rows`, and return those of them on which it does not fit."""
+        left = rows.copy()
+        for limits, used, capacity in zip(self._limits(), self._used, self._capacity, strict=True):
+            fits = left & (limits >= size)
+            used[fits] += size
+            self.scored[fits] = capacity[fits] % MAX_UNITS
+            left &= ~fits
+        return left
+
+    def _limits(self) -> Int64s:
+        # As in kube-scheduler, only `maximumVolumeSize` limits the first claim, even if `capacity` is smaller.
+        return np.where(self._used > 0, np.minimum(self._largest, self._capacity - self._used), self._largest)
+
+
+def _charge(reports: _Reports, used: Int64s, row: int, size: int) -> None:
+    """Charge a pending claim. One that fits no report counts against the first."""
+    here = reports.of_row[:, row].tolist()
+    fitting = (at for at in here if size <= min(reports.largest[at], reports.capacity[at] - used[at]))
+    at = here[0] if len(here) == 1 else next(fitting, here[0])
+    used[at] = min(used.item(at) + size, MAX_UNITS)
+
+
+def _reports(view: View, by_name: Mapping[tuple[str, str], CapacityReport]) -> _Reports:
+    every = [by_name[name] for name in sorted(by_name)]
+    reports, rows = pairs(view, [each.nodes for each in every])
+    order = np.argsort(rows, kind="stable")
+    reports, rows = reports[order], rows[order]
+    depths = np.arange(len(rows)) - np.searchsorted(rows, rows)
+    of_row = np.full((depths.max(initial=0) + 1, len(view.columns)), -1, np.intp)
+    of_row[depths, rows] = reports
+    capacity = [MAX_UNITS if each.capacity is None else each.capacity for each in every]
+    largest = [(each.capacity or 0) if each.largest_volume is None else each.largest_volume for each in every]
+    return _Reports(of_row, np.array([*capacity, 0], np.int64), np.array([*largest, 0], np.int64))

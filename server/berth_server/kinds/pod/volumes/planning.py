@@ -1,0 +1,211 @@
+"""Plans a Pod's claims that wait for their first consumer, on every Node at once. A row is the index of a Node.
+
+As in kube-scheduler, the claims take existing volumes in the order of their sizes, without backtracking. A claim that
+finds none on a row is provisioned there.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+import numpy as np
+
+from berth_server.framework.contracts import MAX_NODE_SCORE
+from berth_server.kinds.pod.plugins.nodes import Mask
+from berth_server.kinds.pod.spec import VOLUME_BINDING, ClaimUse
+from berth_server.kinds.pod.volumes.capacity import ClassCapacity
+from berth_server.kinds.pod.volumes.choices import VolumeChoice
+from berth_server.kinds.pod.volumes.facts import (
+    CLAIM,
+    NO_PROVISIONER,
+    VOLUME,
+    ClaimFacts,
+    ClassFacts,
+    VolumeFacts,
+    driver_named,
+)
+from berth_server.kinds.pod.volumes.index import FreeVolumes, StorageIndex
+from berth_server.kinds.pod.volumes.matching import NO_VOLUME, pre_bound, smallest
+from berth_server.kinds.pod.volumes.objects import CSIStorageCapacity
+from berth_server.kinds.pod.volumes.sites import reaching
+from berth_server.objects.assumptions import Assumption, Assumptions, ClaimKey
+from berth_server.objects.quantity import amount
+from berth_server.objects.related import Related
+from berth_server.state.pool import Int64s
+from berth_server.state.view import Rows, View
+
+NO_MATCH: Final = 1
+NO_CAPACITY: Final = 2
+"""The rejection codes."""
+
+
+@dataclass(slots=True)
+class WaitingClaim:
+    """A claim that waits for its first consumer, and what it gets on each row."""
+
+    stored: Related
+    facts: ClaimFacts
+    storage_class: ClassFacts
+    assumed: Any = None
+    """The VolumeChoice of another Pod that shares the claim."""
+    names: Sequence[str] = ()
+    positions: Rows | None = None
+    """For each row, the index in `names` of the chosen volume, or NO_VOLUME."""
+    sizes: Int64s | None = None
+    """The size of each volume in `names`."""
+
+    @property
+    def key(self) -> ClaimKey:
+        """The claim's namespace and name."""
+        return self.stored.namespace, self.stored.name
+
+    @property
+    def title(self) -> str:
+        """The claim's name and request, for messages."""
+        return f"claim {self.stored.name} ({amount(self.facts.request.size)} of class {self.facts.storage_class})"
+
+
+class VolumePlan:
+    """The result for one Pod. `codes` has each row's first rejection."""
+
+    def __init__(self, view: View, claims: Sequence[WaitingClaim]) -> None:
+        self._view, self._index = view, view.index(StorageIndex)
+        self._assumed: Mapping[ClaimKey, Any] = view.assumed(VOLUME_BINDING)
+        self._claims = sorted(claims, key=lambda claim: claim.facts.request.size)
+        self._capacities: dict[str, ClassCapacity] = {}
+        self._provisioned: dict[str, Int64s] = {}
+        """The bytes that are charged to capacity reports on each row, by class."""
+        self._rejections: list[tuple[Mask, str, Int64s | None]] = []
+        self.codes = np.zeros(len(view.columns), np.uint8)
+        earlier: dict[FreeVolumes, list[Rows]] = {}
+        for claim in self._claims:
+            self._match(claim, earlier)
+        for claim in self._claims:
+            self._provision(claim)
+
+    def explain(self, row: int) -> str:
+        """Name the claim for which a row was rejected, and the cause."""
+        text, available = next((text, available) for rows, text, available in self._rejections if rows[row])
+        return text if available is None else f"{text}: {amount(available.item(row))} available"
+
+    def nearest(self, rows: Rows) -> int:
+        """Return the one of these rejected rows that has the most capacity for the first claim that lacks some."""
+        for rejected, _, available in self._rejections:
+            if available is not None and len(some := rows[rejected[rows]]):
+                return int(some[available[some].argmax()])
+        return int(rows[0])
+
+    def choices(self, row: int) -> Assumptions:
+        """Return what each claim gets on a feasible row."""
+        return tuple(Assumption(VOLUME_BINDING, claim.key, self._choice(claim, row)) for claim in self._claims)
+
+    def scores(self, rows: Rows) -> Int64s:
+        """Return the mean percentage of storage that stays unused, over the classes.
+
+        The chosen volumes count if a row has any, and otherwise the capacity reports.
+        """
+        chosen: dict[str, Any] = {}
+        for claim in self._claims:
+            if claim.positions is not None and claim.sizes is not None:
+                positions = claim.positions[rows]
+                has = positions != NO_VOLUME
+                sums = np.array([has * claim.facts.request.size, has * claim.sizes[positions * has], has], np.float64)
+                chosen[claim.facts.storage_class] = chosen.get(claim.facts.storage_class, 0) + sums
+        total, count = _unused(list(chosen.values()), len(rows))
+        if self._provisioned:
+            reported = [
+                np.array([sizes[rows], self._capacities[name].scored[rows], sizes[rows]], np.float64)
+                for name, sizes in self._provisioned.items()
+            ]
+            total, count = np.where(count > 0, (total, count), _unused(reported, len(rows)))
+        found: Int64s = (2 * total + count) // np.maximum(2 * count, 1)
+        return found
+
+    def _reject(self, rows: Mask, code: int, text: str, available: Int64s | None = None) -> None:
+        rows = rows & (self.codes == 0)
+        self.codes[rows] = code
+        self._rejections.append((rows, text, available))
+
+    def _match(self, claim: WaitingClaim, earlier: dict[FreeVolumes, list[Rows]]) -> None:
+        """Find the claim's volume on each row, or restrict the rows to those that an earlier choice allows."""
+        view, facts = self._view, claim.facts
+        assumed = claim.assumed = self._assumed[claim.key].value if claim.key in self._assumed else None
+        node = facts.selected_node if assumed is None else assumed.node or None
+        if assumed is not None and assumed.claim_uid != claim.stored.uid:
+            self._reject(reaching(view, None), NO_MATCH, f"{claim.title} replaces a claim that is still being written")
+        elif node is not None:
+            elsewhere = np.arange(len(view.columns)) != view.columns.row_of_name.get(node, -1)
+            self._reject(elsewhere, NO_MATCH, f"{claim.title} is being provisioned for Node {node}")
+        elif assumed is not None:
+            reached = self._only(claim, assumed.volume, view.related(VOLUME, "", assumed.volume))
+            self._reject(~reached, NO_MATCH, f"{claim.title} is being bound to the volume {assumed.volume}")
+        elif found := pre_bound(self._index, ClaimUse(*claim.key), claim.stored.uid, facts):
+            self._only(claim, *found)
+        elif (free := self._index.free(facts.storage_class)) is not None:
+            taken = [each.value.volume for each in self._assumed.values()]
+            claim.names, claim.sizes = free.names, free.sizes
+            claim.positions = smallest(view, free, facts, taken, earlier.setdefault(free, []))
+            earlier[free].append(claim.positions)
+
+    def _only(self, claim: WaitingClaim, name: str, volume: VolumeFacts | None) -> Mask:
+        """Give the claim one particular volume, and return the rows that reach it."""
+        reached = reaching(self._view, () if volume is None else volume.nodes)
+        claim.names, claim.positions = [name], np.where(reached, 0, NO_VOLUME)
+        claim.sizes = np.array([0 if volume is None else volume.offer.size], np.int64)
+        return reached
+
+    def _provision(self, claim: WaitingClaim) -> None:
+        """Reject the rows on which the claim has no volume and its class cannot provision one."""
+        view, found = self._view, claim.storage_class
+        name, size = claim.facts.storage_class, claim.facts.request.size
+        rows = reaching(view, None) if claim.positions is None else claim.positions == NO_VOLUME
+        if found.provisioner in NO_PROVISIONER:
+            self._reject(rows, NO_MATCH, f"no free volume matches {claim.title}, and the class has no provisioner")
+            return
+        if found.nodes is not None:
+            outside = f"the Node is outside the allowedTopologies for {claim.title}"
+            self._reject(rows & ~reaching(view, found.nodes), NO_MATCH, outside)
+        is_reported = driver_named(view, found.provisioner).reports_capacity
+        if size and is_reported and not view.is_forbidden(CSIStorageCapacity.kind):
+            if name not in self._capacities:
+                self._capacities[name] = ClassCapacity(view, name, self._pending(name))
+            available = self._capacities[name].available()
+            lacking = self._capacities[name].take(size, rows)
+            self._reject(lacking, NO_CAPACITY, claim.title, available)
+            self._provisioned[name] = self._provisioned.get(name, 0) + (rows & ~lacking) * size
+
+    def _pending(self, storage_class: str) -> Iterator[tuple[str, int]]:
+        """Yield the Node and the size of each claim of other Pods that is being provisioned."""
+        found = {
+            key: (claim.selected_node or "", claim.request.size)
+            for key, claim in self._index.provisioning.get(storage_class, {}).items()
+        }
+        for key, each in self._assumed.items():
+            claim = self._view.related(CLAIM, *key) if each.value.node else None
+            if claim is not None and not claim.volume and claim.storage_class == storage_class:
+                found.setdefault(key, (each.value.node, claim.request.size))
+        own = {claim.key for claim in self._claims}
+        return (found[key] for key in sorted(found.keys() - own))
+
+    def _choice(self, claim: WaitingClaim, row: int) -> VolumeChoice:
+        assumed: VolumeChoice | None = claim.assumed
+        if assumed is not None:
+            return assumed
+        if claim.positions is None or claim.positions[row] == NO_VOLUME:
+            return VolumeChoice(claim.stored.uid, claim.stored.version, node=self._view.columns.names[row])
+        volume = self._view.related_object(VOLUME, "", claim.names[claim.positions[row]])
+        assert volume is not None
+        return VolumeChoice(claim.stored.uid, volume.version, volume=volume.name)
+
+
+def _unused(classes: Sequence[Any], size: int) -> tuple[Int64s, Int64s]:
+    """Return each row's sum of the unused percentages, and the number of classes in that sum.
+
+    Each class is float64[3, size]: the requested bytes, the capacity, and a value above 0 where the class counts.
+    """
+    total, count = np.zeros(size, np.int64), np.zeros(size, np.int64)
+    for requested, capacity, counts in classes:
+        used = np.minimum(MAX_NODE_SCORE * requested // np.maximum(capacity, 1), MAX_NODE_SCORE).astype(np.int64)
+        total += (MAX_NODE_SCORE - used) * (capacity > 0) * (counts > 0)
+        count += counts > 0
+    return total, count

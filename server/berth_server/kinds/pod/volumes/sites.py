@@ -1,0 +1,53 @@
+"""Finds the Nodes that can reach storage, and caches what is derived from them. A row is the index of a Node."""
+
+from collections.abc import Callable, Hashable, Sequence
+from typing import Any, Final, TypeVar
+
+import numpy as np
+
+from berth_server.kinds.pod.plugins.nodes import Mask, any_term
+from berth_server.kinds.pod.selection import NodeOperator, NodeRequirement, NodeTerm
+from berth_server.kinds.pod.volumes.index import Site
+from berth_server.objects.candidate import Candidate
+from berth_server.state.view import Rows, View
+
+T = TypeVar("T")
+_MAX_CACHED: Final = 256
+
+
+def cached(view: View, name: Hashable, stamp: object, compute: Callable[[], T]) -> T:
+    """Return `compute()`, cached under `name` until `stamp` or the labels of a Node change."""
+    cache: dict[Hashable, tuple[object, Any]] = view.facet("storage", lambda _: {})
+    if name not in cache or cache[name][0] != stamp:
+        if len(cache) >= _MAX_CACHED:
+            cache.clear()
+        cache[name] = stamp, compute()
+    found: T = cache[name][1]
+    return found
+
+
+def reaching(view: View, site: Site) -> Mask:
+    """Return a new mask of the Nodes of a site."""
+    return np.ones(len(view.columns), np.bool_) if site is None else any_term(view, site)
+
+
+def pairs(view: View, sites: Sequence[Site]) -> tuple[Rows, Rows]:
+    """Return every pair of a site's index and one of its rows, as two arrays, ordered by site."""
+    found = [_rows(view, site) for site in sites]
+    rows = np.concatenate([np.zeros(0, np.intp), *found], dtype=np.intp, casting="unsafe")
+    return np.repeat(np.arange(len(found)), [len(each) for each in found]), rows
+
+
+def _rows(view: View, site: Site) -> Rows | list[int]:
+    match site:
+        case (NodeTerm(requirements=(NodeRequirement(key, NodeOperator.IN, (value,)),)),):
+            # Local volumes have thousands of such sites, so avoid a pass over all Nodes for each.
+            return view.facet(("rows by label", key), lambda nodes: _by_value(nodes, key)).get(value, [])
+    return np.flatnonzero(reaching(view, site))
+
+
+def _by_value(nodes: Sequence[Candidate], key: str) -> dict[str | None, list[int]]:
+    found: dict[str | None, list[int]] = {}
+    for row, node in enumerate(nodes):
+        found.setdefault((node.labels or {}).get(key), []).append(row)
+    return found
