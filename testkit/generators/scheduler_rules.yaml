@@ -20,8 +20,10 @@ plugins:
   VolumeRestrictions: {evaluated: ReadWriteOncePod claims and conflicts of inline disks., filter: NodeVolumes}
   NodeVolumeLimits: {evaluated: Attach limits and required CSI drivers., filter: NodeVolumes}
   VolumeBinding:
-    caveat: Berth does not bind or provision volumes for claims that wait for their first consumer.
-    filter: NodeVolumes
+    evaluated: Claims that wait for their first consumer. NodeVolumes checks bound claims.
+    filter: VolumeBinding
+    score: VolumeBinding
+    weight: 1
   VolumeZone: {evaluated: The zone and region labels of volumes., filter: NodeVolumes}
   PodTopologySpread:
     evaluated: A Pod's own constraints, and the default ones.
@@ -92,7 +94,7 @@ PodSpec:
   terminationGracePeriodSeconds: *ending
   tolerations: {evaluated: TaintToleration and NodeUnschedulable.}
   topologySpreadConstraints: {evaluated: PodTopologySpread.}
-  volumes: {evaluated: The volume plugins and ImageLocality. See VolumeBinding for unbound claims.}
+  volumes: {evaluated: The volume plugins and ImageLocality.}
 
 NodeSpec:
   configSource: &unused {irrelevant: Kubernetes no longer uses it.}

@@ -29,7 +29,7 @@ rules:
     resources: [namespaces, persistentvolumes, persistentvolumeclaims]
     verbs: [list, watch]
   - apiGroups: [storage.k8s.io]
-    resources: [csinodes, csidrivers, storageclasses, volumeattachments]
+    resources: [csinodes, csidrivers, csistoragecapacities, storageclasses, volumeattachments]
     verbs: [list, watch]
   - apiGroups: [resource.k8s.io]
     resources: [deviceclasses]
@@ -71,7 +71,7 @@ rules:
   {{- end }}
   {{- if eq $pods "schedule" }}
   - apiGroups: [""]
-    resources: [pods/status]
+    resources: [pods/status, persistentvolumes, persistentvolumeclaims]
     verbs: [patch]
   - apiGroups: [""]
     resources: [pods/binding]

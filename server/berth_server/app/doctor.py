@@ -84,9 +84,11 @@ async def _cluster(
             granted = await checkup.may(right)
             if not granted and right.verb == "list":
                 unlisted.add(right.api)
-            # Only a missing `list` right can be a mere warning. An optional resource that can be listed but not watched
-            # would go stale, so that is a failure.
+            # An optional resource that can be listed but not watched would go stale, so that is a failure.
             limitation = kinds.followed[right.api.name].limitation if right.api in unlisted else ""
+            target = kinds.followed.get(right.api.name)
+            if target is not None and (right.verb, right.subresource) in target.writes:
+                limitation = target.write_limitation
             if not granted and right.fallback and await checkup.may(replace(right, verb=right.fallback)):
                 limitation = f"Berth uses {right.fallback}, which no built-in FlowSchema prioritizes"
             yield _right(right, limitation, granted=granted, served=right.api not in unserved)

@@ -25,7 +25,17 @@ from berth_server.kinds.pod.selection import NodeOperator, NodeRequirement, Node
 from berth_server.kinds.pod.spec import ClaimUse, HostPort, PodNeeds
 from berth_server.kinds.pod.taints import Taint, Toleration
 from berth_server.kinds.pod.terms import Affinities, PlacedTerm, Spread, Term, TermRole
-from berth_server.kinds.pod.volumes.facts import Attachment, ClaimFacts, ClassFacts, NodeDrivers, VolumeFacts
+from berth_server.kinds.pod.volumes.choices import VolumeChoice
+from berth_server.kinds.pod.volumes.facts import (
+    Attachment,
+    CapacityReport,
+    ClaimFacts,
+    ClassFacts,
+    DriverFacts,
+    NodeDrivers,
+    Storage,
+    VolumeFacts,
+)
 from berth_server.kinds.pod.workloads import Controller
 from berth_server.kinds.run.item import Retry
 from berth_server.kinds.run.messages import Availability
@@ -89,6 +99,10 @@ RECORDS: Final = Registry(
     Record("PersistentVolumeClaim", ClaimFacts),
     Record("CSINode", NodeDrivers),
     Record("StorageClass", ClassFacts),
+    Record("Storage", Storage),
+    Record("CSIDriver", DriverFacts),
+    Record("CSIStorageCapacity", CapacityReport),
+    Record("VolumeChoice", VolumeChoice),
     Record("VolumeAttachment", Attachment),
     Record("InlineDisk", InlineDisk),
     Record("AdmissionPolicy", Policy),

@@ -96,6 +96,8 @@ class Followed:
     """
     writes: tuple[tuple[str, str], ...] = ()
     """The (verb, subresource) pairs that PreBind needs. A new leader waits until this watch has caught up."""
+    write_limitation: str = ""
+    """A description of what Berth cannot do without the rights in `writes`."""
 
     @property
     def optional(self) -> bool:
@@ -133,6 +135,7 @@ def _merged(one: Followed, other: Followed) -> Followed:
         moderation=max(one.moderation, other.moderation),
         heartbeat=one.heartbeat if other.heartbeat is no_heartbeat else other.heartbeat,
         writes=one.writes or other.writes,
+        write_limitation=one.write_limitation or other.write_limitation,
         addon=one.addon and other.addon,
         limitation=one.limitation if other.optional else "",
     )

@@ -137,7 +137,7 @@ class PlacementService:
         self.claim_writer = writer = ClaimWriter(ingest, api, changes, given.log, given.jitter)
         ingest.subscribe(changes.updated)
         ingest.subscribe_rewound(writer.rewound)
-        self._pre_binder = pre = PreBinder(reader, held, attempts, writer, changes, telemetry, self.work.done)
+        self._pre_binder = pre = PreBinder(reader, held, attempts, writer, changes, api, telemetry, self.work.done)
         self._binder = Binder(reader, held, attempts, api, breaker, telemetry, self._reserver, pre, self.settler.take)
 
         trees = Trees(reader)

@@ -36,7 +36,9 @@ _EFFECTS: Final = {
         ("Service", "ReplicationController", "ReplicaSet", "StatefulSet"), "default topology spreading is incomplete"
     ),
     "StorageClass": "unbound claims are not evaluated",
-    **dict.fromkeys(("CSIDriver", "VolumeAttachment"), "the checks of CSI volumes are incomplete"),
+    **dict.fromkeys(
+        ("CSIDriver", "CSIStorageCapacity", "VolumeAttachment"), "the checks of CSI volumes are incomplete"
+    ),
     "DeviceClass": "answers do not say whether devices back an extended resource",
     "PodDisruptionBudget": "previews of preemption ignore budgets",
     "PersistentWorkspace": "Runs that use a workspace appear not to fit",

@@ -10,7 +10,7 @@ from typing import Final
 import numpy as np
 
 from berth_server.framework.contracts import Nearest
-from berth_server.kinds.pod.plugins.nodes import Mask, term_rows
+from berth_server.kinds.pod.node_terms import Mask, term_rows
 from berth_server.kinds.pod.selection import NodeOperator, NodeRequirement, NodeTerm
 from berth_server.kinds.pod.spec import HostPort, PodNeeds
 from berth_server.kinds.pod.terms import HOSTNAME, Term

@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import replace
 from math import ceil
+from operator import attrgetter
 from typing import Final
 
 import msgspec
@@ -20,6 +21,7 @@ from berth_server.kinds.pod.spec import needs_of
 from berth_server.kinds.pod.taints import NO_SCHEDULE, Taint
 from berth_server.kinds.pod.terms import HOSTNAME
 from berth_server.kinds.pod.volumes.facts import CLAIM, CSI_NODE, UNSUBMITTED
+from berth_server.kinds.pod.volumes.objects import StorageClass
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.faults import Faults
 from berth_server.objects.item import Item
@@ -69,13 +71,19 @@ def daemon_nodes(item: Item, view: View) -> list[int]:
 
 
 def admit_related(resource: str, manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
-    """See Kind.admit. A Namespace gets a label with its name. A claim is marked, because no controller has seen it."""
-    del related
+    """See Kind.admit. A Namespace gets a label with its name.
+
+    A claim gets the default StorageClass if it names none. It is also marked, because no controller has seen it.
+    """
     content = msgspec.json.decode(manifest)
     if resource == NAMESPACE:
         fill(content, ("metadata", "labels"), {"kubernetes.io/metadata.name": content["metadata"]["name"]})
     elif resource == CLAIM:
         fill(content, ("metadata", "annotations"), {UNSUBMITTED: ""})
+        classes = (each for each in related.values() if each.kind == StorageClass.kind and each.value.is_default)
+        # The newest default class wins.
+        if default := max(sorted(classes, key=attrgetter("name")), key=attrgetter("value.created"), default=None):
+            fill(content, ("spec",), {"storageClassName": default.name})
     return Admitted(msgspec.json.encode(content))
 
 

@@ -44,6 +44,8 @@ REMEDIES: Final = {
     "DiskConflict": "a Node on which no other Pod uses its disk",
     "DriverNotInstalled": "the CSI driver of its volume installed on a Node",
     "VolumeNodeAffinity": "a usable Node that matches the node affinity of its volume",
+    "NoVolumeToBind": "a usable Node on which its claim can get a free or a new PersistentVolume",
+    "InsufficientStorage": "more storage capacity for the StorageClass of its claim",
     "VolumeZone": "a usable Node in the zone of its volume",
     "MissingTopologyLabel": "a Node that has the topology key of its spread constraint",
     "TopologySpread": "a more even spread of the Pods that its spread constraint selects",

@@ -351,6 +351,7 @@ FOLLOWS: Final = (
         Role.RELATED,
         limitation=_NO_VOLUMES,
         writes=(("patch", ""),),
+        write_limitation="Pods whose claims need an existing volume are not bound",
     ),
     Followed(
         Api("PersistentVolumeClaim", plural="persistentvolumeclaims"),
@@ -358,6 +359,7 @@ FOLLOWS: Final = (
         Role.RELATED,
         limitation=_NO_VOLUMES,
         writes=(("patch", ""),),
+        write_limitation="Pods whose claims need a new volume are not bound",
     ),
     *WORKLOADS,
     Followed(Api("Pod", plural="pods", merges_conditions=True), Pod, Role.ITEM),

@@ -30,7 +30,7 @@ from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item
 from berth_server.placement.binding.assign import assign
-from berth_server.placement.binding.pre_bind import TIMEOUT_SECONDS, PreBinder, waiting_for_claims
+from berth_server.placement.binding.pre_bind import PreBinder, waiting_for_claims
 from berth_server.placement.context.api_client import ApiClient, outgoing
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.breaker import CircuitBreaker
@@ -131,9 +131,10 @@ class Binder:
         return self._reserver.take(self._reader.new_cycle(item), take)
 
     def _start_pre_bind(self, reservation: Reservation) -> None:
-        self._reservations.pre_bind(reservation, self._reader.clock.monotonic() + TIMEOUT_SECONDS)
         work, name = self._pre_bind(reservation), f"pre-bind {reservation.item.uid}"
-        task = self._pre_binds[reservation.id] = self._pre_binder.in_background(work, reservation.attempt_id, name)
+        task = self._pre_binds[reservation.id] = self._pre_binder.start(
+            [reservation], work, reservation.attempt_id, name
+        )
         task.add_done_callback(lambda _: self._pre_binds.pop(reservation.id, None))
 
     async def _pre_bind(self, reservation: Reservation) -> CycleResult[int]:

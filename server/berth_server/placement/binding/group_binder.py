@@ -22,7 +22,7 @@ from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.placement.binding.binder import Binder
-from berth_server.placement.binding.pre_bind import TIMEOUT_SECONDS, PreBinder, waiting_for_claims
+from berth_server.placement.binding.pre_bind import PreBinder, waiting_for_claims
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.holds import GroupHolds, reserved_by_other
@@ -96,9 +96,7 @@ class GroupBinder:
     def _begin(self, root: Group, held: Sequence[Reservation], attempt_id: str) -> _Binding:
         name = f"bind {root.title}"
         if any(map(self._pre_binder.is_needed, held)):
-            for each in held:
-                self._reservations.pre_bind(each, self._reader.clock.monotonic() + TIMEOUT_SECONDS)
-            task = self._pre_binder.in_background(self._pre_bound(root, held), attempt_id, name)
+            task = self._pre_binder.start(held, self._pre_bound(root, held), attempt_id, name)
             binding = _Binding(held, task, in_background=True)
         elif held[0].checked_generation == self._reader.state.generation:
             # Nothing has changed since the decision, so commit without a recheck. By the time a task starts, the state

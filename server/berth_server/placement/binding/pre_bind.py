@@ -6,12 +6,13 @@ claims and volumes, and that constrains its decision.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
+import contextlib
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, TypeVar
 
 from berth_server.api.errors import PlacementError, Reason
-from berth_server.api.ports import RefusedError
+from berth_server.api.ports import KubeError, RefusedError
 from berth_server.framework.binding import Fail, PreBindStep, Reserve, Send, Wait
 from berth_server.framework.contracts import PluginError
 from berth_server.framework.cycle_state import guarded
@@ -20,6 +21,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.writes import ObjectWrite, PatchObject
 from berth_server.placement.binding.changes import Changes
 from berth_server.placement.binding.claim_writer import POLL_SECONDS, Batch, ClaimWriter, ItemStatusWrite, Refusal
+from berth_server.placement.context.api_client import ApiClient, outgoing
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
 from berth_server.placement.context.reader import Reader
@@ -29,6 +31,10 @@ from berth_server.state.reservations import End, Reservation, Reservations, Stat
 T = TypeVar("T")
 TIMEOUT_SECONDS: Final = 600.0
 """How long an item waits for its claims. This is also kube-scheduler's default."""
+NOMINATE_SECONDS: Final = 1.0
+"""An item that waits longer is nominated to its candidate, which autoscalers and the next leader respect."""
+WAITING_FOR_CLAIMS: Final = "WaitingForClaims"
+_NOMINATIONS_IN_FLIGHT: Final = 8
 _FORBIDDEN: Final = 403
 
 
@@ -41,29 +47,41 @@ class PreBinder:
     _attempts: Attempts
     _writer: ClaimWriter
     _changes: Changes
+    _api: ApiClient
     _telemetry: Telemetry
     _done: Callable[[str], Awaitable[None]]
     """Ends an attempt, as Done does."""
     _tasks: set[asyncio.Task[Any]] = field(default_factory=set)
+    _nominating: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(_NOMINATIONS_IN_FLIGHT))
 
     def is_needed(self, reservation: Reservation) -> bool:
         """Whether a plugin still has a step to take before the item may be bound."""
         assumed = self._reader.state.assumed.of_holder(reservation.item.uid)
         return bool(assumed) and any(step is not None for step in self._steps(reservation, assumed))
 
-    def in_background(self, work: Coroutine[Any, Any, T], attempt_id: str, name: str) -> asyncio.Task[T]:
-        """Run a bind in its own task. The attempt lasts until the task ends, even if its driver calls Done earlier."""
+    def start(
+        self, held: Sequence[Reservation], work: Coroutine[Any, Any, T], attempt_id: str, name: str
+    ) -> asyncio.Task[T]:
+        """Move reservations to PRE_BINDING, and run their bind in its own task.
+
+        The attempt lasts until the task ends, even if its driver calls Done earlier.
+        """
+        clock = self._reader.clock
+        for each in held:
+            self._reservations.pre_bind(each, clock.monotonic() + TIMEOUT_SECONDS)
 
         async def run() -> T:
-            result = await work
+            timer = clock.call_at(clock.monotonic() + NOMINATE_SECONDS, lambda: self._spawn(self._nominate(held), name))
+            try:
+                result = await work
+            finally:
+                timer.cancel()
             if self._attempts.release(attempt_id):
                 await self._done(attempt_id)
             return result
 
         self._attempts.retain(attempt_id)
-        task = asyncio.create_task(run(), name=name)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        task = self._spawn(run(), name)
         task.add_done_callback(lambda _: work.close())  # in case the task was cancelled before it started
         return task
 
@@ -111,6 +129,24 @@ class PreBinder:
                     _ = self._writer.send([write])
         except PluginError:
             self._telemetry.log.exception("internal error during a rollback", run_uid=item.uid)
+
+    def _spawn(self, work: Coroutine[Any, Any, T], name: str) -> asyncio.Task[T]:
+        task = asyncio.create_task(work, name=name)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    async def _nominate(self, held: Sequence[Reservation]) -> None:
+        """Write on each item where it will go and what it waits for. A write that fails is not repeated."""
+        for each in held:
+            async with self._nominating:
+                if not self._is_open(each):
+                    continue
+                item, message = self._item(each), f"waiting for {each.waiting_for or 'the claims of its group'}"
+                patch = self._reader.kind(item).waiting(message, WAITING_FOR_CLAIMS, each.candidate.name)
+                self._api.budget.record_write(self._reader.clock.monotonic())
+                with contextlib.suppress(KubeError):
+                    await self._api.writer.note(outgoing(item), patch)
 
     async def _until_ready(self, reservation: Reservation) -> str | None:
         """Return None when all plugins are done or the reservation has ended, otherwise the failure."""

@@ -17,6 +17,7 @@ from berth_server.kinds.pod.plugins.node_volumes import NodeVolumes
 from berth_server.kinds.pod.plugins.pod_topology_spread import PodTopologySpread
 from berth_server.kinds.pod.plugins.standing import NodeStandingReservations
 from berth_server.kinds.pod.plugins.taint_toleration import TaintToleration
+from berth_server.kinds.pod.plugins.volume_binding import VolumeBinding
 
 PLUGINS: tuple[Factory, ...] = (
     NodeName,
@@ -26,6 +27,7 @@ PLUGINS: tuple[Factory, ...] = (
     NodePorts,
     NodeResourcesFit,
     NodeVolumes,
+    VolumeBinding,
     PodTopologySpread,
     InterPodAffinity,
     NodeResourcesBalancedAllocation,

@@ -30,4 +30,6 @@ TARGETS: Final = frozenset(
     }
 )
 """Matching Pods or topology domains were added or removed, or a namespace's labels changed."""
-VOLUMES: Final = frozenset({*CHANGED, *GONE, QueueingHint(ChangeKind.RELATED_CHANGED, Scope.NAMESPACE)})
+STORAGE: Final = CHANGED | {QueueingHint(ChangeKind.RELATED_CHANGED, Scope.NAMESPACE)}
+"""A Node or a storage object changed, or a reservation gave up its volumes."""
+VOLUMES: Final = STORAGE | GONE

@@ -7,9 +7,10 @@ from typing import ClassVar
 import numpy as np
 
 from berth_server.framework.contracts import MAX_NODE_SCORE, Codes
+from berth_server.kinds.pod.node_terms import term_rows
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import CHANGED
-from berth_server.kinds.pod.plugins.nodes import Mask, selected, term_rows
+from berth_server.kinds.pod.plugins.nodes import Mask, selected
 from berth_server.kinds.pod.spec import needs_of
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints

@@ -1,10 +1,10 @@
 """Filters Nodes by a Pod's claims and inline disks.
 
 The checks are kube-scheduler's VolumeRestrictions, NodeVolumeLimits, VolumeBinding (for bound claims) and VolumeZone,
-in that order. Berth does not bind volumes, so a claim that waits for its first consumer is reported as a caveat.
+in that order. The VolumeBinding plugin handles the claims that wait for their first consumer.
 """
 
-from collections.abc import Hashable, Mapping
+from collections.abc import Hashable, Sequence
 from dataclasses import dataclass
 from typing import ClassVar, Final
 
@@ -14,12 +14,12 @@ from berth_server.framework.contracts import Codes
 from berth_server.kinds.pod.disks import BETA_REGION, BETA_ZONE, REGION, ZONE, InlineDisk
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import VOLUMES
-from berth_server.kinds.pod.plugins.nodes import Mask, any_term, conflicting
-from berth_server.kinds.pod.selection import NodeTerm
+from berth_server.kinds.pod.plugins.nodes import Mask, conflicting
 from berth_server.kinds.pod.spec import ClaimUse, needs_of
-from berth_server.kinds.pod.volumes.claims import UNBOUND_IMMEDIATE, refusal
-from berth_server.kinds.pod.volumes.facts import VolumeFacts, claim_of, drivers_on, volume_of
-from berth_server.kinds.pod.volumes.limits import crowded, missing_drivers, slots_of
+from berth_server.kinds.pod.volumes.claims import UNBOUND_IMMEDIATE, Refusal, refusal
+from berth_server.kinds.pod.volumes.facts import NodeDrivers, VolumeFacts, claim_of, volume_of
+from berth_server.kinds.pod.volumes.limits import by_csi_node, crowded, missing_drivers, slots_of
+from berth_server.kinds.pod.volumes.sites import reaching
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
 from berth_server.state.view import Rows, View
@@ -50,9 +50,15 @@ class _Verdict:
     """The filter result for all Nodes, and the names for its messages."""
 
     codes: Codes
-    missing_drivers: Mapping[int, str]
-    refusal: str = ""
-    """The message for all Nodes, if a claim is refused."""
+    causes: Sequence[tuple[int, Mask, str]] = ()
+    """A code, the rows that it applies to, and the claim or driver that causes it."""
+    refusal: Refusal | None = None
+    """The rejection of all Nodes, if a claim is refused."""
+
+    def cause(self, row: int, code: int) -> str:
+        """Return the claim or driver that causes a rejection, or an empty string."""
+        found = (name for of, rows, name in self.causes if of == code and rows[row])
+        return next(found, "") if self.refusal is None else self.refusal.note
 
 
 class NodeVolumes(Flat):
@@ -72,22 +78,29 @@ class NodeVolumes(Flat):
         codes = np.zeros(len(view.columns), np.uint8)
         if refused := refusal(item, view):
             codes[:] = _CODES[refused.reason]
-            return _Verdict(codes, {}, refused.message)
+            return _Verdict(codes, refusal=refused)
         volumes = {use: volume for use in needs.claims if (volume := volume_of(view, claim_of(view, use)))}
+        causes: list[tuple[int, Mask, str]] = []
+
+        def reject(reason: str, rows: Mask, cause: str) -> None:
+            codes[rows] = _CODES[reason]
+            causes.append((_CODES[reason], rows, cause))
+
         for use, volume in volumes.items():
-            if use not in needs.ephemeral:  # kube-scheduler's VolumeZone skips ephemeral volumes
-                codes[~_zoned(view, volume)] = _CODES["VolumeZone"]
-        for volume in volumes.values():
-            codes[~_reachable(view, volume)] = _CODES["VolumeNodeAffinity"]
+            if volume.zones and use not in needs.ephemeral:  # kube-scheduler's VolumeZone skips ephemeral volumes
+                reject("VolumeZone", ~_zoned(view, volume), f"claim {use.name}")
+        for use, volume in volumes.items():
+            reject("VolumeNodeAffinity", ~_reachable(view, volume), f"claim {use.name}")
         wanted = slots_of(view, needs.terms)
         codes[list(crowded(view, wanted))] = _CODES["TooManyVolumes"]
-        missing = missing_drivers(view, wanted)
-        codes[list(missing)] = _CODES["DriverNotInstalled"]
+        for driver, rows in missing_drivers(view, wanted).items():
+            reject("DriverNotInstalled", rows, driver)
         for use in needs.claims:
-            codes[_in_use(view, use)] = _CODES["ClaimInUse"]
+            if (claim := claim_of(view, use)) and claim.is_once_pod:
+                reject("ClaimInUse", _in_use(view, use), f"claim {use.name}")
         if needs.disks:
             codes[_conflicting(view, needs.disks)] = _CODES["DiskConflict"]
-        return _Verdict(codes, missing)
+        return _Verdict(codes, causes)
 
     def class_key(self, item: Item) -> Hashable:
         """Return the claims and disks, and the Pod's UID if it must own a claim."""
@@ -103,18 +116,20 @@ class NodeVolumes(Flat):
         """Return kube-scheduler's message, with the name of the claim, volume or driver."""
         del view
         if code == _CODES["DriverNotInstalled"]:
-            return (f"{prepared.missing_drivers[row]} {self.MESSAGES[code - 1]}",)
-        return (prepared.refusal or self.MESSAGES[code - 1],)
+            return (f"{prepared.cause(row, code)} {self.MESSAGES[code - 1]}",)
+        return (self.MESSAGES[code - 1] if prepared.refusal is None else prepared.refusal.message,)
+
+    def detail(self, prepared: _Verdict, view: View, row: int, code: int) -> str:
+        """Return kube-scheduler's message, followed by the claim if the message does not name it."""
+        (message,), cause = self.words(prepared, view, row, code), prepared.cause(row, code)
+        return f"{message}: {cause}" if cause and code != _CODES["DriverNotInstalled"] else message
 
 
-def _in_use(view: View, use: ClaimUse) -> list[int] | slice:
+def _in_use(view: View, use: ClaimUse) -> Mask:
     """Return the rows that a ReadWriteOncePod claim rules out: all if a Pod uses it, or else those of its nominees."""
-    claim = claim_of(view, use)
-    if claim is None or not claim.is_once_pod:
-        return []
-    if view.terms(lambda term: term == use, use):
-        return slice(None)
-    return [row for row, other in view.nominees if use in other.terms]
+    rows = np.full(len(view.columns), bool(view.terms(lambda term: term == use, use)))
+    rows[[row for row, other in view.nominees if use in other.terms]] = True
+    return rows
 
 
 def _conflicting(view: View, disks: tuple[InlineDisk, ...]) -> Mask:
@@ -128,24 +143,21 @@ def _conflicting(view: View, disks: tuple[InlineDisk, ...]) -> Mask:
 
 def _reachable(view: View, volume: VolumeFacts) -> Mask:
     """Return the Nodes that match a volume's node affinity, in its translated form where the plugin is migrated."""
-    fits = _matching(view, volume.nodes)
+    fits = reaching(view, volume.nodes)
     if volume.plugin and volume.migrated_nodes != volume.nodes:
-        nodes = (drivers_on(view, name) for name in view.columns.names)
-        migrated = [each is not None and volume.plugin in each.migrated for each in nodes]
-        return np.where(migrated, _matching(view, volume.migrated_nodes), fits)
+        migrated = by_csi_node(view, _has_migrated, volume.plugin, default=0)
+        return np.where(migrated, reaching(view, volume.migrated_nodes), fits)
     return fits
 
 
-def _matching(view: View, terms: tuple[NodeTerm, ...] | None) -> Mask:
-    return np.ones(len(view.columns), np.bool_) if terms is None else any_term(view, terms)
+def _has_migrated(drivers: NodeDrivers, plugin: str) -> bool:
+    return plugin in drivers.migrated
 
 
 def _zoned(view: View, volume: VolumeFacts) -> Mask:
     """Return the Nodes in the volume's zones and regions. A Node without any zone or region label passes."""
     size = len(view.columns)
     fits = np.ones(size, np.bool_)
-    if not volume.zones:
-        return fits
     labelled = np.zeros(size, np.bool_)
     for beta, stable in _GA_LABELS.items():
         labelled |= view.domains(beta).present | view.domains(stable).present

@@ -5,18 +5,17 @@ distinct value or list is evaluated once. Tolerations are the only Pod field tha
 have the same tolerations.
 """
 
-from collections.abc import Callable, Hashable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass
 
 import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.kinds.pod.candidate import facts_of
-from berth_server.kinds.pod.selection import NodeOperator, NodeRequirement, NodeTerm
+from berth_server.kinds.pod.node_terms import any_term
 from berth_server.kinds.pod.spec import PodNeeds
 from berth_server.kinds.pod.taints import Taint, Toleration, first_untolerated
 from berth_server.objects.candidate import Candidate
-from berth_server.state.domains import Domains
 from berth_server.state.pool import Int64s
 from berth_server.state.view import View
 
@@ -80,49 +79,6 @@ def conflicting(view: View, conflicts: Callable[[Hashable], bool], asker: Hashab
     for row, other in view.nominees:
         taken[row] |= any(map(conflicts, other.terms))
     return taken
-
-
-def any_term(view: View, terms: Iterable[NodeTerm]) -> Mask:
-    """Return the rows that any of the terms selects."""
-    mask = np.zeros(len(view.columns), np.bool_)
-    for term in terms:
-        mask |= term_rows(view, term)
-    return mask
-
-
-def term_rows(view: View, term: NodeTerm) -> Mask:
-    """Return the rows that one term selects."""
-    size = len(view.columns)
-    if not term.requirements and not term.names:
-        return np.zeros(size, np.bool_)
-    mask = np.ones(size, np.bool_)
-    for requirement in term.requirements:
-        mask &= _holding(view.domains(requirement.key), requirement)
-    for name, equal in term.names:
-        here = np.zeros(size, np.bool_)
-        row = view.columns.row_of_name.get(name)
-        if row is not None:
-            here[row] = True
-        mask &= here if equal else ~here
-    return mask
-
-
-def _holding(domains: Domains, requirement: NodeRequirement) -> Mask:
-    # The extra last entry is for Nodes without the label, whose code is ABSENT (-1).
-    holds = np.zeros(len(domains.values) + 1, np.bool_)
-    match requirement.operator:
-        case NodeOperator.IN | NodeOperator.NOT_IN:
-            codes = [domains.values[value] for value in requirement.values if value in domains.values]
-            holds[codes] = True
-            if requirement.operator is NodeOperator.NOT_IN:
-                holds = ~holds
-        case NodeOperator.EXISTS:
-            holds[:-1] = True
-        case NodeOperator.DOES_NOT_EXIST:
-            holds[-1] = True
-        case _:
-            holds[:-1] = [requirement.holds(value) for value in domains.values]
-    return holds[domains.codes]
 
 
 def _taint_sets(candidates: Sequence[Candidate]) -> TaintSets:

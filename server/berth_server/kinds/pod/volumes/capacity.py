@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from berth_server.kinds.pod.plugins.nodes import Mask
+from berth_server.kinds.pod.node_terms import Mask
 from berth_server.kinds.pod.volumes.facts import CapacityReport
 from berth_server.kinds.pod.volumes.index import StorageIndex
 from berth_server.kinds.pod.volumes.objects import CSIStorageCapacity
@@ -53,7 +53,8 @@ class ClassCapacity:
 
     def available(self) -> Int64s:
         """Return the size of the largest claim that fits on each row."""
-        return np.maximum(self._limits().max(axis=0), 0)
+        found: Int64s = self._limits().max(axis=0, initial=0)
+        return found
 
     def take(self, size: int, rows: Mask) -> Mask:
         """Charge a claim on `rows`, and return those of them on which it does not fit."""

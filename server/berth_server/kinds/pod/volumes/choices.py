@@ -35,7 +35,8 @@ def next_step(assumed: Assumptions, view: View) -> PreBindStep:
     if failure := next((step for step in steps if isinstance(step, Fail)), None):
         return failure
     if writes := [step for step in steps if isinstance(step, PatchObject)]:
-        return Send(sorted(writes, key=lambda write: write.kind == CLAIM))
+        writes.sort(key=lambda write: write.kind == CLAIM)
+        return Send(writes)
     return next((step for step in steps if isinstance(step, Wait)), None)
 
 

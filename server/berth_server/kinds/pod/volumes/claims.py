@@ -4,7 +4,17 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from berth_server.kinds.pod.spec import VOLUME_BINDING, ClaimUse, needs_of
-from berth_server.kinds.pod.volumes.facts import CLAIM, NO_PROVISIONER, VOLUME, ClaimFacts, ClassFacts, claim_of, class_of, driver_named, volume_of
+from berth_server.kinds.pod.volumes.facts import (
+    CLAIM,
+    NO_PROVISIONER,
+    VOLUME,
+    ClaimFacts,
+    ClassFacts,
+    claim_of,
+    class_of,
+    driver_named,
+    volume_of,
+)
 from berth_server.kinds.pod.volumes.objects import CSIDriver, CSIStorageCapacity, StorageClass
 from berth_server.objects.item import Item
 from berth_server.state.view import View
@@ -40,7 +50,7 @@ def refusal(item: Item, view: View) -> Refusal | None:
 
 
 def binding_caveats(item: Item, view: View) -> Iterator[str]:
-    """Yield a caveat if Berth can neither look up nor choose the volume of a claim. A Pod that is refused anyway gets none."""
+    """Yield a caveat if Berth can neither look up nor choose the volume of a claim. A refused Pod gets none."""
     uses = needs_of(item).claims
     if not uses or refusal(item, view):
         return

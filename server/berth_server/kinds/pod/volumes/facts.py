@@ -114,6 +114,8 @@ class ClassFacts:
     nodes: tuple[NodeTerm, ...] | None = None
     """The allowed topologies, or None if the class can provision for every Node."""
     is_default: bool = False
+    created: str = ""
+    """The creationTimestamp."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -266,6 +268,7 @@ def _class(found: StorageClass) -> ClassFacts:
         found.volume_binding_mode == "WaitForFirstConsumer",
         tuple(NodeTerm(tuple(each)) for each in terms) or None,
         any(annotations.get(f"storageclass.{beta}kubernetes.io/is-default-class") == "true" for beta in ("", "beta.")),
+        found.metadata.creation_timestamp or "",
     )
 
 

@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Hashable, Mapping
 from dataclasses import replace
-from typing import Any, ClassVar, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -21,9 +21,11 @@ from berth_server.kinds.pod.volumes.facts import (
     VolumeFacts,
 )
 from berth_server.kinds.pod.volumes.objects import CSIStorageCapacity, VolumeAttachment
-from berth_server.objects.assumptions import ClaimKey
 from berth_server.objects.related import Related
-from berth_server.objects.selectors import Selector
+
+if TYPE_CHECKING:
+    from berth_server.objects.assumptions import ClaimKey
+    from berth_server.objects.selectors import Selector
 
 Site = tuple[NodeTerm, ...] | None
 """The Nodes that can reach some storage. None means all Nodes."""

@@ -1,18 +1,33 @@
 """Counts the CSI volumes on each Node as kube-scheduler's NodeVolumeLimits does. A row is the index of a Node."""
 
-from collections.abc import Hashable, Iterable, Iterator
+from collections.abc import Callable, Hashable, Iterable, Iterator
+from itertools import repeat
 from typing import Final, NamedTuple
 
 import numpy as np
 
 from berth_server.kinds.pod.disks import DRIVER_OF_PLUGIN, InlineDisk
+from berth_server.kinds.pod.node_terms import Mask
 from berth_server.kinds.pod.spec import ClaimUse, needs_of
-from berth_server.kinds.pod.volumes.facts import CSI_NODE, VOLUME, claim_of, class_of, drivers_on, volume_of
+from berth_server.kinds.pod.volumes.facts import (
+    CSI_NODE,
+    VOLUME,
+    NodeDrivers,
+    claim_of,
+    class_of,
+    driver_named,
+    drivers_on,
+    volume_of,
+)
+from berth_server.kinds.pod.volumes.index import StorageIndex
 from berth_server.kinds.pod.volumes.objects import CSIDriver, VolumeAttachment
+from berth_server.kinds.pod.volumes.sites import cached
 from berth_server.objects.item import Item
+from berth_server.state.pool import Int64s
 from berth_server.state.view import View
 
 _PLUGIN: Final = "NodeVolumeLimits"
+_NO_LIMIT: Final = 2**62
 
 
 class Slot(NamedTuple):
@@ -27,35 +42,54 @@ def slots_of(view: View, terms: Iterable[Hashable]) -> dict[Slot, bool]:
     return dict(filter(None, (_slot(view, term) for term in terms)))
 
 
-def missing_drivers(view: View, wanted: dict[Slot, bool]) -> dict[int, str]:
-    """Return the rows that lack a driver which demands to be installed, each with that driver."""
-    found: dict[int, str] = {}
+def missing_drivers(view: View, wanted: dict[Slot, bool]) -> dict[str, Mask]:
+    """Return the drivers that demand to be installed, each with the rows that lack it."""
+    found: dict[str, Mask] = {}
     for (driver, _), is_in_tree in wanted.items():
-        if view.related(CSIDriver.kind, "", driver) and not view.is_forbidden(CSI_NODE):
-            for row, name in enumerate(view.columns.names):
-                drivers = drivers_on(view, name)
-                # A Node without a CSINode has migrated nothing, so an in-tree volume needs no driver there.
-                if (not is_in_tree) if drivers is None else driver not in drivers.installed:
-                    found.setdefault(row, driver)
+        if driver_named(view, driver).must_be_installed and not view.is_forbidden(CSI_NODE):
+            # A Node without a CSINode has migrated nothing, so an in-tree volume needs no driver there.
+            lacking = by_csi_node(view, _lacks, driver, default=not is_in_tree).astype(np.bool_)
+            found[driver] = found.get(driver, lacking) | lacking
     return found
 
 
 def crowded(view: View, wanted: dict[Slot, bool]) -> Iterator[int]:
-    """Yield the rows on which the volumes would exceed a driver's attach limit."""
-    if not wanted:
+    """Yield the rows on which the volumes would exceed a driver's attach limit.
+
+    An upper bound on each row's volumes rules out most rows. Only the others are counted exactly.
+    """
+    limits = {each.driver: by_csi_node(view, _limit, each.driver, default=_NO_LIMIT) for each in wanted}
+    if not limits or (lowest := np.minimum.reduce(list(limits.values()))).min(initial=_NO_LIMIT) == _NO_LIMIT:
         return
-    in_use = _in_use(view)
-    for row, name in enumerate(view.columns.names):
-        drivers = drivers_on(view, name)
-        if drivers is None:
-            continue
-        used = in_use.get(row, set())
-        new = [each.driver for each in wanted if each not in used and each.driver in drivers.limits]
-        if new:
+    placed, names = view.placed_terms(), view.columns.names
+    nominated: dict[int, list[Hashable]] = {}
+    most = placed.at_most((ClaimUse, InlineDisk)) + _attachments(view) + len(wanted)
+    for row, other in view.nominees:
+        nominated.setdefault(row, []).extend(other.terms)
+        most[row] += len(other.terms)
+    for row in np.flatnonzero(most > lowest).tolist():
+        used = slots_of(view, (*placed.on(row), *nominated.get(row, ()))).keys()
+        if new := [each.driver for each in wanted if each not in used]:
+            # An evicted Pod's volumes are detached, unless another Pod uses them.
+            evicted = (
+                term for each in view.removed.values() if each.assigned_name == names[row] for term in each.terms
+            )
+            attached = set(_attached(view, names[row])).difference(slots_of(view, evicted))
             # As in kube-scheduler, a new volume takes a slot even if a VolumeAttachment already holds one for it.
-            taken = [*new, *(each.driver for each in used.union(_attached(view, name)))]
-            if any(taken.count(driver) > drivers.limits[driver] for driver in new):
+            taken = [*new, *(each.driver for each in attached.union(used))]
+            if any(taken.count(driver) > limits[driver][row] for driver in new):
                 yield row
+
+
+def by_csi_node(view: View, value: Callable[[NodeDrivers, str], int], name: str, *, default: int) -> Int64s:
+    """Return `value(csi_node, name)` for each row, or `default` if the Node has no CSINode. Do not change the array."""
+
+    def compute() -> Int64s:
+        nodes = (drivers_on(view, node) for node in view.columns.names)
+        return np.array([default if each is None else value(each, name) for each in nodes], np.int64)
+
+    index = view.index(StorageIndex)
+    return cached(view, (value, name, default), (index, index.changes[CSI_NODE]), compute)
 
 
 def limit_blockers(item: Item, view: View) -> Iterator[str]:
@@ -84,16 +118,21 @@ def _slot(view: View, term: Hashable) -> tuple[Slot, bool] | None:
     return Slot(driver, f"claim {term.namespace}/{term.name}"), driver != found.provisioner
 
 
-def _in_use(view: View) -> dict[int, set[Slot]]:
-    """Return the volumes of the assigned, reserved and nominated Pods, by row."""
-    found: dict[int, set[Slot]] = {}
-    for term, counts in view.terms(lambda term: isinstance(term, ClaimUse | InlineDisk), Slot):
-        if (slot := _slot(view, term)) is not None:
-            for row in np.flatnonzero(counts > 0).tolist():
-                found.setdefault(row, set()).add(slot[0])
-    for row, other in view.nominees:
-        found.setdefault(row, set()).update(slots_of(view, other.terms))
-    return found
+def _lacks(drivers: NodeDrivers, driver: str) -> bool:
+    return driver not in drivers.installed
+
+
+def _limit(drivers: NodeDrivers, driver: str) -> int:
+    return drivers.limits.get(driver, _NO_LIMIT)
+
+
+def _attachments(view: View) -> Int64s:
+    """Return the number of VolumeAttachments on each row."""
+    index, names = view.index(StorageIndex), view.columns.names
+    stamp = index, index.changes[VolumeAttachment.kind]
+    return cached(
+        view, "attachments", stamp, lambda: np.fromiter(map(index.attachments.get, names, repeat(0)), np.int64)
+    )
 
 
 def _attached(view: View, node: str) -> Iterator[Slot]:

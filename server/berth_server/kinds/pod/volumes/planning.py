@@ -11,7 +11,7 @@ from typing import Any, Final
 import numpy as np
 
 from berth_server.framework.contracts import MAX_NODE_SCORE
-from berth_server.kinds.pod.plugins.nodes import Mask
+from berth_server.kinds.pod.node_terms import Mask
 from berth_server.kinds.pod.spec import VOLUME_BINDING, ClaimUse
 from berth_server.kinds.pod.volumes.capacity import ClassCapacity
 from berth_server.kinds.pod.volumes.choices import VolumeChoice

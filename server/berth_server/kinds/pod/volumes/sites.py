@@ -5,7 +5,7 @@ from typing import Any, Final, TypeVar
 
 import numpy as np
 
-from berth_server.kinds.pod.plugins.nodes import Mask, any_term
+from berth_server.kinds.pod.node_terms import Mask, any_term
 from berth_server.kinds.pod.selection import NodeOperator, NodeRequirement, NodeTerm
 from berth_server.kinds.pod.volumes.index import Site
 from berth_server.objects.candidate import Candidate

@@ -1,0 +1,306 @@
+"""Pods and gangs with waiting claims, from the decision to the binding."""
+
+import asyncio
+
+import pytest
+
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.ports import Listing, OutcomeUnknownError, RefusedError
+from berth_server.api.requests import BindGroupRequest, GroupRef, ReserveGroupRequest
+from berth_server.objects.followed import Absence
+from berth_server.placement.binding.pre_bind import NOMINATE_SECONDS, TIMEOUT_SECONDS
+from testkit import group_objects
+from testkit.group_objects import composite, member_pod, pod_group
+from testkit.pods import class_json, condition_of, node_json, node_of, pod_json
+from testkit.volumes import (
+    CLAIM,
+    SELECTED_NODE,
+    STATIC,
+    VOLUME,
+    capacity_report,
+    complete,
+    free_volume,
+    mounts,
+    reporting_driver,
+    stored,
+    waiting_claim,
+)
+
+RACK = "example.com/rack"
+NODES = [node_json(f"n{number}", cpu="4", labels={RACK: rack}) for number, rack in enumerate("abb", 1)]
+LOCAL, DYNAMIC = class_json(provisioner=STATIC), class_json()
+GANG = GroupRef("PodGroup", "ns", "g")
+
+
+@pytest.fixture
+async def stage():
+    started = []
+
+    async def start(*things):
+        started.append(await group_objects.stage(*NODES, *things))
+        return started[-1]
+
+    yield start
+    for each in started:
+        await each.service.stop()
+
+
+def user(name):
+    return [waiting_claim(name), pod_json(name, volumes=mounts(name))]
+
+
+def members(*names, group="g"):
+    return [each for name in names for each in (waiting_claim(name), member_pod(name, group, volumes=mounts(name)))]
+
+
+async def settle(harness, seconds=0.0, *, controller=False, besides=()):
+    for _ in range(3):
+        await harness.drive()
+        await harness.advance(seconds / 3)
+        if controller:
+            await complete(harness.api, besides)
+    await harness.drive()
+    await harness.rest()
+    await harness.drive()
+
+
+def nodes(harness, names):
+    return [node_of(harness, name) for name in names]
+
+
+def owners(harness):
+    return {
+        each["metadata"]["name"]: each["spec"].get("claimRef", {}).get("name") for each in stored(harness.api, VOLUME)
+    }
+
+
+def selected(harness):
+    return [(each["metadata"].get("annotations") or {}).get(SELECTED_NODE) for each in stored(harness.api, CLAIM)]
+
+
+def nominated(harness, name):
+    return harness.api.get(harness.ref("Pod", name))["status"].get("nominatedNodeName")
+
+
+def assert_idle(harness):
+    assert not harness.reservations
+    assert not harness.service.attempts
+    assert not harness.service.state.assumed.by_holder
+
+
+async def test_pods_take_different_volumes_and_the_last_waits_for_a_new_one(stage):
+    volumes = free_volume("v1", on=["n1"]), free_volume("v2", on=["n2"])
+    harness = await stage(LOCAL, *volumes, *user("a"), *user("b"), *user("c"))
+    await settle(harness)
+    assert (owners(harness), nodes(harness, "abc")) == ({"v1": "a", "v2": "b"}, ["", "", ""])
+    await settle(harness, controller=True)
+    assert nodes(harness, "abc") == ["n1", "n2", ""]
+    assert "3 node(s) didn't find available persistent volumes to bind" in condition_of(harness, "c")["message"]
+    harness.put(free_volume("v3", on=["n3"]))
+    await settle(harness, 15, controller=True)
+    assert node_of(harness, "c") == "n3"
+    assert_idle(harness)
+
+
+async def test_a_released_reservation_wakes_the_pod_that_lacked_its_volume(stage):
+    harness = await stage(LOCAL, free_volume("v"), *user("a"), *user("b"))
+    harness.store.failures.append(RefusedError("no", code=422, reason="Invalid"))
+    await harness.driver.step(wait=0)
+    await harness.delete("Pod", "a")
+    await settle(harness, 15, controller=True)
+    assert owners(harness) == {"v": "b"}
+
+
+async def test_a_long_wait_is_shown_and_a_time_out_is_retried_on_the_same_node(stage):
+    harness = await stage(DYNAMIC, *user("a"))
+    await settle(harness)
+    assert (selected(harness), nominated(harness, "a")) == (["n1"], None)
+    await settle(harness, 3 * NOMINATE_SECONDS)
+    shown = condition_of(harness, "a")
+    assert (nominated(harness, "a"), shown["reason"]) == ("n1", "WaitingForClaims")
+    assert shown["message"] == "waiting for PersistentVolumeClaim ns/a to be provisioned"
+    harness.clock.advance(TIMEOUT_SECONDS)
+    await settle(harness)
+    shown = condition_of(harness, "a")
+    assert (nominated(harness, "a"), shown["reason"]) == (None, "SchedulerError")
+    assert "timed out after 600 s waiting for PersistentVolumeClaim ns/a" in shown["message"]
+    harness.put(pod_json("big", cpu="2", on="n1"))
+    await settle(harness, 15)
+    assert [each.candidate.name for each in harness.reservations] == ["n1"]
+    await settle(harness, controller=True)
+    assert node_of(harness, "a") == "n1"
+    assert_idle(harness)
+
+
+async def refuse(harness):
+    await harness.change(CLAIM, "a", {"metadata": {"annotations": {SELECTED_NODE: None}}})
+
+
+async def steal(harness):
+    await harness.change(VOLUME, "v", {"spec": {"claimRef": {"name": "x", "uid": "x"}}}, "")
+
+
+FAILURES = {
+    "the provisioner refuses": ([DYNAMIC], refuse, "its provisioner has refused Node n1"),
+    "the claim is deleted": ([DYNAMIC], lambda harness: harness.delete(CLAIM, "a"), "ns/a was deleted"),
+    "the volume is deleted": (
+        [LOCAL, free_volume("v")],
+        lambda harness: harness.delete(VOLUME, "v", ""),
+        "v was deleted",
+    ),
+    "the volume is taken": ([LOCAL, free_volume("v")], steal, "was given to another claim"),
+}
+
+
+@pytest.mark.parametrize(("things", "change", "want"), FAILURES.values(), ids=FAILURES)
+async def test_pre_bind_fails_early(stage, things, change, want):
+    harness = await stage(*things, *user("a"))
+    await settle(harness)
+    await change(harness)
+    await settle(harness)
+    assert want in condition_of(harness, "a")["message"]
+    assert_idle(harness)
+
+
+async def test_a_volume_that_the_view_shows_as_free_is_not_overwritten(stage):
+    harness = await stage(LOCAL, free_volume("v"), *user("a"))
+    await steal(harness)
+    await settle(harness, 3)
+    assert (owners(harness), node_of(harness, "a")) == ({"v": "x"}, "")
+
+
+async def test_a_pod_follows_a_volume_that_was_provisioned_elsewhere(stage):
+    harness = await stage(DYNAMIC, *user("a"))
+    await settle(harness)
+    harness.put(free_volume("v", on=["n3"], claimRef={"namespace": "ns", "name": "a", "uid": "claim/ns/a"}))
+    await refuse(harness)
+    await complete(harness.api)
+    await settle(harness, 15)
+    assert node_of(harness, "a") == "n3"
+
+
+@pytest.mark.parametrize(
+    "things", [[DYNAMIC], [LOCAL, free_volume("v", on=["n1"]), free_volume("w")]], ids=["new", "free"]
+)
+async def test_a_shared_claim_is_written_once(stage, things):
+    pods = [member_pod(name, volumes=mounts("data")) for name in "ab"]
+    harness = await stage(*things, waiting_claim("data"), pod_group(), *pods, pod_json("c", volumes=mounts("data")))
+    harness.store.held = True
+    for _ in range(3):
+        await harness.driver.step(wait=0)
+        await harness.rest()
+    assert len([each for each in harness.store.writes if each.related]) == 1
+    harness.store.held = False
+    for each in list(harness.store.writes):
+        await harness.store.answer(each)
+    await settle(harness, controller=True)
+    assert nodes(harness, "abc") == ["n1"] * 3
+
+
+@pytest.mark.parametrize("failures", [[], [OutcomeUnknownError("timed out")]], ids=["answered", "unknown outcome"])
+async def test_no_member_is_bound_before_the_last_volume(stage, failures):
+    harness = await stage(DYNAMIC, pod_group(minimum=3), *members("a", "b"), member_pod("c"))
+    harness.store.failures += failures
+    await settle(harness, 6, controller=True, besides=["b"])
+    assert nodes(harness, "abc") == ["", "", ""]
+    assert all(nominated(harness, name) for name in "abc")
+    await settle(harness, controller=True)
+    assert nodes(harness, "ab") == selected(harness)
+    assert node_of(harness, "c")
+    assert_idle(harness)
+
+
+async def test_a_gang_whose_volume_never_comes_releases_everything(stage):
+    harness = await stage(DYNAMIC, pod_group(), *members("a", "b"))
+    await settle(harness, 6, controller=True, besides=["b"])
+    harness.clock.advance(TIMEOUT_SECONDS)
+    await settle(harness, 0.3)
+    assert_idle(harness)
+    for name in "ab":
+        assert (node_of(harness, name), nominated(harness, name)) == ("", None)
+        assert "waiting for PersistentVolumeClaim ns/b to be provisioned" in condition_of(harness, name)["message"]
+    await settle(harness, 30, controller=True)
+    assert all(nodes(harness, "ab"))
+
+
+async def test_a_member_above_the_minimum_is_left_out(stage):
+    harness = await stage(DYNAMIC, pod_group(), *members("a", "b", "c"))
+    await settle(harness, 6, controller=True, besides=["c"])
+    harness.clock.advance(TIMEOUT_SECONDS)
+    await settle(harness)
+    assert [bool(each) for each in nodes(harness, "abc")] == [True, True, False]
+
+
+async def test_a_deleted_member_ends_the_wait_of_its_gang(stage):
+    harness = await stage(DYNAMIC, pod_group(), *members("a"), member_pod("b"))
+    await settle(harness)
+    await harness.delete("Pod", "b")
+    await settle(harness, controller=True)
+    assert node_of(harness, "a") == ""
+    assert_idle(harness)
+
+
+async def test_the_groups_of_a_tree_wait_for_each_other(stage):
+    groups = composite(), pod_group("g", 1, parent="c"), pod_group("h", 1, parent="c")
+    harness = await stage(DYNAMIC, *groups, *members("a"), *members("b", group="h"))
+    await settle(harness, controller=True, besides=["b"])
+    assert nodes(harness, "ab") == ["", ""]
+    await settle(harness, controller=True)
+    assert all(nodes(harness, "ab"))
+
+
+SHARED = free_volume("shared")
+GANGS = {
+    "one volume": ([LOCAL, SHARED], "", ["", ""]),
+    "each domain starts afresh": ([LOCAL, SHARED, free_volume("v", on=["n3"])], RACK, ["n2", "n3"]),
+    "capacity for one": ([DYNAMIC, reporting_driver(), capacity_report("all", "1536Mi")], "", ["", ""]),
+    "capacity for one on each": (
+        [DYNAMIC, reporting_driver(), capacity_report("r1", "1Gi", "n1"), capacity_report("r3", "1Gi", "n3")],
+        "",
+        ["n1", "n3"],
+    ),
+}
+
+
+@pytest.mark.parametrize(("things", "key", "want"), GANGS.values(), ids=GANGS)
+async def test_members_see_what_the_earlier_ones_took(stage, things, key, want):
+    harness = await stage(*things, pod_group(key=key), *members("a", "b"))
+    await settle(harness, controller=True)
+    assert sorted(nodes(harness, "ab")) == want
+    assert any(want) or not any([*owners(harness).values(), *selected(harness)])
+
+
+@pytest.mark.parametrize("comes", [True, False], ids=["provisioned", "timed out"])
+async def test_bind_group_without_an_attempt_waits_for_the_claims(stage, comes):
+    harness = await stage(DYNAMIC, pod_group(), *members("a", "b"))
+    await harness.service.reserve_group(ReserveGroupRequest(GANG, "me"))
+    calls = [asyncio.create_task(harness.service.bind_group(BindGroupRequest(GANG, "me"))) for _ in range(2)]
+    await harness.rest()
+    await complete(harness.api, () if comes else ["b"])
+    harness.pump()
+    await harness.rest()
+    harness.clock.advance(TIMEOUT_SECONDS)
+    for result in await asyncio.gather(*calls, return_exceptions=True):
+        if comes:
+            assert [each.result.outcome.value for each in result.members] == ["BOUND"] * 2
+        else:
+            assert isinstance(result, PlacementError)
+            assert (result.reason, result.metadata["reason"]) == (Reason.BIND_REFUSED, "PreBindFailed")
+    assert [bool(each) for each in nodes(harness, "ab")] == [comes] * 2
+
+
+UNLISTED = {
+    "StorageClass": "storageclasses",
+    "CSIDriver": "csidrivers",
+    "CSIStorageCapacity": "csistoragecapacities",
+    VOLUME: "persistentvolumes",
+}
+
+
+@pytest.mark.parametrize(("kind", "resource"), UNLISTED.items(), ids=UNLISTED)
+async def test_a_missing_right_is_named_and_stops_no_other_pod(stage, kind, resource):
+    harness = await stage(DYNAMIC, reporting_driver(), capacity_report("all", "9Gi"), *user("a"), pod_json("b"))
+    harness.service.ingest.replace(Listing(kind, 0, (), absent=Absence.FORBIDDEN))
+    await settle(harness)
+    assert condition_of(harness, "a")["message"] == f"not evaluated: VolumeBinding (cannot list {resource})"
+    assert (selected(harness), node_of(harness, "b")) == ([None], "n1")
