@@ -1057,12 +1057,12 @@ spec:
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {name: archive, namespace: shop}
-spec: {accessModes: [ReadWriteOnce], storageClassName: standard}
+spec: {accessModes: [ReadWriteOnce], storageClassName: standard, resources: {requests: {storage: 50Gi}}}
 ---
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
 metadata: {name: standard}
-provisioner: disk.example.com
+provisioner: kubernetes.io/no-provisioner
 volumeBindingMode: WaitForFirstConsumer
 ---
 # Somebody has to open its gate first (SchedulingGated).

@@ -9,6 +9,7 @@ from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import build
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import PodKind
+from berth_server.kinds.pod.volumes.facts import UNSUBMITTED
 from berth_server.kinds.run.kind import RunKind
 from testkit.builders import Json, ago, metadata
 from testkit.harness import PROFILE, Harness, new_metrics
@@ -77,6 +78,13 @@ def claim_json(name: str, volume: str = "", namespace: str = "ns") -> Json:
     meta["annotations"] = {"pv.kubernetes.io/bind-completed": "yes"}
     spec = {"storageClassName": "standard"} | ({"volumeName": volume} if volume else {})
     return {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": meta, "spec": spec}
+
+
+def unsubmitted_claim(name: str) -> Json:
+    """Build an unbound claim as a simulation creates it. Without its class, a Pod that uses it has a caveat."""
+    claim = claim_json(name)
+    claim["metadata"]["annotations"][UNSUBMITTED] = ""
+    return claim
 
 
 def storage_json(kind: str, name: str, **content: object) -> Json:

@@ -13,6 +13,12 @@ PLUGINS = rules("plugins")
 NODE = node_json(labels={"topology.kubernetes.io/zone": "a"})
 WEB = {"labelSelector": {"matchLabels": {"app": "web"}}}
 PORT = [{"name": "main", "ports": [{"hostPort": 80}]}]
+WAITING_CLAIM = claim_json("data") | {"spec": {"storageClassName": "late"}}
+LATE = {
+    "kind": "StorageClass",
+    "metadata": metadata("late", "", "late", 1),
+    "volumeBindingMode": "WaitForFirstConsumer",
+}
 DATA = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
 ELSEWHERE = {"nodeSelectorTerms": [{"matchExpressions": [{"key": "rack", "operator": "Exists"}]}]}
 
@@ -45,7 +51,7 @@ REJECTIONS = {
         "ClaimInUse",
     ),
     "NodeVolumeLimits": ([NODE, *stored(), NO_SLOTS], {"volumes": DATA}, "TooManyVolumes"),
-    "VolumeBinding": ([NODE, *stored(nodeAffinity={"required": ELSEWHERE})], {"volumes": DATA}, "VolumeNodeAffinity"),
+    "VolumeBinding": ([NODE, WAITING_CLAIM, LATE], {"volumes": DATA}, "NoVolumeToBind"),
     "VolumeZone": ([NODE, *stored({"topology.kubernetes.io/zone": "b"})], {"volumes": DATA}, "VolumeZone"),
     "PodTopologySpread": (
         [NODE],
@@ -63,15 +69,8 @@ REJECTIONS = {
     ),
     "NodeDeclaredFeatures": ([NODE], {"hostNetwork": True, "hostUsers": False}, "MissingFeature"),
 }
-WAITING_CLAIM = claim_json("data") | {"spec": {"storageClassName": "late"}}
-LATE = {
-    "kind": "StorageClass",
-    "metadata": metadata("late", "", "late", 1),
-    "volumeBindingMode": "WaitForFirstConsumer",
-}
 # For each plugin that is a caveat: a cluster and a Pod that the plugin would act on.
 CAVEATS = {
-    "VolumeBinding": ([NODE, WAITING_CLAIM, LATE], {"volumes": DATA}),
     "DynamicResources": ([NODE], {"resourceClaims": [{"name": "gpu", "resourceClaimName": "gpu"}]}),
     "DefaultPreemption": ([NODE, pod_json("other", on="n1", cpu="2")], {"priority": 1}),
 }

@@ -12,7 +12,15 @@ from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.state.reservations import State
 from testkit.builders import Json
 from testkit.harness import Harness
-from testkit.pods import claim_json, class_json, condition_of, named, node_json, node_of, pod_json, stage
+from testkit.pods import (
+    condition_of,
+    named,
+    node_json,
+    node_of,
+    pod_json,
+    stage,
+    unsubmitted_claim,
+)
 
 
 async def _plan(harness: Harness, name: str, *, dry_run: bool = False) -> results.PlanResult:
@@ -71,7 +79,7 @@ async def test_places_a_pod_when_its_gates_are_gone() -> None:
 async def test_refuses_what_is_not_judged() -> None:
     """A Pod with an unbound claim waits with the caveat as its message, and is placed once the claim is bound."""
     volumes = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
-    harness = await stage(node_json(), pod_json(volumes=volumes), claim_json("data"), class_json())
+    harness = await stage(node_json(), pod_json(volumes=volumes), unsubmitted_claim("data"))
     await harness.drive()
     await harness.advance(1)
     await harness.rest()
@@ -96,7 +104,7 @@ async def test_refuses_what_is_not_judged() -> None:
 async def test_what_is_not_judged_is_no_lost_wake_up() -> None:
     """The sweep neither wakes nor counts a Pod that is blocked only by an unsupported constraint."""
     volumes = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
-    harness = await stage(node_json(), pod_json(volumes=volumes), claim_json("data"), class_json())
+    harness = await stage(node_json(), pod_json(volumes=volumes), unsubmitted_claim("data"))
     await harness.drive()
     await harness.advance(60)
     assert harness.service.sweeper.sweep() == 0
@@ -106,7 +114,7 @@ async def test_what_is_not_judged_is_no_lost_wake_up() -> None:
 async def test_tells_what_is_not_judged() -> None:
     """A dry run still returns a result, together with the caveat."""
     volumes = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
-    harness = await stage(node_json(), pod_json(volumes=volumes), claim_json("data"), class_json(), claims=Ownership())
+    harness = await stage(node_json(), pod_json(volumes=volumes), unsubmitted_claim("data"), claims=Ownership())
     answer = await _plan(harness, "a", dry_run=True)
     assert isinstance(answer.result, results.Fits)
     assert answer.diagnosis.caveats == ("VolumeBinding (1 unbound claim)",)

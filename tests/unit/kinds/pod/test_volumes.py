@@ -1,6 +1,7 @@
 """Volume filters: claim states, attach limits, CSI migration and inline disks. The vectors are kube-scheduler's."""
 
 import json
+import re
 from dataclasses import replace
 from pathlib import Path
 
@@ -24,6 +25,8 @@ VECTORS = sorted((Path(__file__).parents[3] / "vectors" / "claims").glob("volume
 EBS, EBS_PLUGIN, EBS_ZONE = "ebs.csi.aws.com", "kubernetes.io/aws-ebs", "topology.ebs.csi.aws.com/zone"
 ZONE, BETA_ZONE = "topology.kubernetes.io/zone", "failure-domain.beta.kubernetes.io/zone"
 UNBOUND = "VolumeBinding (1 unbound claim)"
+SUMMED = {"volume-capacity-not-summed": []}
+"""kube-scheduler does not add up the claims of a Pod."""
 DATA = uses("data")
 EPHEMERAL = [{"name": "tmp", "ephemeral": {}}]
 
@@ -82,10 +85,15 @@ async def test_the_feasible_nodes_and_the_message_are_those_of_kube_scheduler(pa
     namespace, name = world["pod"].split("/")
     harness = await stage(*world["objects"])
     found = reasons(harness.service.state, subject(harness, name))
-    assert sorted(node for node, reason in found.items() if not reason) == world["feasible"]
+    assert sorted(node for node, reason in found.items() if not reason) == SUMMED.get(path.stem, world["feasible"])
     answer = await harness.service.plan(PlanRequest(ExistingItem("Pod", namespace, name, ""), "test", dry_run=True))
-    message = (world.get("message") or "").partition(": ")[2].removesuffix(" not found").removeprefix("3 ").rstrip(".")
-    assert message in answer.diagnosis.reasons[0].nearest_miss
+    assert not answer.diagnosis.caveats
+    if not world["feasible"]:
+        message = world["message"].partition(": ")[2].removesuffix(" not found").rstrip(".")
+        for words in re.split(r"(?:^|, )\d ", message):
+            assert any(words in each.nearest_miss for each in answer.diagnosis.reasons)
+    elif "members" not in world and world["node"] and path.stem not in SUMMED:
+        assert answer.result.candidate.name == world["node"]
 
 
 OWNER = {"uid": pod_json()["metadata"]["uid"], "controller": True}
@@ -94,7 +102,7 @@ STATES = {
     "bound": (DATA, [claim(), volume()], ("",)),
     "not completed": (DATA, [claim(annotations=None), volume(), class_json()], ("ClaimUnbound",)),
     "volume missing": (DATA, [claim()], ("VolumeNotFound",)),
-    "first consumer": (DATA, [claim(""), class_json()], ("", UNBOUND)),
+    "first consumer": (DATA, [claim(""), class_json()], ("",)),
     "immediate": (DATA, [claim(""), class_json(mode="Immediate")], ("ClaimUnbound",)),
     "the beta annotation wins": (
         DATA,
@@ -251,7 +259,10 @@ async def test_inline_disks(source, mine, theirs, conflicts):
 
 
 async def test_an_unbound_claim_is_a_caveat_if_its_class_cannot_be_listed():
-    assert await verdict(DATA, [claim("")], forbidden=["StorageClass"]) == ("", UNBOUND)
+    assert await verdict(DATA, [claim("")], forbidden=["StorageClass"]) == (
+        "",
+        "VolumeBinding (cannot list storageclasses)",
+    )
 
 
 async def test_an_older_cluster_role_keeps_binding_pods_with_csi_volumes():

@@ -16,7 +16,7 @@ from testkit.fakes.clock import FakeClock
 from testkit.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
 from testkit.harness import Harness
 from testkit.invariants import canonical
-from testkit.pods import claim_json, class_json, node_json
+from testkit.pods import node_json, unsubmitted_claim
 
 GROUP = GroupRef("PodGroup", "ns", "g")
 
@@ -151,8 +151,14 @@ async def test_members_of_another_scheduler() -> None:
 async def test_what_is_not_judged_is_said() -> None:
     """An unbound claim affects placement but is not evaluated, so the member fits with a caveat."""
     volumes = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
-    world = [node_json(), pod_group("g", 2), claim_json("data"), member_pod("a", volumes=volumes), member_pod("b")]
-    answer = await asked(await stage(*world, class_json()))
+    world = [
+        node_json(),
+        pod_group("g", 2),
+        unsubmitted_claim("data"),
+        member_pod("a", volumes=volumes),
+        member_pod("b"),
+    ]
+    answer = await asked(await stage(*world))
     assert answer.outcome is GroupOutcome.FITS
     assert list(member_of(answer, "a").caveats) == ["VolumeBinding (1 unbound claim)"]
     assert not member_of(answer, "b").caveats
