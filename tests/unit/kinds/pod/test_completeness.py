@@ -20,7 +20,6 @@ LATE = {
     "volumeBindingMode": "WaitForFirstConsumer",
 }
 DATA = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
-ELSEWHERE = {"nodeSelectorTerms": [{"matchExpressions": [{"key": "rack", "operator": "Exists"}]}]}
 
 
 def stored(labels=None, modes=("ReadWriteOnce",), **spec):
