@@ -139,6 +139,7 @@ class SyncClient:
     explain = _waiting(Client.explain)
     explain_pending = _waiting(Client.explain_pending)
     simulate = _waiting(Client.simulate)
+    preview_preemption = _waiting(Client.preview_preemption)
     list_runs = _waiting(Client.list_runs)
     list_pods = _waiting(Client.list_pods)
     list_groups = _waiting(Client.list_groups)

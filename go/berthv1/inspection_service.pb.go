@@ -2929,7 +2929,7 @@ var File_berth_v1_inspection_service_proto protoreflect.FileDescriptor
 
 const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\n" +
-	"!berth/v1/inspection_service.proto\x12\bberth.v1\x1a\x16berth/v1/history.proto\x1a berth/v1/placement_service.proto\x1a\x18berth/v1/resources.proto\x1a\x19berth/v1/simulation.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc0\x01\n" +
+	"!berth/v1/inspection_service.proto\x12\bberth.v1\x1a\x16berth/v1/history.proto\x1a berth/v1/placement_service.proto\x1a\x19berth/v1/preemption.proto\x1a\x18berth/v1/resources.proto\x1a\x19berth/v1/simulation.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc0\x01\n" +
 	"\x0fListRunsRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x16\n" +
 	"\x06phases\x18\x02 \x03(\tR\x06phases\x12\x1b\n" +
@@ -3201,7 +3201,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x17PENDING_STATE_IN_FLIGHT\x10\x04\x12\x1d\n" +
 	"\x19PENDING_STATE_RETRY_DELAY\x10\x05\x12!\n" +
 	"\x1dPENDING_STATE_OTHER_SCHEDULER\x10\x06\x12\x1c\n" +
-	"\x18PENDING_STATE_NOT_QUEUED\x10\a2\x98\a\n" +
+	"\x18PENDING_STATE_NOT_QUEUED\x10\a2\xf6\a\n" +
 	"\x11InspectionService\x12A\n" +
 	"\bListRuns\x12\x19.berth.v1.ListRunsRequest\x1a\x1a.berth.v1.ListRunsResponse\x12A\n" +
 	"\bListPods\x12\x19.berth.v1.ListPodsRequest\x1a\x1a.berth.v1.ListPodsResponse\x12G\n" +
@@ -3212,7 +3212,8 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\vListPending\x12\x1c.berth.v1.ListPendingRequest\x1a\x1d.berth.v1.ListPendingResponse\x12>\n" +
 	"\aExplain\x12\x18.berth.v1.ExplainRequest\x1a\x19.berth.v1.ExplainResponse\x12S\n" +
 	"\x0eExplainPending\x12\x1f.berth.v1.ExplainPendingRequest\x1a .berth.v1.ExplainPendingResponse\x12A\n" +
-	"\bSimulate\x12\x19.berth.v1.SimulateRequest\x1a\x1a.berth.v1.SimulateResponse\x12P\n" +
+	"\bSimulate\x12\x19.berth.v1.SimulateRequest\x1a\x1a.berth.v1.SimulateResponse\x12\\\n" +
+	"\x11PreviewPreemption\x12\".berth.v1.PreviewPreemptionRequest\x1a#.berth.v1.PreviewPreemptionResponse\x12P\n" +
 	"\rGetServerInfo\x12\x1e.berth.v1.GetServerInfoRequest\x1a\x1f.berth.v1.GetServerInfoResponse\x12U\n" +
 	"\x0eWatchDecisions\x12\x1f.berth.v1.WatchDecisionsRequest\x1a .berth.v1.WatchDecisionsResponse0\x01\x127\n" +
 	"\x04Dump\x12\x15.berth.v1.DumpRequest\x1a\x16.berth.v1.DumpResponse0\x01b\x06proto3"
@@ -3232,64 +3233,66 @@ func file_berth_v1_inspection_service_proto_rawDescGZIP() []byte {
 var file_berth_v1_inspection_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
 var file_berth_v1_inspection_service_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_berth_v1_inspection_service_proto_goTypes = []any{
-	(GroupState)(0),                  // 0: berth.v1.GroupState
-	(PendingState)(0),                // 1: berth.v1.PendingState
-	(*ListRunsRequest)(nil),          // 2: berth.v1.ListRunsRequest
-	(*RunSummary)(nil),               // 3: berth.v1.RunSummary
-	(*ListRunsResponse)(nil),         // 4: berth.v1.ListRunsResponse
-	(*ListPodsRequest)(nil),          // 5: berth.v1.ListPodsRequest
-	(*PodSummary)(nil),               // 6: berth.v1.PodSummary
-	(*ListPodsResponse)(nil),         // 7: berth.v1.ListPodsResponse
-	(*ListGroupsRequest)(nil),        // 8: berth.v1.ListGroupsRequest
-	(*GroupSummary)(nil),             // 9: berth.v1.GroupSummary
-	(*ListGroupsResponse)(nil),       // 10: berth.v1.ListGroupsResponse
-	(*ListCandidatesRequest)(nil),    // 11: berth.v1.ListCandidatesRequest
-	(*ResourceUse)(nil),              // 12: berth.v1.ResourceUse
-	(*CandidateSummary)(nil),         // 13: berth.v1.CandidateSummary
-	(*ListCandidatesResponse)(nil),   // 14: berth.v1.ListCandidatesResponse
-	(*ListReservationsRequest)(nil),  // 15: berth.v1.ListReservationsRequest
-	(*ListReservationsResponse)(nil), // 16: berth.v1.ListReservationsResponse
-	(*ListPendingRequest)(nil),       // 17: berth.v1.ListPendingRequest
-	(*PendingItem)(nil),              // 18: berth.v1.PendingItem
-	(*ListPendingResponse)(nil),      // 19: berth.v1.ListPendingResponse
-	(*ExplainRequest)(nil),           // 20: berth.v1.ExplainRequest
-	(*QueuePlace)(nil),               // 21: berth.v1.QueuePlace
-	(*MatrixRow)(nil),                // 22: berth.v1.MatrixRow
-	(*Matrix)(nil),                   // 23: berth.v1.Matrix
-	(*ExplainResponse)(nil),          // 24: berth.v1.ExplainResponse
-	(*NearestCandidate)(nil),         // 25: berth.v1.NearestCandidate
-	(*ExplainPendingRequest)(nil),    // 26: berth.v1.ExplainPendingRequest
-	(*PendingWorkload)(nil),          // 27: berth.v1.PendingWorkload
-	(*PendingCause)(nil),             // 28: berth.v1.PendingCause
-	(*ExplainPendingResponse)(nil),   // 29: berth.v1.ExplainPendingResponse
-	(*ExpectedStart)(nil),            // 30: berth.v1.ExpectedStart
-	(*GetServerInfoRequest)(nil),     // 31: berth.v1.GetServerInfoRequest
-	(*PluginInfo)(nil),               // 32: berth.v1.PluginInfo
-	(*ProfileInfo)(nil),              // 33: berth.v1.ProfileInfo
-	(*ViewInfo)(nil),                 // 34: berth.v1.ViewInfo
-	(*GetServerInfoResponse)(nil),    // 35: berth.v1.GetServerInfoResponse
-	nil,                              // 36: berth.v1.RunSummary.RequestsEntry
-	nil,                              // 37: berth.v1.PodSummary.RequestsEntry
-	nil,                              // 38: berth.v1.CandidateSummary.ResourcesEntry
-	nil,                              // 39: berth.v1.PluginInfo.ArgumentsEntry
-	nil,                              // 40: berth.v1.GetServerInfoResponse.CountsEntry
-	(*ObjectKey)(nil),                // 41: berth.v1.ObjectKey
-	(*CandidateRef)(nil),             // 42: berth.v1.CandidateRef
-	(*timestamppb.Timestamp)(nil),    // 43: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),      // 44: google.protobuf.Duration
-	(*Reservation)(nil),              // 45: berth.v1.Reservation
-	(*Item)(nil),                     // 46: berth.v1.Item
-	(*ReadOptions)(nil),              // 47: berth.v1.ReadOptions
-	(*Rejection)(nil),                // 48: berth.v1.Rejection
-	(*PluginScore)(nil),              // 49: berth.v1.PluginScore
-	(*PlanResponse)(nil),             // 50: berth.v1.PlanResponse
-	(*ReasonCount)(nil),              // 51: berth.v1.ReasonCount
-	(*SimulateRequest)(nil),          // 52: berth.v1.SimulateRequest
-	(*WatchDecisionsRequest)(nil),    // 53: berth.v1.WatchDecisionsRequest
-	(*DumpRequest)(nil),              // 54: berth.v1.DumpRequest
-	(*SimulateResponse)(nil),         // 55: berth.v1.SimulateResponse
-	(*WatchDecisionsResponse)(nil),   // 56: berth.v1.WatchDecisionsResponse
-	(*DumpResponse)(nil),             // 57: berth.v1.DumpResponse
+	(GroupState)(0),                   // 0: berth.v1.GroupState
+	(PendingState)(0),                 // 1: berth.v1.PendingState
+	(*ListRunsRequest)(nil),           // 2: berth.v1.ListRunsRequest
+	(*RunSummary)(nil),                // 3: berth.v1.RunSummary
+	(*ListRunsResponse)(nil),          // 4: berth.v1.ListRunsResponse
+	(*ListPodsRequest)(nil),           // 5: berth.v1.ListPodsRequest
+	(*PodSummary)(nil),                // 6: berth.v1.PodSummary
+	(*ListPodsResponse)(nil),          // 7: berth.v1.ListPodsResponse
+	(*ListGroupsRequest)(nil),         // 8: berth.v1.ListGroupsRequest
+	(*GroupSummary)(nil),              // 9: berth.v1.GroupSummary
+	(*ListGroupsResponse)(nil),        // 10: berth.v1.ListGroupsResponse
+	(*ListCandidatesRequest)(nil),     // 11: berth.v1.ListCandidatesRequest
+	(*ResourceUse)(nil),               // 12: berth.v1.ResourceUse
+	(*CandidateSummary)(nil),          // 13: berth.v1.CandidateSummary
+	(*ListCandidatesResponse)(nil),    // 14: berth.v1.ListCandidatesResponse
+	(*ListReservationsRequest)(nil),   // 15: berth.v1.ListReservationsRequest
+	(*ListReservationsResponse)(nil),  // 16: berth.v1.ListReservationsResponse
+	(*ListPendingRequest)(nil),        // 17: berth.v1.ListPendingRequest
+	(*PendingItem)(nil),               // 18: berth.v1.PendingItem
+	(*ListPendingResponse)(nil),       // 19: berth.v1.ListPendingResponse
+	(*ExplainRequest)(nil),            // 20: berth.v1.ExplainRequest
+	(*QueuePlace)(nil),                // 21: berth.v1.QueuePlace
+	(*MatrixRow)(nil),                 // 22: berth.v1.MatrixRow
+	(*Matrix)(nil),                    // 23: berth.v1.Matrix
+	(*ExplainResponse)(nil),           // 24: berth.v1.ExplainResponse
+	(*NearestCandidate)(nil),          // 25: berth.v1.NearestCandidate
+	(*ExplainPendingRequest)(nil),     // 26: berth.v1.ExplainPendingRequest
+	(*PendingWorkload)(nil),           // 27: berth.v1.PendingWorkload
+	(*PendingCause)(nil),              // 28: berth.v1.PendingCause
+	(*ExplainPendingResponse)(nil),    // 29: berth.v1.ExplainPendingResponse
+	(*ExpectedStart)(nil),             // 30: berth.v1.ExpectedStart
+	(*GetServerInfoRequest)(nil),      // 31: berth.v1.GetServerInfoRequest
+	(*PluginInfo)(nil),                // 32: berth.v1.PluginInfo
+	(*ProfileInfo)(nil),               // 33: berth.v1.ProfileInfo
+	(*ViewInfo)(nil),                  // 34: berth.v1.ViewInfo
+	(*GetServerInfoResponse)(nil),     // 35: berth.v1.GetServerInfoResponse
+	nil,                               // 36: berth.v1.RunSummary.RequestsEntry
+	nil,                               // 37: berth.v1.PodSummary.RequestsEntry
+	nil,                               // 38: berth.v1.CandidateSummary.ResourcesEntry
+	nil,                               // 39: berth.v1.PluginInfo.ArgumentsEntry
+	nil,                               // 40: berth.v1.GetServerInfoResponse.CountsEntry
+	(*ObjectKey)(nil),                 // 41: berth.v1.ObjectKey
+	(*CandidateRef)(nil),              // 42: berth.v1.CandidateRef
+	(*timestamppb.Timestamp)(nil),     // 43: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 44: google.protobuf.Duration
+	(*Reservation)(nil),               // 45: berth.v1.Reservation
+	(*Item)(nil),                      // 46: berth.v1.Item
+	(*ReadOptions)(nil),               // 47: berth.v1.ReadOptions
+	(*Rejection)(nil),                 // 48: berth.v1.Rejection
+	(*PluginScore)(nil),               // 49: berth.v1.PluginScore
+	(*PlanResponse)(nil),              // 50: berth.v1.PlanResponse
+	(*ReasonCount)(nil),               // 51: berth.v1.ReasonCount
+	(*SimulateRequest)(nil),           // 52: berth.v1.SimulateRequest
+	(*PreviewPreemptionRequest)(nil),  // 53: berth.v1.PreviewPreemptionRequest
+	(*WatchDecisionsRequest)(nil),     // 54: berth.v1.WatchDecisionsRequest
+	(*DumpRequest)(nil),               // 55: berth.v1.DumpRequest
+	(*SimulateResponse)(nil),          // 56: berth.v1.SimulateResponse
+	(*PreviewPreemptionResponse)(nil), // 57: berth.v1.PreviewPreemptionResponse
+	(*WatchDecisionsResponse)(nil),    // 58: berth.v1.WatchDecisionsResponse
+	(*DumpResponse)(nil),              // 59: berth.v1.DumpResponse
 }
 var file_berth_v1_inspection_service_proto_depIdxs = []int32{
 	41, // 0: berth.v1.RunSummary.key:type_name -> berth.v1.ObjectKey
@@ -3356,23 +3359,25 @@ var file_berth_v1_inspection_service_proto_depIdxs = []int32{
 	20, // 61: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
 	26, // 62: berth.v1.InspectionService.ExplainPending:input_type -> berth.v1.ExplainPendingRequest
 	52, // 63: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
-	31, // 64: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
-	53, // 65: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
-	54, // 66: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
-	4,  // 67: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
-	7,  // 68: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
-	10, // 69: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
-	14, // 70: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
-	16, // 71: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
-	19, // 72: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
-	24, // 73: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
-	29, // 74: berth.v1.InspectionService.ExplainPending:output_type -> berth.v1.ExplainPendingResponse
-	55, // 75: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
-	35, // 76: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
-	56, // 77: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
-	57, // 78: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
-	67, // [67:79] is the sub-list for method output_type
-	55, // [55:67] is the sub-list for method input_type
+	53, // 64: berth.v1.InspectionService.PreviewPreemption:input_type -> berth.v1.PreviewPreemptionRequest
+	31, // 65: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
+	54, // 66: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
+	55, // 67: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
+	4,  // 68: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
+	7,  // 69: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
+	10, // 70: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
+	14, // 71: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
+	16, // 72: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
+	19, // 73: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
+	24, // 74: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
+	29, // 75: berth.v1.InspectionService.ExplainPending:output_type -> berth.v1.ExplainPendingResponse
+	56, // 76: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
+	57, // 77: berth.v1.InspectionService.PreviewPreemption:output_type -> berth.v1.PreviewPreemptionResponse
+	35, // 78: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
+	58, // 79: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
+	59, // 80: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
+	68, // [68:81] is the sub-list for method output_type
+	55, // [55:68] is the sub-list for method input_type
 	55, // [55:55] is the sub-list for extension type_name
 	55, // [55:55] is the sub-list for extension extendee
 	0,  // [0:55] is the sub-list for field type_name
@@ -3385,6 +3390,7 @@ func file_berth_v1_inspection_service_proto_init() {
 	}
 	file_berth_v1_history_proto_init()
 	file_berth_v1_placement_service_proto_init()
+	file_berth_v1_preemption_proto_init()
 	file_berth_v1_resources_proto_init()
 	file_berth_v1_simulation_proto_init()
 	type x struct{}

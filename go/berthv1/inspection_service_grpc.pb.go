@@ -19,18 +19,19 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	InspectionService_ListRuns_FullMethodName         = "/berth.v1.InspectionService/ListRuns"
-	InspectionService_ListPods_FullMethodName         = "/berth.v1.InspectionService/ListPods"
-	InspectionService_ListGroups_FullMethodName       = "/berth.v1.InspectionService/ListGroups"
-	InspectionService_ListCandidates_FullMethodName   = "/berth.v1.InspectionService/ListCandidates"
-	InspectionService_ListReservations_FullMethodName = "/berth.v1.InspectionService/ListReservations"
-	InspectionService_ListPending_FullMethodName      = "/berth.v1.InspectionService/ListPending"
-	InspectionService_Explain_FullMethodName          = "/berth.v1.InspectionService/Explain"
-	InspectionService_ExplainPending_FullMethodName   = "/berth.v1.InspectionService/ExplainPending"
-	InspectionService_Simulate_FullMethodName         = "/berth.v1.InspectionService/Simulate"
-	InspectionService_GetServerInfo_FullMethodName    = "/berth.v1.InspectionService/GetServerInfo"
-	InspectionService_WatchDecisions_FullMethodName   = "/berth.v1.InspectionService/WatchDecisions"
-	InspectionService_Dump_FullMethodName             = "/berth.v1.InspectionService/Dump"
+	InspectionService_ListRuns_FullMethodName          = "/berth.v1.InspectionService/ListRuns"
+	InspectionService_ListPods_FullMethodName          = "/berth.v1.InspectionService/ListPods"
+	InspectionService_ListGroups_FullMethodName        = "/berth.v1.InspectionService/ListGroups"
+	InspectionService_ListCandidates_FullMethodName    = "/berth.v1.InspectionService/ListCandidates"
+	InspectionService_ListReservations_FullMethodName  = "/berth.v1.InspectionService/ListReservations"
+	InspectionService_ListPending_FullMethodName       = "/berth.v1.InspectionService/ListPending"
+	InspectionService_Explain_FullMethodName           = "/berth.v1.InspectionService/Explain"
+	InspectionService_ExplainPending_FullMethodName    = "/berth.v1.InspectionService/ExplainPending"
+	InspectionService_Simulate_FullMethodName          = "/berth.v1.InspectionService/Simulate"
+	InspectionService_PreviewPreemption_FullMethodName = "/berth.v1.InspectionService/PreviewPreemption"
+	InspectionService_GetServerInfo_FullMethodName     = "/berth.v1.InspectionService/GetServerInfo"
+	InspectionService_WatchDecisions_FullMethodName    = "/berth.v1.InspectionService/WatchDecisions"
+	InspectionService_Dump_FullMethodName              = "/berth.v1.InspectionService/Dump"
 )
 
 // InspectionServiceClient is the client API for InspectionService service.
@@ -59,6 +60,8 @@ type InspectionServiceClient interface {
 	ExplainPending(ctx context.Context, in *ExplainPendingRequest, opts ...grpc.CallOption) (*ExplainPendingResponse, error)
 	// Simulate places items and groups one after another on a private copy of the cluster, after hypothetical changes.
 	Simulate(ctx context.Context, in *SimulateRequest, opts ...grpc.CallOption) (*SimulateResponse, error)
+	// PreviewPreemption reports which items of lower priority would be evicted so that an item or a group fits.
+	PreviewPreemption(ctx context.Context, in *PreviewPreemptionRequest, opts ...grpc.CallOption) (*PreviewPreemptionResponse, error)
 	// GetServerInfo returns the server's version, role, view ages, profiles and counts.
 	GetServerInfo(ctx context.Context, in *GetServerInfoRequest, opts ...grpc.CallOption) (*GetServerInfoResponse, error)
 	// WatchDecisions streams the recent decisions, then each new one. A loss is always reported as a gap.
@@ -165,6 +168,16 @@ func (c *inspectionServiceClient) Simulate(ctx context.Context, in *SimulateRequ
 	return out, nil
 }
 
+func (c *inspectionServiceClient) PreviewPreemption(ctx context.Context, in *PreviewPreemptionRequest, opts ...grpc.CallOption) (*PreviewPreemptionResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PreviewPreemptionResponse)
+	err := c.cc.Invoke(ctx, InspectionService_PreviewPreemption_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *inspectionServiceClient) GetServerInfo(ctx context.Context, in *GetServerInfoRequest, opts ...grpc.CallOption) (*GetServerInfoResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(GetServerInfoResponse)
@@ -239,6 +252,8 @@ type InspectionServiceServer interface {
 	ExplainPending(context.Context, *ExplainPendingRequest) (*ExplainPendingResponse, error)
 	// Simulate places items and groups one after another on a private copy of the cluster, after hypothetical changes.
 	Simulate(context.Context, *SimulateRequest) (*SimulateResponse, error)
+	// PreviewPreemption reports which items of lower priority would be evicted so that an item or a group fits.
+	PreviewPreemption(context.Context, *PreviewPreemptionRequest) (*PreviewPreemptionResponse, error)
 	// GetServerInfo returns the server's version, role, view ages, profiles and counts.
 	GetServerInfo(context.Context, *GetServerInfoRequest) (*GetServerInfoResponse, error)
 	// WatchDecisions streams the recent decisions, then each new one. A loss is always reported as a gap.
@@ -281,6 +296,9 @@ func (UnimplementedInspectionServiceServer) ExplainPending(context.Context, *Exp
 }
 func (UnimplementedInspectionServiceServer) Simulate(context.Context, *SimulateRequest) (*SimulateResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Simulate not implemented")
+}
+func (UnimplementedInspectionServiceServer) PreviewPreemption(context.Context, *PreviewPreemptionRequest) (*PreviewPreemptionResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method PreviewPreemption not implemented")
 }
 func (UnimplementedInspectionServiceServer) GetServerInfo(context.Context, *GetServerInfoRequest) (*GetServerInfoResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method GetServerInfo not implemented")
@@ -474,6 +492,24 @@ func _InspectionService_Simulate_Handler(srv interface{}, ctx context.Context, d
 	return interceptor(ctx, in, info, handler)
 }
 
+func _InspectionService_PreviewPreemption_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PreviewPreemptionRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(InspectionServiceServer).PreviewPreemption(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: InspectionService_PreviewPreemption_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(InspectionServiceServer).PreviewPreemption(ctx, req.(*PreviewPreemptionRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _InspectionService_GetServerInfo_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(GetServerInfoRequest)
 	if err := dec(in); err != nil {
@@ -556,6 +592,10 @@ var InspectionService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Simulate",
 			Handler:    _InspectionService_Simulate_Handler,
+		},
+		{
+			MethodName: "PreviewPreemption",
+			Handler:    _InspectionService_PreviewPreemption_Handler,
 		},
 		{
 			MethodName: "GetServerInfo",

@@ -39,7 +39,10 @@ type SimulateRequest struct {
 	// Place all steps this many times, as copies of one application. DaemonSets are placed once.
 	Copies int32 `protobuf:"varint,5,opt,name=copies,proto3" json:"copies,omitempty"`
 	// Place such copies until one does not fit. Cannot be combined with `copies`.
-	FillCopies    bool `protobuf:"varint,6,opt,name=fill_copies,json=fillCopies,proto3" json:"fill_copies,omitempty"`
+	FillCopies bool `protobuf:"varint,6,opt,name=fill_copies,json=fillCopies,proto3" json:"fill_copies,omitempty"`
+	// Evict items of lower priority for each copy that does not fit, as PreviewPreemption would. Victims are not placed
+	// again, and the placements of the simulation are never victims. DaemonSets do not preempt.
+	Preempt       bool `protobuf:"varint,7,opt,name=preempt,proto3" json:"preempt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -112,6 +115,13 @@ func (x *SimulateRequest) GetCopies() int32 {
 func (x *SimulateRequest) GetFillCopies() bool {
 	if x != nil {
 		return x.FillCopies
+	}
+	return false
+}
+
+func (x *SimulateRequest) GetPreempt() bool {
+	if x != nil {
+		return x.Preempt
 	}
 	return false
 }
@@ -704,7 +714,9 @@ type SimulationResult struct {
 	// What could not be predicted about the creation of the items, such as a RuntimeClass that was not found.
 	Caveats []string `protobuf:"bytes,13,rep,name=caveats,proto3" json:"caveats,omitempty"`
 	// True for a DaemonSet. `requested` is then the number of Nodes that it selects.
-	PerNode       bool `protobuf:"varint,14,opt,name=per_node,json=perNode,proto3" json:"per_node,omitempty"`
+	PerNode bool `protobuf:"varint,14,opt,name=per_node,json=perNode,proto3" json:"per_node,omitempty"`
+	// With `preempt`, the evictions for all copies of this step. Unset if they all fit without preemption.
+	Preemption    *PreviewPreemptionResponse `protobuf:"bytes,15,opt,name=preemption,proto3" json:"preemption,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -835,6 +847,13 @@ func (x *SimulationResult) GetPerNode() bool {
 		return x.PerNode
 	}
 	return false
+}
+
+func (x *SimulationResult) GetPreemption() *PreviewPreemptionResponse {
+	if x != nil {
+		return x.Preemption
+	}
+	return nil
 }
 
 // The candidates that one `add` created.
@@ -995,7 +1014,7 @@ var File_berth_v1_simulation_proto protoreflect.FileDescriptor
 
 const file_berth_v1_simulation_proto_rawDesc = "" +
 	"\n" +
-	"\x19berth/v1/simulation.proto\x12\bberth.v1\x1a\x1cberth/v1/group_service.proto\x1a\x18berth/v1/resources.proto\x1a\x1cgoogle/protobuf/struct.proto\"\x8b\x02\n" +
+	"\x19berth/v1/simulation.proto\x12\bberth.v1\x1a\x1cberth/v1/group_service.proto\x1a\x19berth/v1/preemption.proto\x1a\x18berth/v1/resources.proto\x1a\x1cgoogle/protobuf/struct.proto\"\xa5\x02\n" +
 	"\x0fSimulateRequest\x12.\n" +
 	"\x05steps\x18\x01 \x03(\v2\x18.berth.v1.SimulationStepR\x05steps\x121\n" +
 	"\achanges\x18\x02 \x03(\v2\x17.berth.v1.ClusterChangeR\achanges\x12)\n" +
@@ -1003,7 +1022,8 @@ const file_berth_v1_simulation_proto_rawDesc = "" +
 	"\aobjects\x18\x04 \x03(\v2\x17.google.protobuf.StructR\aobjects\x12\x16\n" +
 	"\x06copies\x18\x05 \x01(\x05R\x06copies\x12\x1f\n" +
 	"\vfill_copies\x18\x06 \x01(\bR\n" +
-	"fillCopies\"\x9f\x02\n" +
+	"fillCopies\x12\x18\n" +
+	"\apreempt\x18\a \x01(\bR\apreempt\"\x9f\x02\n" +
 	"\x0eSimulationStep\x12$\n" +
 	"\x04item\x18\x01 \x01(\v2\x0e.berth.v1.ItemH\x00R\x04item\x122\n" +
 	"\tpod_group\x18\x02 \x01(\v2\x13.berth.v1.ObjectKeyH\x00R\bpodGroup\x12E\n" +
@@ -1041,7 +1061,7 @@ const file_berth_v1_simulation_proto_rawDesc = "" +
 	"\x06change\"D\n" +
 	"\x0eCandidateCount\x12\x1c\n" +
 	"\tcandidate\x18\x01 \x01(\tR\tcandidate\x12\x14\n" +
-	"\x05count\x18\x02 \x01(\x05R\x05count\"\xe7\x03\n" +
+	"\x05count\x18\x02 \x01(\x05R\x05count\"\xac\x04\n" +
 	"\x10SimulationResult\x12\x14\n" +
 	"\x05title\x18\x01 \x01(\tR\x05title\x12\x12\n" +
 	"\x04fits\x18\x02 \x01(\bR\x04fits\x12\x1c\n" +
@@ -1060,7 +1080,10 @@ const file_berth_v1_simulation_proto_rawDesc = "" +
 	"\fwould_fit_if\x18\f \x03(\tR\n" +
 	"wouldFitIf\x12\x18\n" +
 	"\acaveats\x18\r \x03(\tR\acaveats\x12\x19\n" +
-	"\bper_node\x18\x0e \x01(\bR\aperNode\"\\\n" +
+	"\bper_node\x18\x0e \x01(\bR\aperNode\x12C\n" +
+	"\n" +
+	"preemption\x18\x0f \x01(\v2#.berth.v1.PreviewPreemptionResponseR\n" +
+	"preemption\"\\\n" +
 	"\x0fAddedCandidates\x12\x12\n" +
 	"\x04like\x18\x01 \x01(\tR\x04like\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x05R\x05count\x12\x1f\n" +
@@ -1088,26 +1111,27 @@ func file_berth_v1_simulation_proto_rawDescGZIP() []byte {
 
 var file_berth_v1_simulation_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_berth_v1_simulation_proto_goTypes = []any{
-	(*SimulateRequest)(nil),   // 0: berth.v1.SimulateRequest
-	(*SimulationStep)(nil),    // 1: berth.v1.SimulationStep
-	(*CandidateKey)(nil),      // 2: berth.v1.CandidateKey
-	(*AddCandidates)(nil),     // 3: berth.v1.AddCandidates
-	(*ResizeCandidate)(nil),   // 4: berth.v1.ResizeCandidate
-	(*ClusterChange)(nil),     // 5: berth.v1.ClusterChange
-	(*CandidateCount)(nil),    // 6: berth.v1.CandidateCount
-	(*SimulationResult)(nil),  // 7: berth.v1.SimulationResult
-	(*AddedCandidates)(nil),   // 8: berth.v1.AddedCandidates
-	(*SimulateResponse)(nil),  // 9: berth.v1.SimulateResponse
-	nil,                       // 10: berth.v1.AddCandidates.CapacityEntry
-	nil,                       // 11: berth.v1.ResizeCandidate.CapacityEntry
-	(*ReadOptions)(nil),       // 12: berth.v1.ReadOptions
-	(*structpb.Struct)(nil),   // 13: google.protobuf.Struct
-	(*Item)(nil),              // 14: berth.v1.Item
-	(*ObjectKey)(nil),         // 15: berth.v1.ObjectKey
-	(*InlineGroup)(nil),       // 16: berth.v1.InlineGroup
-	(*Diagnosis)(nil),         // 17: berth.v1.Diagnosis
-	(*PlanGroupResponse)(nil), // 18: berth.v1.PlanGroupResponse
-	(*Snapshot)(nil),          // 19: berth.v1.Snapshot
+	(*SimulateRequest)(nil),           // 0: berth.v1.SimulateRequest
+	(*SimulationStep)(nil),            // 1: berth.v1.SimulationStep
+	(*CandidateKey)(nil),              // 2: berth.v1.CandidateKey
+	(*AddCandidates)(nil),             // 3: berth.v1.AddCandidates
+	(*ResizeCandidate)(nil),           // 4: berth.v1.ResizeCandidate
+	(*ClusterChange)(nil),             // 5: berth.v1.ClusterChange
+	(*CandidateCount)(nil),            // 6: berth.v1.CandidateCount
+	(*SimulationResult)(nil),          // 7: berth.v1.SimulationResult
+	(*AddedCandidates)(nil),           // 8: berth.v1.AddedCandidates
+	(*SimulateResponse)(nil),          // 9: berth.v1.SimulateResponse
+	nil,                               // 10: berth.v1.AddCandidates.CapacityEntry
+	nil,                               // 11: berth.v1.ResizeCandidate.CapacityEntry
+	(*ReadOptions)(nil),               // 12: berth.v1.ReadOptions
+	(*structpb.Struct)(nil),           // 13: google.protobuf.Struct
+	(*Item)(nil),                      // 14: berth.v1.Item
+	(*ObjectKey)(nil),                 // 15: berth.v1.ObjectKey
+	(*InlineGroup)(nil),               // 16: berth.v1.InlineGroup
+	(*Diagnosis)(nil),                 // 17: berth.v1.Diagnosis
+	(*PlanGroupResponse)(nil),         // 18: berth.v1.PlanGroupResponse
+	(*PreviewPreemptionResponse)(nil), // 19: berth.v1.PreviewPreemptionResponse
+	(*Snapshot)(nil),                  // 20: berth.v1.Snapshot
 }
 var file_berth_v1_simulation_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.SimulateRequest.steps:type_name -> berth.v1.SimulationStep
@@ -1133,15 +1157,16 @@ var file_berth_v1_simulation_proto_depIdxs = []int32{
 	6,  // 20: berth.v1.SimulationResult.placements:type_name -> berth.v1.CandidateCount
 	17, // 21: berth.v1.SimulationResult.diagnosis:type_name -> berth.v1.Diagnosis
 	18, // 22: berth.v1.SimulationResult.group:type_name -> berth.v1.PlanGroupResponse
-	19, // 23: berth.v1.SimulateResponse.snapshot:type_name -> berth.v1.Snapshot
-	7,  // 24: berth.v1.SimulateResponse.results:type_name -> berth.v1.SimulationResult
-	7,  // 25: berth.v1.SimulateResponse.evicted:type_name -> berth.v1.SimulationResult
-	8,  // 26: berth.v1.SimulateResponse.added:type_name -> berth.v1.AddedCandidates
-	27, // [27:27] is the sub-list for method output_type
-	27, // [27:27] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	19, // 23: berth.v1.SimulationResult.preemption:type_name -> berth.v1.PreviewPreemptionResponse
+	20, // 24: berth.v1.SimulateResponse.snapshot:type_name -> berth.v1.Snapshot
+	7,  // 25: berth.v1.SimulateResponse.results:type_name -> berth.v1.SimulationResult
+	7,  // 26: berth.v1.SimulateResponse.evicted:type_name -> berth.v1.SimulationResult
+	8,  // 27: berth.v1.SimulateResponse.added:type_name -> berth.v1.AddedCandidates
+	28, // [28:28] is the sub-list for method output_type
+	28, // [28:28] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_simulation_proto_init() }
@@ -1150,6 +1175,7 @@ func file_berth_v1_simulation_proto_init() {
 		return
 	}
 	file_berth_v1_group_service_proto_init()
+	file_berth_v1_preemption_proto_init()
 	file_berth_v1_resources_proto_init()
 	file_berth_v1_simulation_proto_msgTypes[1].OneofWrappers = []any{
 		(*SimulationStep_Item)(nil),

@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec import structs
 
-from berth_server.api import explanation, group_results, requests, results, simulation
+from berth_server.api import explanation, group_results, preemption, requests, results, simulation
 from berth_server.api.decisions import DecisionsRequest, DecisionsResult
 from berth_server.api.ports import LEASE_SECONDS
 from berth_server.objects.candidate import CandidateRef, PoolKey
@@ -235,6 +235,11 @@ class FakeService:
             would_fit_if=["one Run with gpu>=1 on py-2 ends"],
             matrix=explanation.Matrix(["RuntimePodAvailability"], ["LeastLoaded"], rows, 1),
         )
+
+    async def preview_preemption(self, question: preemption.PreviewRequest) -> preemption.PreviewResult:
+        """Report that the preemptor fits."""
+        await self._meet(question)
+        return preemption.PreviewResult(make_snapshot(), "Run a/train", preemption.PreviewOutcome.FITS)
 
     async def simulate(self, question: simulation.SimulateRequest) -> simulation.SimulateResult:
         """Report that two copies of the first step fit."""

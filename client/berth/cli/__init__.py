@@ -18,6 +18,7 @@ VERBS = {
     "why": ("berth.cli.why:why", "Show why Pods, Runs or groups are pending, and what would help."),
     "explain": ("berth.cli.explain:explain", "Show each plugin's result for each Node or Runtime Pod."),
     "simulate": ("berth.cli.simulate:simulate", "Test what would fit in the cluster, or in a changed copy of it."),
+    "preempt": ("berth.cli.preempt:preempt", "Show which Pods would be evicted so that a Pod or group fits."),
     "filter": ("berth.cli.reads:filter_", "Show where a Run or Pod fits, and why it does not fit elsewhere."),
     "score": ("berth.cli.reads:score", "Rank the Nodes or Runtime Pods for a Pod or Run."),
     "plan": ("berth.cli.plan:plan", "Choose where Runs, Pods or a group go, and reserve the capacity."),

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from berth.cli import group_text, groups, pending_text
+from berth.cli import group_text, groups, pending_text, preemption_text, previews
 from berth.cli.failures import ServerError
 from berth.cli.item_text import OTHER_SCHEDULER, paragraph, status, verdict
 from berth.cli.options import ANY_GROUP
@@ -17,8 +17,14 @@ from berth.cli.table import printable
 from berth.client import Client
 from berth.errors import BerthError
 from berth.v1 import resources_pb2 as pb
-from berth.v1.group_service_pb2 import PlanGroupRequest
-from berth.v1.inspection_service_pb2 import ExplainResponse
+from berth.v1.group_service_pb2 import (
+    GROUP_OUTCOME_FITS,
+    GROUP_OUTCOME_UNSCHEDULABLE,
+    PlanGroupRequest,
+    PlanGroupResponse,
+)
+from berth.v1.inspection_service_pb2 import ExplainResponse, PendingCause
+from berth.v1.preemption_pb2 import PreviewPreemptionResponse
 
 _MAX_NAMES: Final = 1000
 
@@ -43,11 +49,26 @@ async def explained(
     alone = answer.plan.unschedulable if blocked else answer.plan.fits
     if alone.group and not alone.HasField("reservation") and not what.HasField("manifest"):
         try:
-            return await _of_member(client, what, answer, profile)
+            return await _of_member(client, session, what, answer, profile)
         except BerthError as error:
             if error.reason != "INVALID_FIELD":  # returned by a server that does not watch groups
                 raise
-    return Explanation(list(map(printable, paragraph(answer))), fields_of(answer), blocked)
+    preview = await previews.summary(client, session, what, profile) if blocked else None
+    lines = paragraph(answer, _summary(preview, answer))
+    return Explanation(list(map(printable, lines)), fields_of(answer) | _data(preview), blocked)
+
+
+def _summary(preview: PreviewPreemptionResponse | None, answer: ExplainResponse | None = None) -> list[str]:
+    """Return the lines about a preview, and drop the caveat of `answer` that says that preemption is ignored."""
+    if preview is None:
+        return []
+    if answer is not None:
+        previews.drop_caveat(answer.plan.diagnosis)
+    return list(map(printable, preemption_text.summary(preview)))
+
+
+def _data(preview: PreviewPreemptionResponse | None) -> dict[str, Any]:
+    return {} if preview is None else {"preemption": fields_of(preview)}
 
 
 async def explained_name(client: Client, session: Session, name: str, profile: str) -> Explanation:
@@ -67,7 +88,9 @@ def _is_not_watched(error: BerthError | ServerError) -> bool:
     return error.reason == "INVALID_FIELD" and "does not watch" in error.message
 
 
-async def explained_pending(client: Client, namespace: str, selector: str, workload: str, profile: str) -> Explanation:
+async def explained_pending(
+    client: Client, session: Session, namespace: str, selector: str, workload: str, profile: str
+) -> Explanation:
     """Explain all Pending items of a namespace ("" for all), or those of a workload (`Kind/name`), by cause."""
     answer = await client.explain_pending(
         namespace=namespace, label_selector=selector, workload=workload, max_names=_MAX_NAMES, profile=profile
@@ -85,11 +108,30 @@ async def explained_pending(client: Client, namespace: str, selector: str, workl
         head = f"{pending_text.total(answer)} Pending{where}, {causes}"
     else:
         head = f"Nothing is Pending{where}."
-    lines = [printable(head), *pending_text.paragraphs(answer, namespaces=not namespace)]
-    return Explanation(lines, fields_of(answer), any(each.unschedulable for each in answer.causes))
+    found = [await _of_cause(client, session, cause, profile) for cause in answer.causes]
+    summaries = [_summary(each, cause.example) for each, cause in zip(found, answer.causes, strict=True)]
+    lines = [printable(head), *pending_text.paragraphs(answer, summaries, namespaces=not namespace)]
+    data = fields_of(answer)
+    for cause, preview in zip(data.get("causes", ()), found, strict=True):
+        cause["example"] |= _data(preview)
+    return Explanation(lines, data, any(each.unschedulable for each in answer.causes))
 
 
-async def _of_member(client: Client, item: pb.Item, answer: ExplainResponse, profile: str) -> Explanation:
+async def _of_cause(
+    client: Client, session: Session, cause: PendingCause, profile: str
+) -> PreviewPreemptionResponse | None:
+    """Preview the preemption for a cause's example, if its caveat or its group says that one may be possible."""
+    plan = cause.example.plan
+    is_member = bool(plan.unschedulable.group or plan.fits.group)
+    if not cause.unschedulable or not (is_member or any(preemption_text.CAVEAT in e for e in plan.diagnosis.caveats)):
+        return None
+    item = pb.Item(pod=cause.items[0]) if cause.kind == "Pod" else pb.Item(run=cause.items[0])
+    return await previews.summary(client, session, item, profile)
+
+
+async def _of_member(
+    client: Client, session: Session, item: pb.Item, answer: ExplainResponse, profile: str
+) -> Explanation:
     plan = await client.plan_group(item, profile=profile)
     lines, blocked = list(group_text.paragraph(plan)), group_text.is_blocked(plan)
     named = ("Pod", item.pod.name) if item.HasField("pod") else ("Run", item.run.name)
@@ -98,20 +140,29 @@ async def _of_member(client: Client, item: pb.Item, answer: ExplainResponse, pro
         blocked = not member.HasField("candidate")
         fate = f"would be left out: {member.message}" if blocked else f"would go to {member.candidate.name}"
         lines.append(f"This member {fate}.")
-    return Explanation(_framed(lines, answer), {**fields_of(answer), "group": fields_of(plan)}, blocked)
+    preview = await previews.summary(client, session, item, profile) if _lacks_capacity(plan) else None
+    lines = _framed([*lines, *_summary(preview, answer)], answer)
+    return Explanation(lines, {**fields_of(answer), "group": fields_of(plan)} | _data(preview), blocked)
 
 
 async def _of_group(
     client: Client, session: Session, what: groups.Named | PlanGroupRequest, profile: str
 ) -> Explanation:
     plan = await groups.planned(client, session, what, profile)
-    lines = list(group_text.paragraph(plan))
+    preview = await previews.summary(client, session, what, profile) if _lacks_capacity(plan) else None
+    lines = [*group_text.paragraph(plan), *_summary(preview)]
     first = next((each for each in group_text.members_of(plan) if not each.scheduled), None)
     if first is not None and isinstance(what, tuple):
         # All members share one queue entry, so any member has the group's queue position.
         member = await session.explain(client, session.item(first.kind, first.item.name), profile=profile)
         lines = _framed(lines, member)
-    return Explanation(lines, fields_of(plan), group_text.is_blocked(plan))
+    return Explanation(lines, fields_of(plan) | _data(preview), group_text.is_blocked(plan))
+
+
+def _lacks_capacity(plan: PlanGroupResponse) -> bool:
+    """Whether the tree, or a member beyond its minimum, does not fit."""
+    is_partial = plan.outcome == GROUP_OUTCOME_FITS and plan.root.placed < plan.root.pending
+    return is_partial or plan.outcome == GROUP_OUTCOME_UNSCHEDULABLE
 
 
 def _framed(lines: Sequence[str], member: ExplainResponse) -> list[str]:

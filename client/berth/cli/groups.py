@@ -4,8 +4,8 @@ Each verb acts on the whole tree that contains the named group. This module impo
 they are about to call a server.
 """
 
-from collections.abc import Callable, Sequence
-from typing import Final
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, TypeVar
 
 import click
 from google.protobuf.message import Message
@@ -22,6 +22,7 @@ from berth.v1 import group_service_pb2 as pb
 from berth.v1 import placement_service_pb2 as placement_pb
 from berth.v1.inspection_service_pb2 import GroupSummary
 
+T = TypeVar("T")
 Named = tuple[str, str]
 """A kind and name from the command line. `group/NAME` means a PodGroup if one exists, else a CompositePodGroup."""
 _REQUESTS: Final[dict[str, Callable[..., pb.PlanGroupRequest]]] = {
@@ -36,11 +37,14 @@ async def planned(
     """Plan a tree as a dry run. This needs no permission to list groups. Raises ServerError UNKNOWN_ITEM."""
     if not isinstance(what, tuple):
         return await client.plan_group(what, profile=profile)
+    return await by_name(session, what, lambda group: client.plan_group(group, profile=profile))
+
+
+async def by_name(session: Session, what: Named, ask: Callable[[pb.PlanGroupRequest], Awaitable[T]]) -> T:
+    """Ask about each kind of group that the name can mean, until one exists. Raises ServerError UNKNOWN_ITEM."""
     for kind in _kinds(what):
         try:
-            return await client.plan_group(
-                _REQUESTS[kind](what[1], namespace=session.settings.namespace), profile=profile
-            )
+            return await ask(_REQUESTS[kind](what[1], namespace=session.settings.namespace))
         except BerthError as error:
             if error.reason != "UNKNOWN_ITEM":
                 raise

@@ -14,8 +14,8 @@ OTHER_SCHEDULER: Final = "OtherScheduler"
 _CANDIDATE: Final = {"Pod": "node"}
 
 
-def paragraph(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
-    """Yield the lines of `berth why`: the verdict, its reasons, the suggested fixes, and the item's status."""
+def paragraph(answer: "inspection_pb.ExplainResponse", preemption: Sequence[str] = ()) -> Iterator[str]:
+    """Yield the lines of `berth why`: the verdict, its reasons, the fixes, `preemption`, and the item's status."""
     from berth import outcomes  # noqa: PLC0415 - imports protobuf
 
     diagnosis, outcome = answer.plan.diagnosis, outcomes.outcome(answer.plan)
@@ -33,6 +33,7 @@ def paragraph(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
         if not _is_repeated(answer):
             yield from nearest(answer)
     yield from remedies(answer.would_fit_if)
+    yield from preemption
     if answer.HasField("expected_start"):
         start = answer.expected_start
         ends = dict.fromkeys(span(each.seconds - answer.now.seconds) for each in (start.earliest, start.latest))

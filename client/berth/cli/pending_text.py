@@ -1,7 +1,7 @@
 """Formats the ExplainPending response as text. It must not call a server or print."""
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
 from berth.cli.durations import span
@@ -16,14 +16,18 @@ _NAMES_WIDTH: Final = 88
 _NAMESPACES: Final = 3
 
 
-def paragraphs(answer: "pb.ExplainPendingResponse", *, namespaces: bool) -> Iterator[str]:
-    """Yield a paragraph for each cause. With `namespaces`, each name has its namespace."""
+def paragraphs(
+    answer: "pb.ExplainPendingResponse", preemptions: Sequence[Sequence[str]], *, namespaces: bool
+) -> Iterator[str]:
+    """Yield a paragraph for each cause, with its lines in `preemptions`. `namespaces` qualifies each name."""
     notes = dict.fromkeys(note for cause in answer.causes for note in cause.example.notes)
-    for cause in answer.causes:
+    for cause, preemption in zip(answer.causes, preemptions, strict=True):
         yield ""
         summary = coloured(printable(cause.summary), "red" if cause.unschedulable else "yellow")
         yield f"{counted(cause.count, cause.kind)}{_age(cause)}: {summary}"
-        yield from (f"  {printable(line)}" for line in (*_names(cause, namespaces=namespaces), *_advice(cause)))
+        yield from (
+            f"  {printable(line)}" for line in (*_names(cause, namespaces=namespaces), *_advice(cause, preemption))
+        )
     if left_out := answer.pending - sum(cause.count for cause in answer.causes):
         yield from ("", f"{left_out} more have other causes. Select fewer with -n or -l.")
     if gaps := [printable(note) for note in notes if note.startswith("The dump")]:
@@ -64,14 +68,13 @@ def _names(cause: "pb.PendingCause", *, namespaces: bool) -> Iterator[str]:
         yield f"and in {counted(len(found) - _NAMESPACES, 'more namespace')}"
 
 
-def _advice(cause: "pb.PendingCause") -> list[str]:
+def _advice(cause: "pb.PendingCause", preemption: Sequence[str]) -> list[str]:
     """Return the nearest candidate and the remedies of the cause's example, and name it unless it is the only item."""
-    example = cause.example
-    if not (cause.unschedulable and example.plan.HasField("unschedulable")):
-        return []
-    is_new = any(each.nearest_miss and each.nearest.name for each in example.nearest.reasons)
-    lines = [*(nearest(example) if is_new else ()), *remedies(example.would_fit_if)]
-    lines += map(caveat, example.plan.diagnosis.caveats)
+    example, lines = cause.example, list(preemption)
+    if cause.unschedulable and example.plan.HasField("unschedulable"):
+        is_new = any(each.nearest_miss and each.nearest.name for each in example.nearest.reasons)
+        lines = [*(nearest(example) if is_new else ()), *remedies(example.would_fit_if), *preemption]
+        lines += map(caveat, example.plan.diagnosis.caveats)
     if not lines or cause.count == 1:
         return lines
     return [f"For example, {cause.kind.lower()}/{cause.items[0].name}:", *(f"  {line}" for line in lines)]

@@ -41,6 +41,9 @@ class Scenario:
     cordon: Sequence[CandidateSpec] = ()
     drain: Sequence[CandidateSpec] = ()
     without: Sequence[CandidateSpec | Named] = ()
+    preempt: bool = False
+    warns: bool = True
+    """Whether to print warnings about invalid manifests. False for a second question about the same input."""
 
     def run(self, profile: str) -> Verdict:
         """Ask the server. Raises UsageError and CliError."""
@@ -86,11 +89,14 @@ class Scenario:
             changes=await self._changes(client, first.namespace, automatic),
             objects=application.objects,
             copies=self.copies,
+            preempt=self.preempt,
             profile=profile,
         )
-        if not automatic:
+        if self.warns and not automatic:
             warn_of_invalid_fields(application, list(map(_message, answer.results[len(named) :])))
-        return Verdict(application, answer, counting=self.count == "max", copies=bool(self.copies))
+        return Verdict(
+            application, answer, counting=self.count == "max", copies=bool(self.copies), preempts=self.preempt
+        )
 
     async def _changes(self, client: Client, pool_namespace: str, automatic: int) -> list[pb.ClusterChange]:
         def key(spec: CandidateSpec) -> pb.CandidateKey:

@@ -39,7 +39,7 @@ def _count(value: str) -> int | Literal["max"]:
     type=specs.added,
     multiple=True,
     metavar="WHAT=N[:CAPACITY]",
-    help="Add N (or auto) nodes, pods (Runtime Pods), or copies of node/NAME or candidate/NAME.",
+    help="Add N (or auto) Nodes or Runtime Pods.",
 )
 @click.option(
     "--resize",
@@ -65,6 +65,7 @@ def _count(value: str) -> int | Literal["max"]:
     metavar="KIND/NAME",
     help="Remove a run, pod, group, node or candidate.",
 )
+@click.option("--preempt", is_flag=True, help="Evict lower priorities to make things fit.")
 @options.profile_option
 @options.output("text", "wide", "json", "yaml", default="text")
 @click.option("--exit-code", is_flag=True, help="Exit with 3 unless everything fits.")

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Final
 
-from berth.cli import group_text
+from berth.cli import group_text, preemption_text
 from berth.cli.item_text import caveat, reasons_of
 from berth.v1 import simulation_pb2 as pb
 
@@ -15,6 +15,8 @@ def lines(result: pb.SimulationResult, *, wide: bool) -> Iterator[str]:
     """Yield the verdict, where the copies go, and why the next copy does not fit. `wide` disables truncation."""
     yield f"{result.title}: {_verdict(result)}"
     yield from (f"  {line}" for line in _details(result, wide=wide))
+    if preemption_text.is_relevant(result.preemption):
+        yield from (f"  {line}" for line in preemption_text.summary(result.preemption, wide=wide))
     yield from (f"  {caveat(each)}" for each in result.caveats)
 
 

@@ -7,10 +7,11 @@ from itertools import islice
 from typing import Any
 
 from berth.application import Application, Workload
-from berth.cli import group_text, simulation_text
+from berth.cli import group_text, preemption_text, simulation_text
 from berth.cli.printing import fields_of
 from berth.cli.table import Table, printable
 from berth.v1 import simulation_pb2 as pb
+from berth.v1.preemption_pb2 import PreviewPreemptionResponse
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,7 +19,7 @@ class Verdict:
     """The response to a simulation of an application, after any objects that were named.
 
     `counting` is true for `--count max`. `copies` is true if the whole input was repeated. `conclusion` is the result
-    of a search for the number of Nodes to add.
+    of a search for the number of Nodes to add. `preempts` is true if the placements rely on evictions.
     """
 
     application: Application
@@ -26,6 +27,7 @@ class Verdict:
     counting: bool = False
     copies: bool = False
     conclusion: str = ""
+    preempts: bool = False
 
     def results(self) -> list[pb.SimulationResult]:
         """Return one result for each workload, then one for each owner of evicted items."""
@@ -71,6 +73,8 @@ class Verdict:
             workloads = f"{group_text.counted(len(results), 'workload')} {'fits' if len(results) == 1 else 'fit'}"
             line = f"{sum(each.fits for each in results)} of {workloads}"
             line += "" if self.counting else f" ({placed} of {wanted} {noun})"
+        if self.preempts and (victims := sum(each.preemption.victim_count for each in results)):
+            line += f", after {group_text.counted(victims, 'eviction')}"
         if uncertain := sum(bool(_caveats(each)) for each in results):
             line += f", {uncertain} with caveats"
         return f"{line}; {self.conclusion}" if self.conclusion else line
@@ -89,10 +93,19 @@ def _merged(workload: Workload, results: Sequence[pb.SimulationResult]) -> pb.Si
             places.update({place.candidate: place.count for place in each.placements})
         del merged.placements[:]
         merged.placements.extend(pb.CandidateCount(candidate=name, count=n) for name, n in sorted(places.items()))
+        _merge_preemptions(merged, [each.preemption for each in results])
     shown = _caveats(merged)
     others = dict.fromkeys([*workload.caveats, *(caveat for each in results for caveat in _caveats(each))])
     merged.caveats.extend(each for each in others if each not in shown)
     return merged
+
+
+def _merge_preemptions(into: pb.SimulationResult, previews: Sequence[PreviewPreemptionResponse]) -> None:
+    relevant = [each for each in previews if each.victim_count or each.awaited_count]
+    if len(relevant) == 1:
+        into.preemption.CopyFrom(relevant[0])
+    elif relevant:
+        into.preemption.CopyFrom(preemption_text.merged(relevant))
 
 
 def _caveats(result: pb.SimulationResult) -> list[str]:

@@ -51,7 +51,7 @@ def why(
     """Show why a Run, Pod or group is pending, what would help, and its position in the queue.
 
     Without a name, group all Pending Pods and Runs of any scheduler by cause. KIND is run, pod, group, or a workload
-    such as deployment, statefulset or job. Berth does not preempt, so the answer assumes that nothing is evicted.
+    such as deployment, statefulset or job. If evictions would help, the answer names the victims.
     """
     is_overview = not files and (item is None or subjects.is_workload(item))
     if (everywhere or selector) and not is_overview:
@@ -80,7 +80,7 @@ def _overview(
 
     session = session.about("Pod") if workload else session
     return session.call(
-        lambda client: explained_pending(client, namespace, selector, "/".join(workload or ()), profile)
+        lambda client: explained_pending(client, session, namespace, selector, "/".join(workload or ()), profile)
     )
 
 
@@ -96,6 +96,7 @@ def _one(session: Session, item: tuple[str, str], profile: str) -> "Explanation"
 def _of_files(session: Session, application: "Application", profile: str) -> "Explanation":
     """Explain one Pod, Run or tree in full. Simulate anything larger, and keep the JSON fields of its first Pod."""
     from berth.cli.explanation import Explanation, explained  # noqa: PLC0415 - imports gRPC
+    from berth.cli.previews import add_previews  # noqa: PLC0415 - imports gRPC
     from berth.cli.scenario import Scenario  # noqa: PLC0415 - imports gRPC
     from berth.errors import InvalidArgumentError  # noqa: PLC0415 - imports gRPC
 
@@ -111,6 +112,8 @@ def _of_files(session: Session, application: "Application", profile: str) -> "Ex
             is_invalid = inputs.warn_of_invalid_fields(application, answer.lines[:1])
             return Explanation(answer.lines, answer.data, answer.blocked or is_invalid)
         verdict = await Scenario(session, application).ask(client, profile)
+        if not verdict.answer.fits:
+            add_previews(verdict, await Scenario(session, application, preempt=True, warns=False).ask(client, profile))
         first = {} if single is None else (await explained(client, session, single, profile)).data
         return Explanation(verdict.lines(remedies=True), verdict.data() | first, not verdict.answer.fits)
 

@@ -12,7 +12,9 @@ from berth.items import ItemLike, to_item
 from berth.manifests.models import Model
 from berth.v1 import history_pb2 as history_pb
 from berth.v1 import inspection_service_pb2 as inspection_pb
+from berth.v1 import preemption_pb2 as preemption_pb
 from berth.v1 import simulation_pb2 as simulation_pb
+from berth.v1.group_service_pb2 import PlanGroupRequest
 
 Manifests = Iterable[Mapping[str, Any] | Model | None]
 
@@ -71,6 +73,7 @@ class InspectionCalls(Transport):
         changes: Sequence[simulation_pb.ClusterChange] = (),
         objects: Sequence[Mapping[str, Any] | Model] = (),
         copies: int | Literal["max"] | None = None,
+        preempt: bool = False,
         profile: str = "",
         max_view_age: float | None = None,
         any_replica: bool = False,
@@ -80,7 +83,8 @@ class InspectionCalls(Transport):
         `changes` are applied to the copy first. Use `berth.whatif` to build them, and to build a step that places
         several copies of an item or group. `objects` are manifests that affect placement, such as claims and classes.
         `copies` repeats all steps. A list of manifests is read as `berth.application` reads it, which needs PyYAML; its
-        warnings are added to the caveats of its results.
+        warnings are added to the caveats of its results. With `preempt`, a copy that does not fit evicts items of lower
+        priority.
         """
         flat, applied, caveats = _flattened(steps)
         request = simulation_pb.SimulateRequest(
@@ -88,6 +92,7 @@ class InspectionCalls(Transport):
             changes=changes,
             copies=0 if copies == "max" else copies or 0,
             fill_copies=copies == "max",
+            preempt=preempt,
             objects=[to_item(each).manifest for each in (*objects, *applied)],
             read=read_options(profile, max_view_age, any_replica=any_replica),
         )
@@ -95,6 +100,27 @@ class InspectionCalls(Transport):
         for result, own in zip(answer.results, caveats, strict=False):
             result.caveats.extend(own)
         return answer
+
+    async def preview_preemption(
+        self,
+        what: ItemLike | PlanGroupRequest,
+        *,
+        profile: str = "",
+        max_view_age: float | None = None,
+        any_replica: bool = False,
+    ) -> preemption_pb.PreviewPreemptionResponse:
+        """Return which Pods of lower priority would be evicted so that an item or a group fits. Changes nothing.
+
+        `what` is an item or manifest, or the result of `berth.pod_group`, `berth.composite_pod_group` or
+        `berth.inline_group`. A member of a group stands for its whole tree. `victims` omits the namespaces in which
+        the caller may not list items, and `victim_count` includes them.
+        """
+        step = whatif.step(what)
+        field = step.WhichOneof("what") or "item"
+        request = preemption_pb.PreviewPreemptionRequest(
+            **{field: getattr(step, field)}, read=read_options(profile, max_view_age, any_replica=any_replica)
+        )
+        return await self._call(lambda to: to.inspection.PreviewPreemption, request)
 
     async def list_runs(
         self,

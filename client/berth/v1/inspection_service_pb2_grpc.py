@@ -5,6 +5,7 @@ import warnings
 
 from berth.v1 import history_pb2 as berth_dot_v1_dot_history__pb2
 from berth.v1 import inspection_service_pb2 as berth_dot_v1_dot_inspection__service__pb2
+from berth.v1 import preemption_pb2 as berth_dot_v1_dot_preemption__pb2
 from berth.v1 import simulation_pb2 as berth_dot_v1_dot_simulation__pb2
 
 GRPC_GENERATED_VERSION = '1.76.0'
@@ -81,6 +82,11 @@ class InspectionServiceStub(object):
                 '/berth.v1.InspectionService/Simulate',
                 request_serializer=berth_dot_v1_dot_simulation__pb2.SimulateRequest.SerializeToString,
                 response_deserializer=berth_dot_v1_dot_simulation__pb2.SimulateResponse.FromString,
+                _registered_method=True)
+        self.PreviewPreemption = channel.unary_unary(
+                '/berth.v1.InspectionService/PreviewPreemption',
+                request_serializer=berth_dot_v1_dot_preemption__pb2.PreviewPreemptionRequest.SerializeToString,
+                response_deserializer=berth_dot_v1_dot_preemption__pb2.PreviewPreemptionResponse.FromString,
                 _registered_method=True)
         self.GetServerInfo = channel.unary_unary(
                 '/berth.v1.InspectionService/GetServerInfo',
@@ -168,6 +174,13 @@ class InspectionServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def PreviewPreemption(self, request, context):
+        """PreviewPreemption reports which items of lower priority would be evicted so that an item or a group fits.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def GetServerInfo(self, request, context):
         """GetServerInfo returns the server's version, role, view ages, profiles and counts.
         """
@@ -236,6 +249,11 @@ def add_InspectionServiceServicer_to_server(servicer, server):
                     servicer.Simulate,
                     request_deserializer=berth_dot_v1_dot_simulation__pb2.SimulateRequest.FromString,
                     response_serializer=berth_dot_v1_dot_simulation__pb2.SimulateResponse.SerializeToString,
+            ),
+            'PreviewPreemption': grpc.unary_unary_rpc_method_handler(
+                    servicer.PreviewPreemption,
+                    request_deserializer=berth_dot_v1_dot_preemption__pb2.PreviewPreemptionRequest.FromString,
+                    response_serializer=berth_dot_v1_dot_preemption__pb2.PreviewPreemptionResponse.SerializeToString,
             ),
             'GetServerInfo': grpc.unary_unary_rpc_method_handler(
                     servicer.GetServerInfo,
@@ -497,6 +515,33 @@ class InspectionService(object):
             '/berth.v1.InspectionService/Simulate',
             berth_dot_v1_dot_simulation__pb2.SimulateRequest.SerializeToString,
             berth_dot_v1_dot_simulation__pb2.SimulateResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PreviewPreemption(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/berth.v1.InspectionService/PreviewPreemption',
+            berth_dot_v1_dot_preemption__pb2.PreviewPreemptionRequest.SerializeToString,
+            berth_dot_v1_dot_preemption__pb2.PreviewPreemptionResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -5,6 +5,7 @@ isort:skip_file
 
 from berth.v1 import history_pb2 as _history_pb2
 from berth.v1 import inspection_service_pb2 as _inspection_service_pb2
+from berth.v1 import preemption_pb2 as _preemption_pb2
 from berth.v1 import simulation_pb2 as _simulation_pb2
 from collections import abc as _abc
 from grpc import aio as _aio
@@ -40,6 +41,8 @@ class InspectionServiceStub:
     """ExplainPending groups the Pending Pods and Runs of every scheduler by cause, and explains one example of each."""
     Simulate: _aio.UnaryUnaryMultiCallable[_simulation_pb2.SimulateRequest, _simulation_pb2.SimulateResponse]
     """Simulate places items and groups one after another on a private copy of the cluster, after hypothetical changes."""
+    PreviewPreemption: _aio.UnaryUnaryMultiCallable[_preemption_pb2.PreviewPreemptionRequest, _preemption_pb2.PreviewPreemptionResponse]
+    """PreviewPreemption reports which items of lower priority would be evicted so that an item or a group fits."""
     GetServerInfo: _aio.UnaryUnaryMultiCallable[_inspection_service_pb2.GetServerInfoRequest, _inspection_service_pb2.GetServerInfoResponse]
     """GetServerInfo returns the server's version, role, view ages, profiles and counts."""
     WatchDecisions: _aio.UnaryStreamMultiCallable[_history_pb2.WatchDecisionsRequest, _history_pb2.WatchDecisionsResponse]
@@ -125,6 +128,14 @@ class InspectionServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _aio.ServicerContext[_simulation_pb2.SimulateRequest, _abc.Awaitable[_simulation_pb2.SimulateResponse]],
     ) -> _abc.Awaitable[_simulation_pb2.SimulateResponse]:
         """Simulate places items and groups one after another on a private copy of the cluster, after hypothetical changes."""
+
+    @_abc_1.abstractmethod
+    def PreviewPreemption(
+        self,
+        request: _preemption_pb2.PreviewPreemptionRequest,
+        context: _aio.ServicerContext[_preemption_pb2.PreviewPreemptionRequest, _abc.Awaitable[_preemption_pb2.PreviewPreemptionResponse]],
+    ) -> _abc.Awaitable[_preemption_pb2.PreviewPreemptionResponse]:
+        """PreviewPreemption reports which items of lower priority would be evicted so that an item or a group fits."""
 
     @_abc_1.abstractmethod
     def GetServerInfo(

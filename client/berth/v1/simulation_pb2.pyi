@@ -4,6 +4,7 @@ isort:skip_file
 The messages of InspectionService.Simulate."""
 
 from berth.v1 import group_service_pb2 as _group_service_pb2
+from berth.v1 import preemption_pb2 as _preemption_pb2
 from berth.v1 import resources_pb2 as _resources_pb2
 from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
@@ -33,10 +34,15 @@ class SimulateRequest(_message.Message):
     OBJECTS_FIELD_NUMBER: _builtins.int
     COPIES_FIELD_NUMBER: _builtins.int
     FILL_COPIES_FIELD_NUMBER: _builtins.int
+    PREEMPT_FIELD_NUMBER: _builtins.int
     copies: _builtins.int
     """Place all steps this many times, as copies of one application. DaemonSets are placed once."""
     fill_copies: _builtins.bool
     """Place such copies until one does not fit. Cannot be combined with `copies`."""
+    preempt: _builtins.bool
+    """Evict items of lower priority for each copy that does not fit, as PreviewPreemption would. Victims are not placed
+    again, and the placements of the simulation are never victims. DaemonSets do not preempt.
+    """
     @_builtins.property
     def steps(self) -> _containers.RepeatedCompositeFieldContainer[Global___SimulationStep]:
         """From 1 to 1000 steps, or none with a `drain`. Each step is tried once, and sees the placements of earlier steps.
@@ -64,10 +70,11 @@ class SimulateRequest(_message.Message):
         objects: _abc.Iterable[_struct_pb2.Struct] | None = ...,
         copies: _builtins.int = ...,
         fill_copies: _builtins.bool = ...,
+        preempt: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["read", b"read"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "copies", b"copies", "fill_copies", b"fill_copies", "objects", b"objects", "read", b"read", "steps", b"steps"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "copies", b"copies", "fill_copies", b"fill_copies", "objects", b"objects", "preempt", b"preempt", "read", b"read", "steps", b"steps"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -360,6 +367,7 @@ class SimulationResult(_message.Message):
     WOULD_FIT_IF_FIELD_NUMBER: _builtins.int
     CAVEATS_FIELD_NUMBER: _builtins.int
     PER_NODE_FIELD_NUMBER: _builtins.int
+    PREEMPTION_FIELD_NUMBER: _builtins.int
     title: _builtins.str
     """A human-readable name for the step, such as `Run data/train`."""
     fits: _builtins.bool
@@ -399,6 +407,10 @@ class SimulationResult(_message.Message):
     def caveats(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """What could not be predicted about the creation of the items, such as a RuntimeClass that was not found."""
 
+    @_builtins.property
+    def preemption(self) -> _preemption_pb2.PreviewPreemptionResponse:
+        """With `preempt`, the evictions for all copies of this step. Unset if they all fit without preemption."""
+
     def __init__(
         self,
         *,
@@ -416,10 +428,11 @@ class SimulationResult(_message.Message):
         would_fit_if: _abc.Iterable[_builtins.str] | None = ...,
         caveats: _abc.Iterable[_builtins.str] | None = ...,
         per_node: _builtins.bool = ...,
+        preemption: _preemption_pb2.PreviewPreemptionResponse | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["diagnosis", b"diagnosis", "group", b"group"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["diagnosis", b"diagnosis", "group", b"group", "preemption", b"preemption"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["caveats", b"caveats", "diagnosis", b"diagnosis", "fits", b"fits", "group", b"group", "items_placed", b"items_placed", "items_requested", b"items_requested", "message", b"message", "per_node", b"per_node", "placed", b"placed", "placements", b"placements", "reason", b"reason", "requested", b"requested", "title", b"title", "would_fit_if", b"would_fit_if"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["caveats", b"caveats", "diagnosis", b"diagnosis", "fits", b"fits", "group", b"group", "items_placed", b"items_placed", "items_requested", b"items_requested", "message", b"message", "per_node", b"per_node", "placed", b"placed", "placements", b"placements", "preemption", b"preemption", "reason", b"reason", "requested", b"requested", "title", b"title", "would_fit_if", b"would_fit_if"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from berth_server.api.group_results import PlanGroupResult
+from berth_server.api.preemption import PreviewResult
 from berth_server.api.requests import ExistingItem, GroupRef, HypotheticalItem, InlineGroup, ItemRef, ReadOptions
 from berth_server.api.results import Diagnosis, SnapshotInfo
 from berth_server.objects.candidate import PoolKey
@@ -118,6 +119,8 @@ class SimulateRequest:
     """How many times to place all steps. 0 means once."""
     fill: bool = False
     """Whether to place all steps again and again, until one does not fit."""
+    preempt: bool = False
+    """Whether to evict items of lower priority for a copy that does not fit."""
 
     @property
     def repeats(self) -> bool:
@@ -152,6 +155,7 @@ class StepResult:
     would_fit_if: Sequence[str] = ()
     caveats: Sequence[str] = ()
     """What could not be predicted about the creation of the items. Scheduling caveats are in the diagnosis."""
+    preemption: PreviewResult | None = None
 
     @property
     def fits(self) -> bool:

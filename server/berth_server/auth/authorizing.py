@@ -8,12 +8,12 @@ bypasses them.
 from collections.abc import AsyncGenerator, Sequence
 from dataclasses import replace
 
-from berth_server.api import explanation, group_results, requests, results, simulation
+from berth_server.api import explanation, group_results, preemption, requests, results, simulation
 from berth_server.api.decisions import DecisionsRequest, DecisionsResult
 from berth_server.api.ports import LEASE_SECONDS, Inspection, Service
 from berth_server.auth import rights
 from berth_server.auth.access import Authorizer
-from berth_server.auth.redaction import cause, counts, decided, explained, simulated
+from berth_server.auth.redaction import cause, counts, decided, explained, namespaces_of, previewed, simulated
 from berth_server.objects.access import Right
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.selectors import EVERYTHING, Selector
@@ -182,8 +182,22 @@ class AuthorizingInspection:
         outcomes = []
         for each in answer.results:
             shown = [await self._authorizer.allows(rights.CANDIDATES.within(pool.namespace)) for pool in each.pools]
-            outcomes.append(each if all(shown) else simulated(each))
-        return replace(answer, results=outcomes)
+            outcomes.append(await self._of_step(each if all(shown) else simulated(each)))
+        return replace(answer, results=outcomes, evicted=[await self._of_step(each) for each in answer.evicted])
+
+    async def preview_preemption(self, request: preemption.PreviewRequest) -> preemption.PreviewResult:
+        """See ports.Inspection. Victims and budgets are named only where the caller may list items."""
+        await self._authorizer.check(rights.READ.within(request.what.namespace))
+        return await self._of_preview(await self._inspection.preview_preemption(request))
+
+    async def _of_step(self, step: simulation.StepResult) -> simulation.StepResult:
+        return step if step.preemption is None else replace(step, preemption=await self._of_preview(step.preemption))
+
+    async def _of_preview(self, answer: preemption.PreviewResult) -> preemption.PreviewResult:
+        named = namespaces_of(answer)
+        if not named or await self._authorizer.allows(rights.ITEMS):
+            return answer
+        return previewed(answer, {each for each in named if await self._authorizer.allows(rights.ITEMS.within(each))})
 
     async def list_items(
         self,

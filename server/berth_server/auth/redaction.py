@@ -1,13 +1,16 @@
 """Redacts results for a caller who may not list candidates (Nodes or Runtime Pods).
 
-Such a caller still sees where its own Pod or Run is placed, and how many candidates were rejected for each reason.
+Such a caller still sees where its own Pod or Run is placed, and how many candidates were rejected for each reason. The
+victims of a preemption are redacted by another right: that to list the items of their namespace.
 """
 
+from collections.abc import Container
 from dataclasses import replace
 
 from berth_server.api import results
 from berth_server.api.explanation import ExplainResult, PendingCause
 from berth_server.api.group_results import GroupResult, MemberResult, PlanGroupResult
+from berth_server.api.preemption import PreviewResult
 from berth_server.api.simulation import StepResult
 
 
@@ -42,6 +45,23 @@ def simulated(result: StepResult) -> StepResult:
     diagnosis = None if result.diagnosis is None else counts(result.diagnosis)
     group = None if result.group is None else decided(result.group)
     return replace(result, placements={}, would_fit_if=(), diagnosis=diagnosis, group=group)
+
+
+def namespaces_of(answer: PreviewResult) -> set[str]:
+    """Return the namespaces of the victims and awaited items. A budget shares the namespace of its victims."""
+    return {each.namespace for each in (*answer.evictions.victims, *answer.evictions.awaited)}
+
+
+def previewed(answer: PreviewResult, visible: Container[str]) -> PreviewResult:
+    """Return a preview that names victims and budgets only in the `visible` namespaces, and counts the others."""
+    gone = answer.evictions
+    shown = replace(
+        gone,
+        victims=[each for each in gone.victims if each.namespace in visible],
+        awaited=[each for each in gone.awaited if each.namespace in visible],
+        budgets=[each for each in gone.budgets if each.namespace in visible],
+    )
+    return replace(answer, evictions=shown)
 
 
 def _group(answer: GroupResult) -> GroupResult:

@@ -4,6 +4,8 @@ from dataclasses import dataclass
 from fractions import Fraction
 from typing import Final
 
+FORBIDDEN: Final = "Forbidden"
+"""The reason in an answer about a manifest that the API server would refuse."""
 APPLIED: Final = "applied:"
 """The UID prefix of an object that exists only in a simulation."""
 

@@ -246,7 +246,7 @@ class KindSimulation(Protocol):
     """How manifests become objects, and how a simulation changes candidates."""
 
     def admit(self, resource: str, manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
-        """Predict what the API server would do with the manifest of an item or a related object."""
+        """Predict what the API server would do with the manifest of an item, a group or a related object."""
         return Admitted(manifest)
 
     def applied(self, new: Related, before: Related) -> Related:

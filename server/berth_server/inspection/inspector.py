@@ -3,11 +3,12 @@
 import asyncio
 from collections import Counter
 from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence
+from dataclasses import replace
 from datetime import datetime
 from hashlib import sha256
 from importlib.metadata import version as version_of
 
-from berth_server.api import group_results, paging, results, simulation
+from berth_server.api import group_results, paging, preemption, results, simulation
 from berth_server.api.decisions import DecisionsRequest, DecisionsResult
 from berth_server.api.explanation import ExplainPendingRequest, ExplainPendingResult, ExplainRequest, ExplainResult
 from berth_server.api.requests import ReadOptions
@@ -17,6 +18,7 @@ from berth_server.framework.profile import Profile
 from berth_server.inspection.explain.explainer import Explainer
 from berth_server.inspection.explain.pending import PendingExplainer
 from berth_server.inspection.group_list import summaries
+from berth_server.inspection.preemption.previewer import Previewer
 from berth_server.inspection.replay import dump
 from berth_server.inspection.replay.registry import Registry
 from berth_server.inspection.simulate.simulator import Simulator
@@ -30,6 +32,7 @@ from berth_server.objects.timestamps import format_time, instant, micros
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.groups.trees import Trees
+from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.placement.queueing.pending_rows import shown_row
 from berth_server.placement.service import PlacementService
 from berth_server.state.reservations import Reservation, State
@@ -60,7 +63,16 @@ class Inspector:
 
     async def simulate(self, request: simulation.SimulateRequest) -> simulation.SimulateResult:
         """See ports.Inspection."""
-        return await self._simulator.simulate(request)
+        return await self._simulator.simulate(request, self._preemption_planner())
+
+    async def preview_preemption(self, request: preemption.PreviewRequest) -> preemption.PreviewResult:
+        """See ports.Inspection."""
+        is_off = self._as_of is None
+        return await Previewer(self._preemption_planner(), request.read, is_off=is_off).preview(request.what)
+
+    def _preemption_planner(self) -> PreemptionPlanner:
+        """Return the scheduler's planner, with the cluster's time, which stands still if it was loaded from files."""
+        return replace(self._service.preemption_planner, now=self._explainer.now())
 
     async def list_items(
         self,

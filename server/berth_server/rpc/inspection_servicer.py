@@ -9,6 +9,7 @@ import grpc.aio
 from berth.v1 import history_pb2 as history_pb
 from berth.v1 import inspection_service_pb2 as pb
 from berth.v1.inspection_service_pb2_grpc import InspectionServiceServicer
+from berth.v1.preemption_pb2 import PreviewPreemptionRequest, PreviewPreemptionResponse
 from berth.v1.simulation_pb2 import SimulateRequest, SimulateResponse
 from berth_server.api.errors import PlacementError
 from berth_server.api.ports import Inspection
@@ -22,6 +23,7 @@ from berth_server.rpc.codec import (
     encode_groups,
     encode_inspection,
     history,
+    preemption,
     simulation,
 )
 from berth_server.rpc.deadlines import Deadlines
@@ -67,6 +69,15 @@ class InspectionServicer(InspectionServiceServicer):
         """Simulate placements on a copy of the cluster."""
         question = simulation.simulate_question(request, deadline=self._deadlines.until(context))
         return simulation.simulate_response(await self._inspection.simulate(question))
+
+    async def PreviewPreemption(  # noqa: N802 - named in the proto
+        self,
+        request: PreviewPreemptionRequest,
+        context: grpc.aio.ServicerContext[PreviewPreemptionRequest, Awaitable[PreviewPreemptionResponse]],
+    ) -> PreviewPreemptionResponse:
+        """Show who would be evicted for an item or a group."""
+        question = preemption.preview_request(request, deadline=self._deadlines.until(context))
+        return preemption.preview_response(await self._inspection.preview_preemption(question))
 
     async def ListRuns(  # noqa: N802 - named in the proto
         self,

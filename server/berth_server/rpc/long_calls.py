@@ -11,7 +11,9 @@ from weakref import WeakValueDictionary
 
 from berth_server.auth.callers import known_caller
 
-LONG_CALLS: Final = frozenset({"PlanBatch", "PlanGroup", "Explain", "ExplainPending", "Simulate", "GetServerInfo"})
+LONG_CALLS: Final = frozenset(
+    {"PlanBatch", "PlanGroup", "Explain", "ExplainPending", "Simulate", "PreviewPreemption", "GetServerInfo"}
+)
 
 
 def one_at_a_time(behaviour: Callable[[Any, Any], Awaitable[Any]]) -> Callable[[Any, Any], Awaitable[Any]]:

@@ -31,6 +31,7 @@ RIGHTS: Final[Mapping[str, tuple[Right, ...]]] = {
     "/berth.v1.InspectionService/Explain": (rights.READ,),
     "/berth.v1.InspectionService/ExplainPending": (rights.READ, rights.ITEMS),
     "/berth.v1.InspectionService/Simulate": (rights.READ, rights.CANDIDATES),
+    "/berth.v1.InspectionService/PreviewPreemption": (rights.READ,),
     "/berth.v1.InspectionService/GetServerInfo": (),
     "/berth.v1.InspectionService/WatchDecisions": (rights.DECISIONS,),
     "/berth.v1.InspectionService/Dump": (rights.DUMPS,),

@@ -71,6 +71,7 @@ CALLS: tuple[tuple[str, str, dict[str, Any], Right | None], ...] = (
     ("ListPending", "", {"namespace": "a"}, Right("list", "pending", "a")),
     ("Simulate", "", {"steps": [{"item": MANIFEST}]}, READ),
     ("Explain", "", {"item": ITEM}, READ),
+    ("PreviewPreemption", "", {"item": ITEM}, READ),
     ("GetServerInfo", "", {}, None),
     ("WatchDecisions", "", {"namespace": "a", "once": True}, Right("watch", "decisions", "a")),
     ("WatchDecisions", "everywhere", {"once": True}, Right("watch", "decisions")),

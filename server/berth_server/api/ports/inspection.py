@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Protocol
 from berth_server.objects.selectors import EVERYTHING, Selector
 
 if TYPE_CHECKING:
-    from berth_server.api import explanation, group_results, results, simulation
+    from berth_server.api import explanation, group_results, preemption, results, simulation
     from berth_server.api.decisions import DecisionsRequest, DecisionsResult
 
 
@@ -26,6 +26,10 @@ class Inspection(Protocol):
 
     async def simulate(self, request: "simulation.SimulateRequest") -> "simulation.SimulateResult":
         """Place items and groups one after another on a copy of the state, after hypothetical changes."""
+        ...
+
+    async def preview_preemption(self, request: "preemption.PreviewRequest") -> "preemption.PreviewResult":
+        """Return the victims and the placement of the preemption that Berth would make for an item or a group."""
         ...
 
     async def list_items(

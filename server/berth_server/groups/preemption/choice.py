@@ -49,6 +49,8 @@ async def choose(context: PlacementContext, units: Units, tree: Tree, *, alone: 
     trial, mark = context.trial, context.trial.mark()
     try:
         indexes = await _indexes(context, units, members)
+        if not any(len(each.columns) for each in indexes):
+            return None
         leaving = _leaving(units, indexes)
         for some in chunks([*members, *leaving]):
             await context.pause()

@@ -41,7 +41,7 @@ async def for_tree(scenario: Scenario, tree: Tree) -> Solution | None:
         every.update(units.on(candidate))
     marks = units.marks(sorted(every, key=importance))
     await scenario.show(every)
-    outcome = await evaluate(context, tree)
+    outcome = await evaluate(context, tree, search=False, skip=True)
     if not outcome.fits:
         return None
     placed = await _ranked(scenario, outcome, marks) or outcome.placed

@@ -2,16 +2,13 @@
 
 from collections import Counter
 from dataclasses import replace
-from typing import Final
 
 from berth_server.api.requests import HypotheticalItem, InlineGroup, InlineObject
-from berth_server.framework.admission import Admitted
+from berth_server.framework.admission import FORBIDDEN, Admitted
 from berth_server.inspection.simulate.overlay import apply_objects
 from berth_server.inspection.simulate.quotas import EXCEEDED_QUOTA, Quotas
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
-
-FORBIDDEN: Final = "Forbidden"
 
 
 class Creator:

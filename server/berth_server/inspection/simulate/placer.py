@@ -16,10 +16,12 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.eligibility import Ineligible, Invalid
 from berth_server.framework.engine import Engine
 from berth_server.groups.model.assembly import seat_of
+from berth_server.groups.model.outcome import Placed
 from berth_server.inspection.explain.reason import WaitReason
 from berth_server.inspection.explain.remedies import remedies
-from berth_server.inspection.simulate.budget import LIMIT_REACHED, Budget
+from berth_server.inspection.simulate.budget import LIMIT_REACHED, Budget, LimitReachedError
 from berth_server.inspection.simulate.creator import Creator
+from berth_server.inspection.simulate.preemptor import Preemptor
 from berth_server.objects.item import Item, Stage
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import not_eligible
@@ -36,7 +38,13 @@ class Placer:
     """Places the items of one simulation. Each sees the placements of the earlier ones."""
 
     def __init__(
-        self, reader: Reader, fork: Fork, engines: Mapping[str, Engine], creator: Creator, budget: Budget
+        self,
+        reader: Reader,
+        fork: Fork,
+        engines: Mapping[str, Engine],
+        creator: Creator,
+        budget: Budget,
+        preemptor: Preemptor | None,
     ) -> None:
         """`reader` must read the fork."""
         self._reader = reader
@@ -44,16 +52,17 @@ class Placer:
         self._engines = engines
         self._creator = creator
         self._budget = budget
+        self._preemptor = preemptor
 
-    async def run(self, step: Step, subject: Item) -> StepResult:
-        """Place what the step asks for, up to the first copy that does not fit."""
+    async def run(self, step: Step, subject: Item, title: str = "") -> StepResult:
+        """Place what the step asks for, up to the first copy that does not fit. `title` replaces the subject's."""
         fork, admitted = self._fork, _STORED
         if isinstance(step.what, HypotheticalItem):
             item, admitted = self._creator.item(step.what, step.manifest_field)
         else:
             item = recreated(subject) if step.copies or subject.uid not in fork.items else fork.items[subject.uid]
         kind = self._reader.kind(item)
-        result = StepResult(step, subject.title, [item.pool], items=step.requested, caveats=admitted.caveats)
+        result = StepResult(step, title or subject.title, [item.pool], items=step.requested, caveats=admitted.caveats)
         match kind.settled(item):
             case Ineligible() as why:
                 return replace(result, reason=why.why.value, message=not_eligible(subject, why).message)
@@ -78,16 +87,31 @@ class Placer:
                 break
             cycle = engine.cycle(item, fork.view(item))
             row = chosen(kind, cycle, engine.decide(cycle).row)
-            if row < 0:
-                diagnosis = diagnose(cycle, cycle.filter(), kind)
-                reason = diagnosis.reasons[0].reason if diagnosis.reasons else kind.MESSAGES.none
-                result = replace(result, reason=reason, message=diagnosis.message, diagnosis=diagnosis)
-                result = replace(result, would_fit_if=remedies(fork, kind, cycle))
+            try:
+                found = _on(cycle, row) if row >= 0 else await self._preempted(result, item)
+            except LimitReachedError as error:
+                result = replace(result, reason=LIMIT_REACHED, message=str(error))
                 break
-            placements[cycle.view.columns.names[row]] += 1
+            if found is None:
+                result = self._rejected(result, item)
+                break
+            placements[fork.candidates[found.candidate].name] += 1
             placed += 1
-            self._place(cycle, row, admitted)
+            self._place(found, admitted)
         return replace(result, placed=placed, items_placed=placed, placements=placements)
+
+    async def _preempted(self, result: StepResult, item: Item) -> Placed | None:
+        return None if self._preemptor is None else await self._preemptor.for_item(result, item)
+
+    def _rejected(self, result: StepResult, item: Item) -> StepResult:
+        """Say why an item fits nowhere."""
+        kind, cycle = self._reader.kind(item), self._engines[item.kind].cycle(item, self._fork.view(item))
+        diagnosis = diagnose(cycle, cycle.filter(), kind)
+        if self._preemptor is not None:
+            diagnosis = replace(diagnosis, caveats=tuple(kind.caveats(item, cycle.view)))  # preemption was evaluated
+        reason = diagnosis.reasons[0].reason if diagnosis.reasons else kind.MESSAGES.none
+        result = replace(result, reason=reason, message=diagnosis.message, diagnosis=diagnosis)
+        return replace(result, would_fit_if=remedies(self._fork, kind, cycle))
 
     async def _on_each(self, result: StepResult, item: Item, admitted: Admitted) -> StepResult:
         """Place one copy on each candidate that a DaemonSet selects."""
@@ -104,7 +128,7 @@ class Placer:
                 failed.append(row)
                 continue
             placements[cycle.view.columns.names[row]] = 1
-            self._place(cycle, row, admitted)
+            self._place(_on(cycle, row), admitted)
             item, admitted = self._next(result.step, item, admitted)
         if failed and not result.reason:
             cycle, at = engine.cycle(item, fork.view(item)), np.array(failed)
@@ -125,14 +149,17 @@ class Placer:
         limit = self._budget.limit()
         return (LIMIT_REACHED, limit) if limit else self._creator.refusal(item.kind, admitted)
 
-    def _place(self, cycle: Cycle, row: int, admitted: Admitted) -> None:
-        item, candidate = cycle.item, cycle.view.columns.uids[row]
-        if item.uid:
-            self._fork.place(item, candidate, cycle.reserve(row))
+    def _place(self, placed: Placed, admitted: Admitted) -> None:
+        if placed.item.uid:
+            self._fork.place(placed.item, placed.candidate, placed.assumed)
         else:
-            self._fork.place_copy(presence_of(item), candidate, cycle.reserve(row))
+            self._fork.place_copy(presence_of(placed.item), placed.candidate, placed.assumed)
         self._creator.quotas.charge(admitted.charges)
         self._budget.placed += 1
+
+
+def _on(cycle: Cycle, row: int) -> Placed:
+    return Placed(cycle.item, cycle.view.columns.uids[row], cycle.reserve(row))
 
 
 def recreated(item: Item) -> Item:

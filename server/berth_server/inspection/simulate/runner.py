@@ -12,10 +12,12 @@ from berth_server.groups.model.assembly import IncompleteTree
 from berth_server.inspection.simulate.budget import Budget
 from berth_server.inspection.simulate.creator import Creator
 from berth_server.inspection.simulate.placer import Placer, recreated
+from berth_server.inspection.simulate.preemptor import Preemptor
 from berth_server.inspection.simulate.tree_placer import TreePlacer
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.state.fork import Fork
 
 Subject = Item | Group | IncompleteTree | InlineGroup
@@ -25,14 +27,23 @@ Subject = Item | Group | IncompleteTree | InlineGroup
 class Runner:
     """Runs one simulation. Raises PlacementError INVALID_FIELD."""
 
-    def __init__(self, reader: Reader, fork: Fork, snapshot: SnapshotInfo, read: ReadOptions, budget: Budget) -> None:
-        """`reader` must read the fork."""
+    def __init__(
+        self,
+        reader: Reader,
+        fork: Fork,
+        snapshot: SnapshotInfo,
+        read: ReadOptions,
+        budget: Budget,
+        planner: PreemptionPlanner | None,
+    ) -> None:
+        """`reader` must read the fork. With a `planner`, a copy that does not fit preempts."""
         # Use new engines. The server's engines would trace these cycles, and simulated items would evict the results
         # that they have cached for real items.
         engines = {kind: Engine(each.profile) for kind, each in reader.engines_of(read.profile).items()}
         creator = Creator(reader)
-        self._items = Placer(reader, fork, engines, creator, budget)
-        self._trees = TreePlacer(reader, fork, engines, creator, budget, snapshot, read)
+        self._preemptor = preemptor = None if planner is None else Preemptor(planner, reader, fork, engines, budget)
+        self._items = Placer(reader, fork, engines, creator, budget, preemptor)
+        self._trees = TreePlacer(reader, fork, engines, creator, budget, snapshot, read, preemptor)
         self._snapshot = snapshot
         self._budget = budget
 
@@ -54,6 +65,9 @@ class Runner:
         ordered = [results[step.field] for step, _ in steps]
         lasting = all(each.fits for each in (*moved, *ordered) if each.step.per_candidate or not each.step.field)
         fits = lasting and (copies > 0 if request.fill else fits)
+        if (preemptor := self._preemptor) is not None:
+            ordered = [preemptor.described(each, self._snapshot) for each in ordered]
+            moved = [preemptor.described(each, self._snapshot) for each in moved]
         return SimulateResult(self._snapshot, ordered, fits, moved, copies=copies if request.repeats else 0)
 
     async def _step(self, step: Step, subject: Subject) -> StepResult:
@@ -65,9 +79,9 @@ class Runner:
         merged: dict[str, StepResult] = {}
         for item in sorted(items, key=lambda each: (-each.priority, each.arrival, each.namespace, each.name)):
             step = Step("", ExistingItem(item.kind, item.namespace, item.name), 1)
-            result = await self._step(step, recreated(item))
             owner = item.owners[0].replace("/", f" {item.namespace}/", 1) if item.owners else item.title
-            result = replace(result, title=owner, caveats=_caveats_of_eviction(item))
+            await self._budget.pause()
+            result = replace(await self._items.run(step, recreated(item), owner), caveats=_caveats_of_eviction(item))
             merged[owner] = _merged(merged[owner], result) if owner in merged else result
         return list(merged.values())
 

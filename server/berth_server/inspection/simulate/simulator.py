@@ -35,6 +35,7 @@ from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.groups.trees import Trees
+from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.state.fork import Fork
 
 AT_ONCE: Final = 2
@@ -55,8 +56,8 @@ class Simulator:
         self._kinds = Kinds(list(reader.kinds), [*watched, *follows(pod_group="v1", composite_pod_group="v1")])
         self._slots = asyncio.Semaphore(AT_ONCE)
 
-    async def simulate(self, request: SimulateRequest) -> SimulateResult:
-        """See ports.Inspection."""
+    async def simulate(self, request: SimulateRequest, planner: PreemptionPlanner) -> SimulateResult:
+        """See ports.Inspection. `planner` is used only if the request preempts."""
         read = request.read
         self._reader.check_view(read)
         steps = [await self._resolved(_as_copy(step) if request.repeats else step, read) for step in request.steps]
@@ -68,7 +69,8 @@ class Simulator:
                 snapshot, pause = self._reader.snapshot_of_all(), ShortSteps(self._reader.clock)
                 reader = self._reader.on(fork)
                 reader.kinds = self._kinds
-                runner = Runner(reader, fork, snapshot, read, Budget(reader.clock, pause, self._until(read)))
+                budget = Budget(reader.clock, pause, self._until(read))
+                runner = Runner(reader, fork, snapshot, read, budget, planner if request.preempt else None)
                 async for _ in pause.each(fork.copy_from(self._reader.state, set(_namespaces([*subjects, *targets])))):
                     pass
                 await self._apply_objects(reader, request, pause)

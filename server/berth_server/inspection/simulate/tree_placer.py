@@ -18,6 +18,7 @@ from berth_server.groups.model.outcome import Outcome
 from berth_server.groups.model.tree import leaves
 from berth_server.inspection.simulate.budget import LIMIT_REACHED, Budget, LimitReachedError
 from berth_server.inspection.simulate.creator import Creator
+from berth_server.inspection.simulate.preemptor import Preemptor
 from berth_server.objects.group import Group
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.describer import MAX_DOMAINS
@@ -45,6 +46,7 @@ class TreePlacer:
         budget: Budget,
         snapshot: SnapshotInfo,
         read: ReadOptions,
+        preemptor: Preemptor | None,
     ) -> None:
         """`reader` must read the fork."""
         self._reader = reader
@@ -54,6 +56,7 @@ class TreePlacer:
         self._budget = budget
         self._snapshot = snapshot
         self._read = read
+        self._preemptor = preemptor
         self._trees = Trees(reader)
         self._planner = GroupPlanner(reader, self._trees)
         self._described = self._domains = 0
@@ -96,7 +99,7 @@ class TreePlacer:
             try:
                 if outcome is None and isinstance(step.what, InlineGroup):
                     await check_size(context, ready.tree, step.field)
-                outcome = await evaluate(context, ready.tree, self._planner.explain)
+                outcome = await self._decide(context, result, ready)
             except LimitReachedError as error:
                 stop = LIMIT_REACHED, str(error)
                 break
@@ -115,6 +118,10 @@ class TreePlacer:
             plan = self._planner.evaluated(ready, outcome, state) if in_full else self._planner.briefly(outcome)
             result = self._with_plan(result, plan)
         return replace(result, reason=stop[0], message=stop[1]) if stop else result
+
+    async def _decide(self, context: PlacementContext, result: StepResult, ready: ReadyTree) -> Outcome:
+        outcome, explain = await evaluate(context, ready.tree, self._planner.explain), self._planner.explain
+        return outcome if self._preemptor is None else await self._preemptor.for_tree(result, ready, outcome, explain)
 
     def _obstacle(self, members: _Members) -> tuple[str, str] | None:
         """Return the reason and the message if another copy must not be tried. A quota must admit all members."""

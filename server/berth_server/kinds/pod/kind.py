@@ -10,7 +10,7 @@ from berth_server.framework.kind import Kind, Messages, Seen, Share
 from berth_server.framework.profile import Factory
 from berth_server.kinds.pod import eligibility, hypothetical, preemption, writes
 from berth_server.kinds.pod.admission import policies
-from berth_server.kinds.pod.admission.chain import admit
+from berth_server.kinds.pod.admission.chain import admit, admit_group
 from berth_server.kinds.pod.candidate import candidate_of
 from berth_server.kinds.pod.caveats import blockers, caveats
 from berth_server.kinds.pod.culprits import culprit
@@ -28,6 +28,7 @@ from berth_server.kinds.pod.spec import needs_of
 from berth_server.kinds.pod.volumes.objects import STORAGE
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.followed import Followed
+from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.resources import Resource
@@ -191,6 +192,8 @@ class PodKind(Kind):
 
     def admit(self, resource: str, manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
         """See Kind."""
+        if resource in (POD_GROUP, COMPOSITE_POD_GROUP):
+            return admit_group(manifest, related)
         return admit(manifest, related) if resource == POD else hypothetical.admit_related(resource, manifest, related)
 
     def applied(self, new: Related, before: Related) -> Related:

@@ -53,7 +53,7 @@ _RESOLVABLE: Final = frozenset(
 def preemption_caveats(item: Item, view: View, reasons: Sequence[str]) -> tuple[str, ...]:
     """Return a caveat if kube-scheduler might evict Pods for this Pod, which the Nodes reject with `reasons`."""
     if needs_of(item).preempts and not _RESOLVABLE.isdisjoint(reasons) and view.has_lower_priority(item.priority):
-        return ("DefaultPreemption (Pods of lower priority are not evicted)",)
+        return ("DefaultPreemption (see berth preempt --dry-run)",)
     return ()
 
 

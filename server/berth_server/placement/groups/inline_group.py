@@ -105,7 +105,11 @@ def _group(reader: Reader, given: InlineObject) -> Group:
     kind = given.what.kind
     if kind not in reader.kinds.followed:
         raise invalid_field(given.field, f"this server does not watch {kind}s: see `groups` in its configuration")
-    resource = reader.decode(given.what, given.field)
+    reader.decode(given.what, given.field)  # admission relies on the shape that decoding checks
+    manifest = given.what.manifest
+    for each in reader.kinds:
+        manifest = each.admit(kind, manifest, reader.state.related).manifest
+    resource = reader.decode(replace(given.what, manifest=manifest), given.field)
     assert isinstance(resource, GroupResource)
     return group_of(resource)
 

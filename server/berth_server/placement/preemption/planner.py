@@ -5,16 +5,17 @@ plan is computed in short steps, so the cluster can change before the caller act
 """
 
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final
 
 from berth_server.framework.contracts import PluginError
-from berth_server.groups.algorithm.context import Pause, PinnedError, PlacementContext
+from berth_server.groups.algorithm.context import Pause, PinnedError, PlacementContext, chunks
+from berth_server.groups.algorithm.surplus import remainder
 from berth_server.groups.model.assembly import ReadyTree
-from berth_server.groups.model.outcome import Placed
+from berth_server.groups.model.outcome import Outcome, Placed
 from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.groups.preemption.choice import Choice, ClusterChangedError, choose
 from berth_server.groups.preemption.cost import Cost
@@ -113,19 +114,22 @@ class PreemptionPlanner:
     reader: Reader
     options: Options = field(default_factory=Options)
     in_flight: Callable[[], InFlight] = InFlight
+    now: int | None = None
+    """The wall microseconds at which run times are measured, if not the clock's."""
 
     async def for_item(self, item: Item, *, profile: str = "", pause: Pause | None = None) -> Preemption | NoPreemption:
         """Plan for a pending item that is in no group. The item needs a UID."""
         if not self.reader.kind(item).preempts(item):
             return _NEVER
-        return await self._plan(Leaf(item.name, 1, (item,)), item.priority, profile, pause, alone=True)
+        return await self._plan(Leaf(item.name, 1, (item,)), item.priority, profile, pause, (), alone=True)
 
     async def for_tree(
-        self, ready: ReadyTree, *, profile: str = "", pause: Pause | None = None
+        self, ready: ReadyTree, *, profile: str = "", pause: Pause | None = None, after: Outcome | None = None
     ) -> Preemption | NoPreemption:
         """Plan for the pending members of a tree, with the root's priority.
 
         The root's policy applies. If it has none, one pending member with the policy Never stops the whole tree.
+        `after` is an evaluation of the tree whose placed members count as assigned. The plan is then for the others.
         """
         root = ready.objects[ready.tree.uid]
         if root.preemption_policy:
@@ -134,14 +138,17 @@ class PreemptionPlanner:
             preempts = all(
                 self.reader.kind(item).preempts(item) for leaf in leaves(ready.tree) for item in leaf.pending
             )
-        return await self._plan(ready.tree, root.priority, profile, pause, alone=False) if preempts else _NEVER
+        if not preempts:
+            return _NEVER
+        tree, fitting = (ready.tree, ()) if after is None else (remainder(after), after.placed)
+        return await self._plan(tree, root.priority, profile, pause, fitting, alone=False)
 
     def knows_budgets(self, kind: str) -> bool:
         """Whether Berth may list the budgets of this kind of item."""
         return (kind, FORBIDDEN, "", BUDGET) not in self.reader.state.related
 
     async def _plan(
-        self, tree: Tree, priority: int, profile: str, pause: Pause | None, *, alone: bool
+        self, tree: Tree, priority: int, profile: str, pause: Pause | None, fitting: Sequence[Placed], *, alone: bool
     ) -> Preemption | NoPreemption:
         reader, state = self.reader, self.reader.state
         kinds = {item.kind for leaf in leaves(tree) for item in leaf.pending}
@@ -152,18 +159,25 @@ class PreemptionPlanner:
         for _ in range(TRIES):
             units = Units(state, priority, self._rules(kinds))
             context = PlacementContext(state, reader.engines_of(profile), reader.kinds, Trial(state), pause)
+            for some in chunks(fitting):
+                await context.pause()
+                for each in some:
+                    context.trial.place(each.item, each.candidate, each.assumed)
             try:
                 choice = await choose(context, units, tree, alone=alone)
             except ClusterChangedError:
                 continue
             except (PinnedError, PluginError) as error:
                 return NoPreemption(Obstacle.ERROR, str(error))
-            return self._hopeless(kinds, priority) if choice is None else _preemption(units, choice)
+            if choice is None:
+                return self._hopeless(kinds, priority)
+            if all(each.candidate in state.candidates for each in choice.placed):
+                return _preemption(units, choice)
         return NoPreemption(Obstacle.CLUSTER_CHANGED, f"the cluster changed during each of {TRIES} searches")
 
     def _rules(self, preemptor_kinds: AbstractSet[str]) -> Rules:
         kinds, options, flight = self.reader.kinds, self.options, self.in_flight()
-        latest_start = self.reader.clock.wall() - options.min_run_time * SECOND
+        latest_start = (self.now or self.reader.clock.wall()) - options.min_run_time * SECOND
 
         def can_evict(item: Item) -> bool:
             is_young = options.min_run_time > 0 and (item.started or item.arrival) > latest_start
@@ -179,6 +193,10 @@ class PreemptionPlanner:
             spent=dict(flight.spent),
         )
 
+    def _is_unassigned(self, kind: str) -> bool:
+        """Whether items of this kind are evicted by taking their assignment back."""
+        return self.reader.kinds[kind].unassigned("", "") is not None
+
     def _hopeless(self, kinds: AbstractSet[str], priority: int) -> NoPreemption:
         state, options = self.reader.state, self.options
         own = (other for kind, other in state.occupancy.priorities if kind in kinds)
@@ -188,6 +206,7 @@ class PreemptionPlanner:
             text
             for text, applies in (
                 ("budgets are a hard limit", options.hard_budgets),
+                ("Runs are not victims", not options.runs and any(self._is_unassigned(each) for each in kinds)),
                 (f"victims must have run for {options.min_run_time:g} s", options.min_run_time > 0),
             )
             if applies

@@ -79,7 +79,8 @@ def of_template(owner: JSON, count: int, field: str, check: Violations) -> list[
     pod = at(spec, "template", "spec")
     if isinstance(spec.get("scheduling"), dict) and "schedulingGroup" not in pod:
         pod["schedulingGroup"] = {"podGroupName": owner["metadata"]["name"]}
-        scheduling = _with_policy(spec["scheduling"], parallelism)
+        priority = {key: pod[key] for key in ("priorityClassName", "priority") if key in pod}
+        scheduling = _with_policy(spec["scheduling"], parallelism) | priority
         groups.append(_group({"kind": POD_GROUP, "metadata": owner["metadata"], "spec": scheduling}, field))
     job = str(owner["metadata"]["name"]) if owner["kind"] == "Job" else ""
     return [replace(each, job=job) for each in (*groups, InlineObject(field, as_item(owner, field, check), copies))]

@@ -27,6 +27,7 @@ from berth_server.rpc.codec.encode import int32, put_diagnosis, put_snapshot
 from berth_server.rpc.codec.encode_groups import plan_group_response
 from berth_server.rpc.codec.inline_group import checked_tree, inline_group, of_template
 from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN, as_item, as_json, as_object
+from berth_server.rpc.codec.preemption import preview_response
 from berth_server.rpc.codec.template import TEMPLATES
 from berth_server.rpc.codec.violations import Violations
 
@@ -63,7 +64,9 @@ def simulate_question(request: pb.SimulateRequest, *, deadline: float | None) ->
     wholes = [as_json(each, f"objects[{index}]", check) for index, each in enumerate(request.objects)]
     objects = [as_object({key: each[key] for key in each if key != "status"}, str(each.get("kind"))) for each in wholes]
     valid = [each for each in changes if each is not None]
-    return check.passed(SimulateRequest(steps, valid, read, objects, request.copies, request.fill_copies))
+    return check.passed(
+        SimulateRequest(steps, valid, read, objects, request.copies, request.fill_copies, request.preempt)
+    )
 
 
 def simulate_response(answer: SimulateResult) -> pb.SimulateResponse:
@@ -97,6 +100,8 @@ def _result(each: StepResult) -> pb.SimulationResult:
         put_diagnosis(result.diagnosis, each.diagnosis)
     if each.group is not None:
         result.group.CopyFrom(plan_group_response(each.group))
+    if each.preemption is not None:
+        result.preemption.CopyFrom(preview_response(each.preemption))
     return result
 
 

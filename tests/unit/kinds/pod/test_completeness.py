@@ -124,7 +124,7 @@ async def test_each_caveat_is_in_the_answer(plugin):
 async def test_preemption_is_a_caveat_only_if_it_might_help(other, spec, want_caveat):
     _, diagnosis = await evaluate([NODE, pod_json("other", on="n1", **other)], spec)
 
-    assert diagnosis.caveats == (("DefaultPreemption (Pods of lower priority are not evicted)",) if want_caveat else ())
+    assert diagnosis.caveats == (("DefaultPreemption (see berth preempt --dry-run)",) if want_caveat else ())
 
 
 @pytest.mark.parametrize("schema", SCHEMAS)

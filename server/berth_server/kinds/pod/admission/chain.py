@@ -44,6 +44,21 @@ def admit(manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
     return Admitted(msgspec.json.encode(pod), next(iter(refusals), ""), tuple(chain.caveats), charges)
 
 
+def admit_group(manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
+    """Give a PodGroup or CompositePodGroup the priority of its PriorityClass."""
+    group = msgspec.json.decode(manifest)
+    if not isinstance(group.get("spec"), dict):
+        return Admitted(manifest)
+    resolved = dict(group["spec"])
+    chain = _Chain(resolved, related)
+    chain.set_priority()
+    if resolved.get("preemptionPolicy") != "Never":
+        # The cluster may not store the default policy on groups, and all groups of a tree must agree.
+        resolved["preemptionPolicy"] = group["spec"].get("preemptionPolicy")
+    data = msgspec.json.encode(group | {"spec": resolved})
+    return Admitted(data, next(iter(chain.refusals), ""), tuple(chain.caveats))
+
+
 class _Chain:
     """The plugins that look up a class by name, and the refusals and caveats that they find."""
 

@@ -1,0 +1,92 @@
+"""Makes the PreviewPreemption calls behind `berth preempt` and `berth why`.
+
+This module imports gRPC, so verbs import it only when they are about to call a server.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+import grpc
+
+from berth.cli import groups, preemption_text
+from berth.cli.printing import fields_of
+from berth.cli.session import Session
+from berth.cli.verdict import Verdict
+from berth.client import Client
+from berth.errors import BerthError
+from berth.v1 import preemption_pb2 as pb
+from berth.v1.group_service_pb2 import PlanGroupRequest
+from berth.v1.resources_pb2 import Diagnosis, Item
+
+Preemptor = Item | groups.Named | PlanGroupRequest
+_BLOCKED: Final = (pb.PREEMPTION_OUTCOME_UNSCHEDULABLE, pb.PREEMPTION_OUTCOME_NOT_EVALUATED)
+_LISTS: Final = ("victims", "brokenBudgets", "placements")
+"""The JSON fields that are present even if they are empty, so that scripts can iterate over them."""
+
+
+@dataclass(frozen=True, slots=True)
+class Preview:
+    """The answer as text and as JSON. `blocked` is true if the preemptor would not be placed."""
+
+    lines: Sequence[str]
+    data: dict[str, Any]
+    blocked: bool
+
+
+async def previewed(client: Client, session: Session, what: Preemptor, profile: str) -> Preview:
+    """Preview the preemption for one item or tree. Raises ServerError UNKNOWN_ITEM."""
+    answer = await _asked(client, session, what, profile)
+    return Preview(preemption_text.lines(answer), _data(answer), answer.outcome in _BLOCKED)
+
+
+def simulated(verdict: Verdict) -> Preview:
+    """Present a simulation with preemption as one preview. `simulation` in the JSON has each workload's result."""
+    total = preemption_text.merged(each.preemption for each in verdict.results())
+    if not verdict.answer.fits:
+        total.outcome = pb.PREEMPTION_OUTCOME_UNSCHEDULABLE
+    data = _data(total) | {"simulation": verdict.data()}
+    data["placements"] = [
+        {"workload": result.title, "candidate": each.candidate, "count": each.count}
+        for result in verdict.results()
+        for each in result.placements
+    ]
+    return Preview(verdict.lines(wide=True), data, not verdict.answer.fits)
+
+
+def add_previews(plain: Verdict, preempting: Verdict) -> None:
+    """Give the steps that do not fit the evictions that they cause in the same simulation with preemption."""
+    for result, other in zip(plain.answer.results, preempting.answer.results, strict=False):
+        if not result.fits and preemption_text.is_relevant(other.preemption):
+            result.preemption.CopyFrom(other.preemption)
+            drop_caveat(result.diagnosis)
+
+
+def drop_caveat(diagnosis: Diagnosis) -> None:
+    """Remove the caveat that preemption is ignored, from an answer that is shown together with a preview."""
+    diagnosis.caveats[:] = [each for each in diagnosis.caveats if preemption_text.CAVEAT not in each]
+
+
+async def summary(
+    client: Client, session: Session, what: Preemptor, profile: str
+) -> pb.PreviewPreemptionResponse | None:
+    """Return the preview for something that does not fit, or None if it adds nothing to an explanation."""
+    try:
+        answer = await _asked(client, session, what, profile)
+    except BerthError as error:
+        # An older server has no previews, and the item may have been deleted since it was explained.
+        if error.code is grpc.StatusCode.UNIMPLEMENTED or error.reason in ("UNKNOWN_ITEM", "INVALID_FIELD"):
+            return None
+        raise
+    return answer if preemption_text.is_relevant(answer) else None
+
+
+async def _asked(client: Client, session: Session, what: Preemptor, profile: str) -> pb.PreviewPreemptionResponse:
+    if not isinstance(what, tuple):
+        return await client.preview_preemption(what, profile=profile)
+    return await groups.by_name(session, what, lambda group: client.preview_preemption(group, profile=profile))
+
+
+def _data(answer: pb.PreviewPreemptionResponse) -> dict[str, Any]:
+    data = fields_of(answer)
+    return data | {name: data.get(name, []) for name in _LISTS}

@@ -1,0 +1,100 @@
+"""The request and result of PreviewPreemption, as plain values.
+
+A preemptor is the Pod, Run or tree of groups that needs capacity. A candidate is a Node or Runtime Pod.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from enum import Enum
+from typing import Final
+
+from berth_server.api.requests import GroupRef, InlineGroup, ItemRef, ReadOptions
+from berth_server.api.results import SnapshotInfo
+
+MAX_LISTED: Final = 5000
+"""The most entries in each list of victims, awaited items and budgets in a response."""
+
+
+@dataclass(frozen=True, slots=True)
+class PreviewRequest:
+    """Asks what would be evicted for a preemptor. A member of a group stands for its whole tree."""
+
+    what: ItemRef | GroupRef | InlineGroup
+    read: ReadOptions = field(default_factory=ReadOptions)
+
+
+class PreviewOutcome(Enum):
+    """Whether the preemptor gets its capacity, and how. See PreemptionOutcome in the proto."""
+
+    FITS = "Fits"
+    EVICTS = "Evicts"
+    WAITS = "Waits"
+    UNSCHEDULABLE = "Unschedulable"
+    NOT_EVALUATED = "NotEvaluated"
+    SCHEDULED = "Scheduled"
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class Victim:
+    """An item that must go before the preemptor fits."""
+
+    namespace: str
+    name: str
+    kind: str
+    uid: str
+    candidate: str
+    priority: int
+    unit: str = ""
+    """The `Kind/name` of the group with which the item is evicted, or empty."""
+    owner: str = ""
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class BrokenBudget:
+    """A PodDisruptionBudget that allows fewer evictions than the preemption needs."""
+
+    namespace: str
+    name: str
+    allowed: int
+    evictions: int
+
+
+@dataclass(frozen=True, slots=True)
+class Evictions:
+    """What a preemption takes from others. Redaction shortens the lists and keeps the counts."""
+
+    victims: Sequence[Victim] = ()
+    victim_count: int = 0
+    awaited: Sequence[Victim] = ()
+    awaited_count: int = 0
+    budgets: Sequence[BrokenBudget] = ()
+    budget_count: int = 0
+    violations: int = 0
+    """The number of evictions beyond a budget."""
+
+
+@dataclass(frozen=True, slots=True)
+class PreemptorPlacement:
+    """The candidate to which the preemptor, or one of its members, would go."""
+
+    kind: str
+    namespace: str
+    name: str
+    candidate: str
+
+
+@dataclass(frozen=True, slots=True)
+class PreviewResult:
+    """What a preemption would do."""
+
+    snapshot: SnapshotInfo
+    title: str
+    outcome: PreviewOutcome
+    reason: str = ""
+    message: str = ""
+    priority: int = 0
+    evictions: Evictions = field(default_factory=Evictions)
+    placements: Sequence[PreemptorPlacement] = ()
+    unplaced: int = 0
+    caveats: Sequence[str] = ()
+    notes: Sequence[str] = ()

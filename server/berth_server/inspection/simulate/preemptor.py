@@ -1,0 +1,120 @@
+"""Preempts on the fork of a simulation, for the copies that do not fit.
+
+Only items that run in the real cluster are victims, so a later step never undoes an earlier one. Victims are not placed
+again.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Mapping
+from copy import copy
+from dataclasses import replace
+
+from berth_server.api.preemption import PreviewOutcome, PreviewResult
+from berth_server.api.results import SnapshotInfo
+from berth_server.api.simulation import StepResult
+from berth_server.framework.engine import Engine
+from berth_server.groups.algorithm.context import PlacementContext
+from berth_server.groups.algorithm.evaluation import evaluate
+from berth_server.groups.algorithm.filling import Explain
+from berth_server.groups.model.assembly import ReadyTree
+from berth_server.groups.model.outcome import Outcome, Placed, Verdict
+from berth_server.groups.model.tree import Leaf, Tree, leaves
+from berth_server.inspection.preemption.bill import NO_BUDGETS, Bill
+from berth_server.inspection.simulate.budget import Budget
+from berth_server.objects.item import Item
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.preemption.planner import NoPreemption, Preemption, PreemptionPlanner
+from berth_server.state.fork import Fork
+from berth_server.state.trial import Trial
+
+
+class Preemptor:
+    """Evicts for the steps of one simulation. Its methods raise LimitReachedError, and then evict nothing."""
+
+    def __init__(
+        self, planner: PreemptionPlanner, reader: Reader, fork: Fork, engines: Mapping[str, Engine], budget: Budget
+    ) -> None:
+        """`planner` is the server's, and provides the options. `reader` must read the fork."""
+        flight = planner.in_flight()
+        self._spent = Counter(flight.spent)
+        self._reader = reader = copy(reader)
+        reader.engines = {"": engines}
+        self._planner = replace(planner, reader=reader, in_flight=lambda: replace(flight, spent=self._spent))
+        self._fork = fork
+        self._engines = engines
+        self._budget = budget
+        self._bills: dict[str, Bill] = {}
+        """By step, across all copies."""
+        self._priorities: dict[str, int] = {}
+
+    async def for_item(self, step: StepResult, item: Item) -> Placed | None:
+        """Evict for an item that does not fit. Return its placement, or None if nothing was evicted."""
+        named = replace(item, uid=item.uid or "simulation:preemptor")
+        plan = await self._planner.for_item(named, pause=self._budget.pause_within_limits)
+        if not self._is_possible(step, item.priority, plan):
+            return None
+        assert isinstance(plan, Preemption)
+        cycle, candidate = self._without(plan).cycle(item), plan.placed[0].candidate
+        placed = Placed(item, candidate, cycle.reserve(cycle.view.columns.row_of_uid[candidate]))
+        await self._evict(step, plan)
+        return placed
+
+    async def for_tree(self, step: StepResult, ready: ReadyTree, before: Outcome, explain: Explain) -> Outcome:
+        """Evict for the members that `before` does not place. Return the outcome of the whole tree afterwards."""
+        if before.verdict in (Verdict.ERROR, Verdict.UNRESOLVABLE):
+            return before
+        if len(before.placed) == sum(len(leaf.pending) for leaf in leaves(ready.tree)):
+            return before
+        plan = await self._planner.for_tree(ready, pause=self._budget.pause_within_limits, after=before)
+        if not self._is_possible(step, ready.objects[ready.tree.uid].priority, plan):
+            return before
+        assert isinstance(plan, Preemption)
+        # As in a real preemption, the members are nominated, and an ordinary evaluation then places them.
+        names = {each.item.uid: self._fork.candidates[each.candidate].name for each in (*before.placed, *plan.placed)}
+        nominated = _with_members(ready.tree, lambda item: replace(item, nominated=names.get(item.uid, "")))
+        after = await evaluate(self._without(plan), nominated, explain)
+        if len(after.placed) <= len(before.placed):
+            return before
+        await self._evict(step, plan)
+        return after
+
+    def described(self, step: StepResult, snapshot: SnapshotInfo) -> StepResult:
+        """Add the preemptions of a step to its result, if it needed any."""
+        bill = self._bills.get(key := _key(step))
+        if bill is None:
+            return step
+        outcome = PreviewOutcome.FITS if step.fits and step.group is not None else PreviewOutcome.UNSCHEDULABLE
+        found = bill.describe(PreviewResult(snapshot, step.title, outcome, priority=self._priorities[key]))
+        if found.evictions.victims and not all(self._planner.knows_budgets(pool.kind) for pool in step.pools):
+            step = replace(step, caveats=(*step.caveats, NO_BUDGETS))
+        return replace(step, preemption=found)
+
+    def _is_possible(self, step: StepResult, priority: int, plan: Preemption | NoPreemption) -> bool:
+        self._priorities[_key(step)] = priority
+        bill = self._bills.setdefault(_key(step), Bill())
+        bill.refusal = plan if isinstance(plan, NoPreemption) else None
+        return bill.refusal is None
+
+    def _without(self, plan: Preemption) -> PlacementContext:
+        """Return a context without the victims. Unlike a deletion from the fork, it also frees their devices."""
+        trial = Trial(self._fork)
+        for item in (*plan.items, *plan.awaited):
+            trial.remove(item.uid)
+        return PlacementContext(self._fork, self._engines, self._reader.kinds, trial, self._budget.pause_within_limits)
+
+    async def _evict(self, step: StepResult, plan: Preemption) -> None:
+        await self._bills[_key(step)].add(self._fork, plan, self._budget.pause)
+        self._spent.update({(use.budget.uid, use.budget.version): use.evictions for use in plan.budgets})
+        async for item in self._budget.pause.each([*plan.items, *plan.awaited]):
+            self._fork.delete(item.uid)
+
+
+def _key(step: StepResult) -> str:
+    """Identify a step. The items that a drain evicts have no field, and are identified by their title."""
+    return step.step.field or step.title
+
+
+def _with_members(tree: Tree, change: Callable[[Item], Item]) -> Tree:
+    if isinstance(tree, Leaf):
+        return replace(tree, pending=tuple(map(change, tree.pending)))
+    return replace(tree, children=tuple(_with_members(child, change) for child in tree.children))

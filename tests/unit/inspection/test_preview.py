@@ -1,0 +1,175 @@
+"""PreviewPreemption and Simulate with `preempt`, from the SDK's messages to the redacted response."""
+
+import asyncio
+
+import pytest
+
+import berth
+from berth import whatif
+from berth.v1 import preemption_pb2 as pb
+from berth.v1.simulation_pb2 import SimulateRequest
+from berth_server.auth.authorizing import AuthorizingInspection
+from berth_server.objects.access import Right
+from berth_server.placement.context import steps
+from berth_server.rpc.codec.preemption import preview_request, preview_response
+from berth_server.rpc.codec.simulation import simulate_question, simulate_response
+from testkit.builders import metadata, run
+from testkit.group_objects import member_pod, pod_group, stage
+from testkit.pods import budget_json, node_json, pod_json
+from testkit.simulating import observable
+
+URGENT = {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": metadata("urgent", "", "u", 1)}
+FULL = [
+    URGENT | {"value": 9},
+    URGENT | {"metadata": metadata("polite", "", "p", 1), "value": 9, "preemptionPolicy": "Never"},
+    *(node_json(name) for name in ("n1", "n2")),
+    pod_json("low", cpu="2", on="n1"),
+    pod_json("secret", cpu="2", on="n2", priority=1, namespace="other"),
+]
+JOB = berth.pod("job", namespace="ns")
+GANG = berth.pod_group("g", namespace="ns")
+
+
+def manifest(name="new", **spec):
+    pod = pod_json(name, cpu="2", **spec)
+    return {"kind": "Pod", "metadata": {"name": name, "namespace": "ns"}, "spec": pod["spec"]}
+
+
+def job(priority_class, size=2):
+    template = {"spec": manifest(priorityClassName=priority_class)["spec"]}
+    spec = {"parallelism": size, "scheduling": {"schedulingPolicy": {"gang": {}}}, "template": template}
+    return berth.inline_group({"kind": "Job", "metadata": {"name": "j", "namespace": "ns"}, "spec": spec})
+
+
+def gang(minimum, size, **spec):
+    return [pod_group("g", minimum, priority=9, **spec), *(member_pod(f"m{at}", cpu="2") for at in range(size))]
+
+
+async def preview(inspection, what):
+    step = whatif.step(what)
+    request = pb.PreviewPreemptionRequest(**{(field := step.WhichOneof("what")): getattr(step, field)})
+    return preview_response(await inspection.preview_preemption(preview_request(request, deadline=None)))
+
+
+async def simulate(inspection, *what, **more):
+    request = SimulateRequest(steps=what, preempt=True, **more)
+    return simulate_response(await inspection.simulate(simulate_question(request, deadline=None)))
+
+
+def told(answer):
+    outcome = pb.PreemptionOutcome.Name(answer.outcome).removeprefix("PREEMPTION_OUTCOME_")
+    return " ".join(filter(None, [outcome, answer.reason, *(each.name for each in answer.victims)]))
+
+
+FREE = node_json("n3")
+CASES = {
+    "pod": ([pod_json("job", priority=9)], JOB, "EVICTS low", 1),
+    "other-scheduler": ([pod_json("job", priority=9, scheduler="other")], JOB, "EVICTS low", 1),
+    "gated": ([pod_json("job", priority=9, gates=["quota"])], JOB, "EVICTS low", 1),
+    "fits": ([pod_json("job", priority=9), FREE], JOB, "FITS", 1),
+    "waits": ([pod_json("job", priority=9), FREE, pod_json("x", cpu="2", on="n3", terminating=True)], JOB, "WAITS", 1),
+    "bound": ([pod_json("job", on="n1")], JOB, "SCHEDULED AlreadyAssigned", 0),
+    "ended": ([pod_json("job", phase="Failed")], JOB, "NOT_EVALUATED Terminal", 0),
+    "lowest": ([pod_json("job")], JOB, "UNSCHEDULABLE NoLowerPriority", 0),
+    "empty-pool": ([run("r")], berth.run("r", namespace="ns"), "UNSCHEDULABLE NoLowerPriority", 0),
+    "manifest": ([], manifest(priorityClassName="urgent"), "EVICTS low", 1),
+    "manifest-never": ([], manifest(priorityClassName="polite"), "UNSCHEDULABLE PolicyNever", 0),
+    "job-manifest": ([], job("urgent"), "EVICTS low secret", 2),
+    "job-manifest-never": ([], job("polite"), "UNSCHEDULABLE PolicyNever", 0),
+    "member-manifest": (gang(2, 1), manifest(schedulingGroup={"podGroupName": "g"}), "EVICTS low secret", 2),
+    "gang": (gang(2, 2), GANG, "EVICTS low secret", 2),
+    "member": (gang(2, 2), berth.pod("m1", namespace="ns"), "EVICTS low secret", 2),
+    "gang-too-large": (gang(3, 3), GANG, "UNSCHEDULABLE NotHelpful", 0),
+    "gang-incomplete": (gang(2, 1), GANG, "NOT_EVALUATED WaitingForGroupMembers", 0),
+    "surplus": ([*gang(1, 2), FREE], GANG, "EVICTS low", 2),
+    "surplus-never": ([*gang(1, 2, preemptionPolicy="Never"), FREE], GANG, "FITS PolicyNever", 1),
+}
+
+
+@pytest.mark.parametrize(("objects", "what", "expected", "placed"), CASES.values(), ids=CASES)
+async def test_a_preview_changes_nothing_and_agrees_with_a_simulation(objects, what, expected, placed):
+    harness = await stage(*FULL, *objects)
+    before = observable(harness)
+    answer = await preview(harness.inspector, what)
+    assert (told(answer), len(answer.placements)) == (expected, placed)
+    (result,) = (await simulate(harness.inspector, whatif.step(what))).results
+    assert list(result.preemption.victims) == list(answer.victims)
+    assert sum(each.count for each in result.placements) == placed
+    assert observable(harness) | {"cached classes": None} == before | {"cached classes": None}
+
+
+async def test_a_priority_class_that_is_not_found_is_a_caveat():
+    inspector = (await stage(*FULL)).inspector
+    for what in (manifest(priorityClassName="typo"), job("typo")):
+        assert any("PriorityClass typo" in each for each in (await preview(inspector, what)).caveats)
+
+
+async def test_copies_use_up_a_budget_and_never_evict_an_earlier_step():
+    objects = [node_json(f"n{at}") for at in range(3)] + [budget_json(allowed=1)]
+    objects += [pod_json(f"low{at}", cpu="2", on=f"n{at}") for at in range(2)]
+    inspector = (await stage(*objects)).inspector
+    first, second = (await simulate(inspector, whatif.step(manifest()), whatif.step(manifest(priority=9), 3))).results
+    assert (first.fits, first.HasField("preemption"), second.placed) == (True, False, 2)
+    assert (told(second.preemption), second.preemption.budget_violations) == ("EVICTS NotHelpful low0 low1", 1)
+    assert list(second.preemption.broken_budgets) == [pb.BrokenBudget(namespace="ns", name="b", allowed=1, evictions=2)]
+    assert not second.diagnosis.caveats
+
+
+class Rights:
+    """An authorizer whose caller may list items only in some namespaces, and may do everything else."""
+
+    def __init__(self, *listable):
+        self._listable = listable
+
+    async def check(self, _):
+        pass
+
+    async def allows(self, right: Right):
+        return right.resource != "items" or right.namespace in self._listable
+
+
+@pytest.mark.parametrize(
+    ("listable", "named"), [((), []), (("ns",), ["low"]), (("",), ["low", "secret"])], ids=["none", "own", "all"]
+)
+async def test_victims_in_other_namespaces_are_only_counted(listable, named):
+    going = [FREE, pod_json("secret-going", cpu="2", on="n3", namespace="other", terminating=True)]
+    harness = await stage(*FULL, *going, *gang(3, 3), budget_json("secret-budget", namespace="other"))
+    inspection = AuthorizingInspection(harness.inspector, Rights(*listable))
+    direct, simulated = await preview(inspection, GANG), await simulate(inspection, whatif.step(GANG))
+    for whole, answer in ((direct, direct), (simulated, simulated.results[0].preemption)):
+        assert [each.name for each in answer.victims] == named
+        assert (answer.victim_count, answer.awaited_count, answer.broken_budget_count) == (2, 1, 1)
+        assert ("secret" in str(whole)) == ('"other"' in str(whole)) == ("secret" in named)
+
+
+async def test_the_victims_of_a_drain_are_redacted_too():
+    harness = await stage(*FULL, FREE, pod_json("moved", cpu="2", on="n3", priority=9))
+    inspection = AuthorizingInspection(harness.inspector, Rights())
+    (result,) = (await simulate(inspection, changes=[whatif.drain(whatif.node("n3"))])).evicted
+    assert (result.fits, result.preemption.victim_count, list(result.preemption.victims)) == (True, 1, [])
+
+
+CHANGES = {
+    "victim-deleted": lambda state: state.remove_item("ns/low"),
+    "node-deleted": lambda state: state.remove_candidate("node/n1"),
+    "member-deleted": lambda state: state.remove_item("ns/m1"),
+    "group-deleted": lambda state: state.remove_group("PodGroup/ns/g"),
+}
+
+
+@pytest.mark.parametrize("change", CHANGES.values(), ids=CHANGES)
+async def test_the_cluster_may_change_between_any_two_steps(monkeypatch, change):
+    """The preview still answers, and never shows evictions for a part of a gang."""
+    monkeypatch.setattr(steps, "STEP_SECONDS", 0.0)
+    for delay in range(1, 200, 3):
+        harness = await stage(*FULL, *gang(2, 2))
+        task = asyncio.ensure_future(preview(harness.inspector, GANG))
+        for _ in range(delay):
+            await asyncio.sleep(0)
+        if task.done():
+            assert delay > 1
+            return
+        change(harness.service.state)
+        answer = await task
+        assert answer.outcome != pb.PREEMPTION_OUTCOME_EVICTS or len(answer.placements) == 2
+    pytest.fail("the preview did not end")
