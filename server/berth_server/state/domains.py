@@ -6,6 +6,7 @@ domains once for each label key, and caches them until a candidate's labels chan
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 
 import numpy as np
 from numpy.typing import NDArray
@@ -18,7 +19,7 @@ from berth_server.state.pool import Int64s
 ABSENT = -1
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Domains:
     """The domains of one label key."""
 
@@ -27,22 +28,29 @@ class Domains:
     values: Mapping[str, int]
     """Label value -> code."""
 
-    @property
+    @cached_property
     def present(self) -> NDArray[np.bool_]:
-        """A mask of the rows that have the label."""
-        return self.codes >= 0
+        """A read-only mask of the rows that have the label."""
+        mask = self.codes >= 0
+        mask.flags.writeable = False
+        return mask
+
+    @cached_property
+    def _slots(self) -> NDArray[np.intp]:
+        """`codes`, with one more domain after the last for the rows without the label."""
+        return np.where(self.present, self.codes, len(self.values)).astype(np.intp)
 
     def sums(self, amounts: Int64s, included: NDArray[np.bool_] | None = None) -> Int64s:
         """Return the sum of `amounts` by domain, over the rows that have the label and are `included`."""
-        rows = self.codes >= 0 if included is None else (self.codes >= 0) & included
+        rows = (amounts if included is None else amounts * included).nonzero()[0]
         # bincount sums in float64, which is exact here because counts are far below 2^53.
-        return np.bincount(self.codes[rows], amounts[rows], len(self.values)).astype(np.int64)
+        return np.bincount(self._slots[rows], amounts[rows], len(self.values) + 1)[:-1].astype(np.int64)
 
     def spread(self, by_domain: Int64s) -> Int64s:
         """Return for each row the amount of its domain; 0 where the label is missing."""
-        if not self.values:
-            return np.zeros(len(self.codes), np.int64)
-        return np.where(self.codes >= 0, by_domain[self.codes], 0)
+        padded = np.zeros(len(by_domain) + 1, np.int64)
+        padded[:-1] = by_domain
+        return padded.take(self._slots)
 
 
 def domains_of(candidates: Sequence[Candidate], key: str) -> Domains:
