@@ -17,13 +17,13 @@ from benchmarks.gang_driving import gang_driving
 from benchmarks.gang_steps import gang_steps
 from benchmarks.gangs import gangs
 from benchmarks.history import history
+from benchmarks.hopeless_gang import hopeless_gang
 from benchmarks.latency import latency
 from benchmarks.linting import linting
 from benchmarks.lists import lists
 from benchmarks.measure import Figure, yardstick
 from benchmarks.memory import memory
 from benchmarks.plugins import plugins
-from benchmarks.pod_driving import pod_driving
 from benchmarks.remote_driving import remote_driving
 from benchmarks.serving import serving
 from benchmarks.simulating import simulating
@@ -54,7 +54,7 @@ SUITES: dict[str, Callable[[], Iterable[Figure]]] = {
     "remote": remote_driving,
     "latency": latency,
     "crowding": crowding,
-    "pods": pod_driving,
+    "hopeless-gang": hopeless_gang,
     "gang-driving": gang_driving,
     "linting": linting,
     "starting": starting,
@@ -88,6 +88,8 @@ def _judge(figure: Figure, limit: dict[str, Any] | None, figures: dict[str, floa
     if limit is None:
         return "", True
     of = limit.get("of")
+    if of and of not in figures:
+        return f"not checked: needs {of}", True
     value = figure.value / figures[of] if of else figure.value
     holds = limit.get("at_least", value) <= value <= limit.get("at_most", value)
     wanted = ", ".join(f"{name.replace('_', ' ')} {limit[name]}" for name in ("at_least", "at_most") if name in limit)

@@ -99,11 +99,9 @@
 - name: Plan with reserve, unary, 32 callers
   goal: ">= 3,000/s"
 - name: PlanBatch of 64, plans
-  goal: ">= 10,000/s"
   limit: {at_least: 2.0, of: "Plan with reserve, unary, 32 callers"}
 - name: plans on a stream, 64 a message
-  goal: ">= 10,000/s"
-  limit: {at_least: 0.08, of: yardstick}
+  limit: {at_least: 0.28, of: "decision and reservation, class seen, 5,000 candidates"}
 - name: plans on a stream, StreamClient, 256 callers
 - name: status writes alone, embedded store
 - name: driver in process, placements
@@ -186,29 +184,11 @@
 - name: loop lag beside 32 callers of Score, p99
   goal: "<= 20 ms"
   limit: {at_least: 0.5, of: "loop lag of the driver alone, p99"}
-- name: bindings alone, real API server
-- name: Berth, 2,000 Pods on 1,000 Nodes
-  limit: {at_least: 0.6, of: "bindings alone, real API server"}
-- name: Berth, share of the bindings alone
-  goal: ">= 60 %"
-- name: kube-scheduler 1.37.2, 2,000 Pods on 1,000 Nodes
-- name: kube-scheduler 1.37.2, share of the bindings alone
-- name: Berth, 20 gangs of 100
-- name: Berth, 20 gangs of 100, of a bare loop
-  goal: ">= 60 %"
-  limit: {at_least: 0.6}
-- name: kube-scheduler 1.38, 20 gangs of 100
-- name: kube-scheduler 1.38, 20 gangs of 100, of a bare loop
-- name: kube-scheduler 1.38, 20 gangs of 100, first bind
-- name: Berth, 4 rack gangs of 500
-- name: Berth, 4 rack gangs of 500, of a bare loop
-  goal: ">= 60 %"
-  limit: {at_least: 0.6}
-- name: kube-scheduler 1.38, 4 rack gangs of 500
-- name: kube-scheduler 1.38, 4 rack gangs of 500, of a bare loop
-- name: kube-scheduler 1.38, 4 rack gangs of 500, first bind
-- name: Berth, rack gang of 1,000 Runs
-- name: Berth, rack gang of 1,000 Runs, of a bare loop
+- name: one Pod on an idle queue
+- name: one Pod behind a hopeless gang of 64
+  limit: {at_most: 5, of: one Pod on an idle queue}
+- name: rack gang of 1,000 Runs
+- name: rack gang of 1,000 Runs, of a bare loop
   goal: ">= 60 %"
   limit: {at_least: 0.6}
 - name: lint, 10,000 groups in one YAML file

@@ -15,13 +15,13 @@ from testkit.cluster.processes import CRDS, Cluster, running
 from testkit.e2e.process import ANY_PORT, process
 
 
-def on_api_server(measure: Callable[[Cluster], Coroutine[Any, Any, list[Figure]]]) -> list[Figure]:
+def on_api_server(measure: Callable[[Cluster], Coroutine[Any, Any, list[Figure]]], *flags: str) -> list[Figure]:
     """Run `measure` on a new API server. If its binaries are missing, print a message and return no figures."""
     binaries = find()
     if binaries is None:
         print(MISSING, file=sys.stderr)
         return []
-    with tempfile.TemporaryDirectory() as folder, running(binaries, Path(folder), CRDS) as cluster:
+    with tempfile.TemporaryDirectory() as folder, running(binaries, Path(folder), CRDS, flags=flags) as cluster:
         return uvloop.run(measure(cluster))
 
 

@@ -16,17 +16,9 @@ from benchmarks.peers import pods, report, timing
 from benchmarks.peers.case import Case, World
 from benchmarks.peers.timing import Result
 from testkit.cluster.binaries import MISSING, find, require
-from testkit.cluster.gates import workload_flags
 from testkit.cluster.processes import CRDS, Cluster, running
 
-CASES: Final = {
-    case.key: case
-    for module in (
-        pods,
-        # More modules with CASES go here.
-    )
-    for case in module.CASES
-}
+CASES: Final = {case.key: case for module in (pods,) for case in module.CASES}
 
 
 def main() -> int:
@@ -79,7 +71,7 @@ def _bare_rate(scale: float, rounds: int) -> float:
 @contextmanager
 def _saved(world: World) -> Iterator[Cluster]:
     """Run a new cluster with the world in it, and back up its data."""
-    flags = (*workload_flags(), "--disable-admission-plugins=TaintNodesByCondition")
+    flags = timing.API_SERVER_FLAGS
     with tempfile.TemporaryDirectory() as folder, running(require(), Path(folder), CRDS, flags=flags) as cluster:
         uvloop.run(timing.create(cluster, world))
         cluster.save()

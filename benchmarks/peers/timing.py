@@ -19,11 +19,13 @@ from benchmarks.peers.case import NAMESPACE, Case, World, nodes, pod, priority_c
 from benchmarks.peers.schedulers import Scheduler, cpu_seconds, peak_bytes
 from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH
 from testkit.cluster.api import JSON, Api, admin
+from testkit.cluster.gates import workload_flags
 from testkit.cluster.kruntimes import in_parallel
 from testkit.cluster.processes import Cluster
 from testkit.cluster.rate import AT_ONCE
 
 PODS: Final = f"/api/v1/namespaces/{NAMESPACE}/pods"
+API_SERVER_FLAGS: Final = (*workload_flags(), "--disable-admission-plugins=TaintNodesByCondition")
 MARKER: Final = "marker-0"
 PATIENCE: Final = 900
 IDLE_SHARE: Final = 0.05
@@ -52,13 +54,15 @@ class _Spec(msgspec.Struct, rename="camel"):
     node_name: str
 
 
-class _Pod(msgspec.Struct):
+class BoundPod(msgspec.Struct):
+    """The fields that the watch decodes."""
+
     metadata: _Metadata
     spec: _Spec
 
 
 class _Event(msgspec.Struct):
-    object: _Pod
+    object: BoundPod
 
 
 async def create(cluster: Cluster, world: World) -> None:
@@ -71,19 +75,19 @@ async def create(cluster: Cluster, world: World) -> None:
     objects = [priority_class("marker", 1_000_000), node, *world.cluster, *world.pods, marker]
     async with admin(cluster) as api:
         for _, same_kind in groupby(objects, key=lambda each: each["kind"]):
-            await in_parallel(_create(api, each) for each in same_kind)
+            await in_parallel(create_object(api, each) for each in same_kind)
 
 
 async def run(cluster: Cluster, case: Case, world: World, scheduler: Scheduler) -> Result:
     """Run the scheduler until it has bound all Pods of the world, and check its result."""
     wanted = {each["metadata"]["name"] for each in world.pods}
     placed: dict[str, str] = {}
-    async with admin(cluster) as api, case.beside(api), _bindings(api) as bindings:
+    async with admin(cluster) as api, case.beside(api), watching_bindings(api) as bindings:
         with scheduler(cluster, case.config) as pids:
             async with asyncio.timeout(PATIENCE):
-                await _until_bound(bindings, {MARKER}, placed)
+                await until_bound(bindings, {MARKER}, placed)
                 began, cpu_before, early = time.monotonic(), cpu_seconds(pids), len(wanted & placed.keys())
-                await _until_bound(bindings, wanted, placed)
+                await until_bound(bindings, wanted, placed)
                 rate = (len(wanted) - early) / (time.monotonic() - began)
                 cpu = (await _cpu_when_idle(pids) - cpu_before) / (len(wanted) - early)
             memory = peak_bytes(pids)
@@ -97,14 +101,15 @@ async def bare_rate(cluster: Cluster, world: World) -> float:
     """Return the Pods per second of a loop that only sends bindings. It decides nothing and writes no Event."""
     names = {each["metadata"]["name"] for each in world.pods}
     binding = {"apiVersion": "v1", "kind": "Binding", "target": {"kind": "Node", "name": "marker"}}
-    async with admin(cluster) as api, _bindings(api) as bindings:
+    async with admin(cluster) as api, watching_bindings(api) as bindings:
         began = time.monotonic()
         writes = (api.send("POST", f"{PODS}/{name}/binding", {**binding, "metadata": {"name": name}}) for name in names)
-        await asyncio.gather(in_parallel(writes, AT_ONCE), _until_bound(bindings, names, {}))
+        await asyncio.gather(in_parallel(writes, AT_ONCE), until_bound(bindings, names, {}))
         return len(names) / (time.monotonic() - began)
 
 
-async def _create(api: Api, raw: JSON) -> None:
+async def create_object(api: Api, raw: JSON) -> None:
+    """Create an object of any kind, and then write its status."""
     version, kind, metadata = raw["apiVersion"], raw["kind"].lower(), raw["metadata"]
     root = f"/apis/{version}" if "/" in version else f"/api/{version}"
     scope = f"/namespaces/{metadata['namespace']}" if "namespace" in metadata else ""
@@ -117,7 +122,7 @@ async def _create(api: Api, raw: JSON) -> None:
 
 
 @asynccontextmanager
-async def _bindings(api: Api) -> AsyncIterator[AsyncIterator[_Pod]]:
+async def watching_bindings(api: Api) -> AsyncIterator[AsyncIterator[BoundPod]]:
     """Watch the Pods that have a Node, from now on."""
     version = (await api.send("GET", f"{PODS}?limit=1"))["metadata"]["resourceVersion"]
     params = {"watch": "1", "fieldSelector": "spec.nodeName!=", "resourceVersion": version}
@@ -126,7 +131,8 @@ async def _bindings(api: Api) -> AsyncIterator[AsyncIterator[_Pod]]:
         yield (decode(line).object async for line in response.content)
 
 
-async def _until_bound(bindings: AsyncIterator[_Pod], names: Iterable[str], placed: dict[str, str]) -> None:
+async def until_bound(bindings: AsyncIterator[BoundPod], names: Iterable[str], placed: dict[str, str]) -> None:
+    """Wait until the named Pods are bound. Record the Node of every Pod that is seen in `placed`."""
     waiting = set(names) - placed.keys()
     while waiting:
         bound = await anext(bindings)

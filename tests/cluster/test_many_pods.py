@@ -1,10 +1,10 @@
-"""Binds 2,000 Pods to 1,000 Nodes on a real API server. `make bench` measures the speed."""
+"""Binds 2,000 Pods to 1,000 Nodes on a real API server. `make bench-peers` measures the speed."""
 
 import pytest
 
 from testkit.cluster.api import admin
 from testkit.cluster.berth import serving
-from testkit.cluster.pod_rate import PODS, check_bound, create_nodes, create_pods
+from testkit.cluster.many_pods import PODS, check_bound, create_nodes, create_pods
 from testkit.cluster.processes import Cluster
 from testkit.cluster.rate import placing_rate
 from tests.cluster.test_pods import SCHEDULER, SCHEDULING
