@@ -70,7 +70,7 @@ class Comparison:
             self.caveats.update(diagnosis.caveats)
             # kube-scheduler runs without preemption here, so that caveat excuses no difference.
             if caveats := {each.partition(" ")[0] for each in diagnosis.caveats} - {"DefaultPreemption"}:
-                found = _check_caveats(caveats, pod, current, feasible - ours.feasible)
+                found = _check_caveats(caveats, pod, feasible - ours.feasible)
             else:
                 found = self._compare(ours, diagnosis, feasible, node, service.decide(*where))
             if found:
@@ -120,29 +120,15 @@ class Comparison:
                     await self._objects.create(volume)
 
 
-def _check_caveats(caveats: set[str], pod: JSON, objects: list[JSON], missed: set[str]) -> str:
+def _check_caveats(caveats: set[str], pod: JSON, missed: set[str]) -> str:
     """Describe a caveat that the Pod does not justify, or the feasible Nodes that Berth rejected in spite of one."""
-    spec, metadata = pod["spec"], pod["metadata"]
-    names = {_claim_name(pod, volume) for volume in spec.get("volumes", ())}
-    has_unbound = any(
-        (each["kind"], each["metadata"].get("namespace")) == ("PersistentVolumeClaim", metadata["namespace"])
-        and each["metadata"]["name"] in names
-        and each["status"]["phase"] != "Bound"
-        for each in objects
-    )
+    spec = pod["spec"]
     has_extended = any(EXTENDED in each["resources"].get("limits", ()) for each in spec["containers"])
-    justified = {"VolumeBinding": has_unbound, "DynamicResources": has_extended or "resourceClaims" in spec}
+    justified = {"DynamicResources": has_extended or "resourceClaims" in spec}
     if needless := sorted(each for each in caveats if not justified.get(each)):
         return f"nothing in the Pod justifies the caveats {needless}."
     # A rule that Berth skips can only reject more Nodes. Only a DeviceClass can add capacity.
     return f"Berth rejects the feasible Nodes {sorted(missed)}." if missed and not has_extended else ""
-
-
-def _claim_name(pod: JSON, volume: JSON) -> str | None:
-    if "ephemeral" in volume:
-        return f"{pod['metadata']['name']}-{volume['name']}"
-    name: str | None = volume.get("persistentVolumeClaim", {}).get("claimName")
-    return name
 
 
 def _has_failed(condition: JSON) -> bool:

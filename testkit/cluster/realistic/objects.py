@@ -45,11 +45,14 @@ class Objects:
 
     async def begin(self) -> None:
         """Discover the kinds, and create the objects that all worlds share."""
+        await self.discover()
+        for each in SHARED:
+            await self.create(each)
+
+    async def discover(self) -> None:
         for root in ("/api/v1", *(f"/apis/{version}" for version in (*_VERSIONS, *_MORE_VERSIONS))):
             resources = (await self._api.send("GET", root))["resources"]
             self.served |= {each["kind"]: (root, each["name"]) for each in resources if "/" not in each["name"]}
-        for each in SHARED:
-            await self.create(each)
 
     async def create(self, raw: JSON) -> None:
         await self._api.send("POST", self._collection(raw), raw)

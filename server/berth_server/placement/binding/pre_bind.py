@@ -66,12 +66,15 @@ class PreBinder:
 
         The attempt lasts until the task ends, even if its driver calls Done earlier.
         """
-        clock = self._reader.clock
+        clock, loop = self._reader.clock, asyncio.get_running_loop()
         for each in held:
             self._reservations.pre_bind(each, clock.monotonic() + TIMEOUT_SECONDS)
 
+        def nominate() -> None:
+            self._keep(loop.create_task(self._nominate(held), name=f"nominate for {name}"))
+
         async def run() -> T:
-            timer = clock.call_at(clock.monotonic() + NOMINATE_SECONDS, lambda: self._spawn(self._nominate(held), name))
+            timer = clock.call_at(clock.monotonic() + NOMINATE_SECONDS, nominate)
             try:
                 result = await work
             finally:
@@ -81,7 +84,8 @@ class PreBinder:
             return result
 
         self._attempts.retain(attempt_id)
-        task = self._spawn(run(), name)
+        task = loop.create_task(run(), name=name)
+        self._keep(task)
         task.add_done_callback(lambda _: work.close())  # in case the task was cancelled before it started
         return task
 
@@ -130,11 +134,9 @@ class PreBinder:
         except PluginError:
             self._telemetry.log.exception("internal error during a rollback", run_uid=item.uid)
 
-    def _spawn(self, work: Coroutine[Any, Any, T], name: str) -> asyncio.Task[T]:
-        task = asyncio.create_task(work, name=name)
+    def _keep(self, task: asyncio.Task[Any]) -> None:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
-        return task
 
     async def _nominate(self, held: Sequence[Reservation]) -> None:
         """Write on each item where it will go and what it waits for. A write that fails is not repeated."""

@@ -10,6 +10,7 @@ from berth_server.kube.memory.mergepatch import merge_patch
 from testkit.builders import Json, ago
 from testkit.harness import Harness
 from testkit.pods import claim_json, class_json, named, node_json, node_of, pod_json, stage
+from testkit.volumes import STATIC, capacity_report, complete, free_volume, reporting_driver, waiting_claim
 
 HOST: Final = "kubernetes.io/hostname"
 DB: Final = {"labelSelector": {"matchLabels": {"app": "db"}}, "topologyKey": HOST}
@@ -101,6 +102,23 @@ def waits_for(harness: Harness, name: str) -> Sequence[str]:
 WEB: Final = pod_json("there", on="n1", labels={"app": "web"})
 EMPTY_ZONE: Final = node_json("n2", labels={"zone": "b"}, unschedulable=True)
 ZONED: Final = node_json(labels={"zone": "a"})
+
+
+def completed_after(new: Json) -> Callable[[Harness], Awaitable[None]]:
+    """Create an object, and act as the volume controller once the Pod has chosen a volume."""
+
+    async def cure(harness: Harness) -> None:
+        harness.put(new)
+        for _ in range(2):
+            await harness.drive()
+            await harness.rest()
+        await complete(harness.api)
+        harness.pump()
+        await harness.rest()
+
+    return cure
+
+
 CASES: Final = [
     ("InvalidNode", [node_json(taints={})], {}, node({"spec": {"taints": None}})),
     ("NodeUnschedulable", [node_json(unschedulable=True)], {}, node({"spec": {"unschedulable": None}})),
@@ -156,6 +174,18 @@ CASES: Final = [
         ],
         {"volumes": CLAIM},
         made(csi_node(1)),
+    ),
+    (
+        "NoVolumeToBind",
+        [node_json(), class_json(provisioner=STATIC), waiting_claim("data")],
+        {"volumes": CLAIM},
+        completed_after(free_volume("v1")),
+    ),
+    (
+        "InsufficientStorage",
+        [node_json(), class_json(), reporting_driver(), waiting_claim("data")],
+        {"volumes": CLAIM},
+        completed_after(capacity_report("r", "1Gi")),
     ),
     (
         "ClaimLost",

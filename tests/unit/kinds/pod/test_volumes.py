@@ -91,7 +91,7 @@ async def test_the_feasible_nodes_and_the_message_are_those_of_kube_scheduler(pa
     if not world["feasible"]:
         message = world["message"].partition(": ")[2].removesuffix(" not found").rstrip(".")
         for words in re.split(r"(?:^|, )\d ", message):
-            assert any(words in each.nearest_miss for each in answer.diagnosis.reasons)
+            assert words in answer.diagnosis.message or words in answer.diagnosis.reasons[0].nearest_miss
     elif "members" not in world and world["node"] and path.stem not in SUMMED:
         assert answer.result.candidate.name == world["node"]
 

@@ -70,8 +70,9 @@ class VolumeBinding(Flat):
 
     def nearest(self, prepared: VolumePlan, view: View, rows: Rows, code: int) -> Nearest | None:
         """Return the Node with the most available storage."""
+        del view, code
         row = prepared.nearest(rows)
-        return Nearest(row, self.detail(prepared, view, row, code))
+        return Nearest(row, prepared.explain(row))
 
     def score(self, prepared: VolumePlan, view: View, rows: Rows) -> Int64s:
         """See Score."""

@@ -86,7 +86,7 @@ class VolumePlan:
     def explain(self, row: int) -> str:
         """Name the claim for which a row was rejected, and the cause."""
         text, available = next((text, available) for rows, text, available in self._rejections if rows[row])
-        return text if available is None else f"{text}: {amount(available.item(row))} available"
+        return text if available is None else f"{text} exceeds the free storage of {amount(available.item(row))}"
 
     def nearest(self, rows: Rows) -> int:
         """Return the one of these rejected rows that has the most capacity for the first claim that lacks some."""
@@ -160,7 +160,7 @@ class VolumePlan:
         name, size = claim.facts.storage_class, claim.facts.request.size
         rows = reaching(view, None) if claim.positions is None else claim.positions == NO_VOLUME
         if found.provisioner in NO_PROVISIONER:
-            self._reject(rows, NO_MATCH, f"no free volume matches {claim.title}, and the class has no provisioner")
+            self._reject(rows, NO_MATCH, f"no free volume for {claim.title}, and no provisioner")
             return
         if found.nodes is not None:
             outside = f"the Node is outside the allowedTopologies for {claim.title}"
