@@ -123,7 +123,7 @@ class Volumes:
         assert isinstance(write, PatchObject)
         return "ns", write.body["spec"]["claimRef"]["name"] if write.kind == VOLUME else write.name
 
-    def check_write(self, before: Json, after: Json, cluster: Cluster) -> None:  # noqa: ARG002 -- see Supply
+    def check_write(self, before: Json, after: Json, cluster: Cluster) -> None:
         if before["kind"] == VOLUME:
             assert not _owner(before), f"CLAIM: {uid_of(before)} of {_owner(before)} is given to {_owner(after)}"
         else:
