@@ -47,8 +47,7 @@ def cluster(binaries, tmp_path_factory):
 async def objects(cluster):
     async with admin(cluster) as api:
         objects = Objects(api)
-        await objects.discover()
-        objects.served["PodGroup"] = ("/apis/scheduling.k8s.io/v1beta1", "podgroups")
+        await objects.discover("scheduling.k8s.io/v1beta1")
         yield objects
         await clear(objects)
 

@@ -49,8 +49,9 @@ class Objects:
         for each in SHARED:
             await self.create(each)
 
-    async def discover(self) -> None:
-        for root in ("/api/v1", *(f"/apis/{version}" for version in (*_VERSIONS, *_MORE_VERSIONS))):
+    async def discover(self, *more: str) -> None:
+        """Discover the built-in kinds, and those of `more` API versions."""
+        for root in ("/api/v1", *(f"/apis/{version}" for version in (*_VERSIONS, *_MORE_VERSIONS, *more))):
             resources = (await self._api.send("GET", root))["resources"]
             self.served |= {each["kind"]: (root, each["name"]) for each in resources if "/" not in each["name"]}
 
