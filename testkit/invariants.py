@@ -64,7 +64,7 @@ def check_one(harness: Harness) -> None:
     assert len(holds) == len(service.reservations), "ONE: an item is reserved twice"
     assert service.state.holds == holds
     binding = [each for each in service.reservations if each.state is State.BINDING]
-    assert len(binding) <= len(harness.service._binder._writes), "LEAK: a reservation is BINDING without a write"
+    assert len(binding) <= len(harness.service.binder._writes), "LEAK: a reservation is BINDING without a write"
 
 
 def check_judged(harness: Harness) -> None:
@@ -152,7 +152,7 @@ def check_nothing_left(harness: Harness) -> None:
         "attempts": list(service.attempts),
         "keys": list(service.queue.rows()),
         "events for attempts in flight": service.queue.inflight_events,
-        "writes": list(service._binder._writes),
+        "writes": list(service.binder._writes),
         "slots of the writer": harness.writer._slots,
         "messages": [*service.reporter._wanted, *service.reporter._noted_at, *service.reporter._tasks],
         "views to wait for": service.handlers._stale,

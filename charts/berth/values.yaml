@@ -50,7 +50,7 @@ kinds:
     # -- `auto` (schedule Runs whenever kruntimes is installed), `schedule` (also stay unready until it is) or `off`.
     mode: auto
   pod:
-    # -- `off`, `read` (answer questions about Pods) or `schedule` (also bind them). `auto` is `off` if Runs are on and the cluster serves them, else `read`.
+    # -- `off`, `read` (answer questions about Pods) or `schedule` (also bind them). `auto` is `off` if Runs are on, the cluster serves them and the extender is off, else `read`.
     mode: auto
     # -- Berth schedules the Pods whose `schedulerName` is listed here.
     schedulerNames: [berth]
@@ -92,6 +92,18 @@ service:
 socket:
   # -- Also listen on `unix:///run/berth/berth.sock`, in the volume `socket`, which `extraContainers` can mount.
   enabled: false
+
+extender:
+  # -- Serve the HTTP extender for kube-scheduler; see docs/tasks/extend-kube-scheduler.md. With `tls.mode: disabled` it listens on loopback.
+  enabled: false
+  # -- Port of the extender, on the Pods and on the Service.
+  port: 8888
+  # -- The profile whose custom plugins the extender runs; the first if empty.
+  profile: ""
+  # -- ConfigMap whose key `ca.crt` has the CA of kube-scheduler's client certificate. The default has the cluster's CA.
+  clientCAConfigMap: kube-root-ca.crt
+  # -- Common name of that certificate. With `rbac.create`, the user of this name may call the extender.
+  clientName: system:kube-scheduler
 
 metrics:
   # -- Serve Prometheus metrics.

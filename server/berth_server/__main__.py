@@ -78,7 +78,31 @@ def drive(**flags: Any) -> None:
     run_driver(settings)
 
 
-def _run(flags: Mapping[str, Any], command: str) -> None:
+_FILE: dict[str, Any] = {"metavar": "FILE", "default": ""}
+
+
+@main.command("extender-config", cls=_Serve, params=_flags(Settings))
+@click.option(
+    "--url", default="", metavar="URL", help="Where kube-scheduler reaches the extender (default: its address)."
+)
+@click.option("--ignorable", is_flag=True, help="Let kube-scheduler go on, without the guard, when a call fails.")
+@click.option(
+    "--server-name", default="", metavar="NAME", help="The name in Berth's certificate (default: the URL's host)."
+)
+@click.option("--scheduler-ca-file", **_FILE, help="kube-scheduler's path to the CA of Berth's certificate.")
+@click.option("--scheduler-cert-file", **_FILE, help="kube-scheduler's path to its client certificate.")
+@click.option("--scheduler-key-file", **_FILE, help="kube-scheduler's path to the key of its client certificate.")
+@click.option("--scheduler-kubeconfig", **_FILE, help="kube-scheduler's path to its kubeconfig (default: in-cluster).")
+def extender_config(**flags: Any) -> None:
+    """Print the KubeSchedulerConfiguration that calls the extender.
+
+    Pass the flags of `serve`, including --extender-listen. The flags after --show describe kube-scheduler's side.
+    """
+    own = {name: flags.pop(name) for name in list(flags) if name not in options_of(Settings)}
+    _run(flags, "extender_config", **own)
+
+
+def _run(flags: Mapping[str, Any], command: str, **more: Any) -> None:
     _end_at_once_on_signals()
     run = getattr(import_module(f"berth_server.app.{command}"), command)
     from berth_server.app.wiring import StartError  # noqa: PLC0415
@@ -88,7 +112,7 @@ def _run(flags: Mapping[str, Any], command: str) -> None:
         settings, config = resolve(flags, os.environ)
         for warning in config.warnings:
             click.echo(f"berth-server: warning: {settings.config}: {warning}", err=True)
-        run(settings, config)
+        run(settings, config, **more)
     except (ConfigError, StartError) as error:
         _fail(error)
 

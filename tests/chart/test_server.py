@@ -51,6 +51,7 @@ def understood(rendered: Rendered, folder: Path, pod_ip: str = "10.0.0.7") -> tu
         pytest.param(SCHEDULES | GROUPS, id="groups of both"),
         pytest.param({"role": "reader"} | SCHEDULES, id="reader"),
         pytest.param({"events": False}, id="no Events"),
+        pytest.param({"extender": {"enabled": True}}, id="extender"),
         pytest.param({"auth": "none", "tls": MUTUAL}, id="certificates"),
         pytest.param({"tls": {"mode": "disabled"}}, id="loopback"),
         pytest.param({"leaderElection": {"leaseNamespace": "elsewhere", "leaseName": "kruntimes"}}, id="another lease"),

@@ -20,6 +20,7 @@ ALL: Final[Json] = {
     },
     "grafanaDashboard": {"enabled": True},
     "networkPolicy": {"enabled": True},
+    "extender": {"enabled": True},
     "kinds": {"pod": {"mode": "schedule"}},
     "groups": {"podGroup": "v1beta1", "compositePodGroup": "v1beta1"},
     "extraObjects": [{"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "{{ .Release.Name }}-more"}}],
@@ -228,6 +229,19 @@ def test_the_monitor_scrapes_as_the_server_asks(chart: Chart) -> None:
         pytest.param({"config": {"events": False}}, "config.events: the roles depend on it", id="past the roles"),
         pytest.param(
             {"config": {"kinds": {"pod": {"mode": "read"}}}}, "set the value kinds.pod.mode", id="nested past the roles"
+        ),
+        pytest.param({"extender": {"enabled": True}, "role": "reader"}, "extender.enabled: needs", id="a reader's"),
+        pytest.param(
+            {"config": {"extenderListen": "[::]:1"}}, "set the value extender.enabled", id="extender in config"
+        ),
+        pytest.param(
+            {
+                "extender": {"enabled": True},
+                "auth": "none",
+                "tls": {"mode": "secret", "secretName": "ours", "clientCertificates": True},
+            },
+            "every kubelet's certificate",
+            id="the cluster's CA without RBAC",
         ),
         pytest.param({"auth": "none"}, "auth: none lets any client that reaches the port", id="open to all"),
         pytest.param(

@@ -7,6 +7,13 @@ template here also has the default of its key.
 {{- dig "run" "mode" "auto" .Values.kinds -}}
 {{- end -}}
 
+{{/* The values of the extender as JSON: an empty object if it is off. */}}
+{{- define "berth.extender" -}}
+{{- $defaults := dict "port" 8888 "clientCAConfigMap" "kube-root-ca.crt" "clientName" "system:kube-scheduler" -}}
+{{- $given := merge (deepCopy (.Values.extender | default dict)) $defaults -}}
+{{- toJson (ternary $given dict ($given.enabled | default false)) -}}
+{{- end -}}
+
 {{- define "berth.podMode" -}}
 {{- $mode := .Values.kinds.pod.mode | default "auto" -}}
 {{- $apis := .Capabilities.APIVersions -}}
@@ -14,7 +21,7 @@ template here also has the default of its key.
 {{- $served := or ($apis.Has "kruntimes.io/v1alpha1/Run") ($apis.Has "kruntimes.io/v1alpha1") -}}
 {{- if ne $mode "auto" -}}
 {{- $mode -}}
-{{- else if and $served (ne (include "berth.runMode" .) "off") -}}
+{{- else if and $served (ne (include "berth.runMode" .) "off") (not (include "berth.extender" . | fromJson)) -}}
 off
 {{- else -}}
 read

@@ -27,6 +27,16 @@
 {{- $_ := set $own "tlsClientCaFile" "/etc/berth/tls/ca.crt" -}}
 {{- end -}}
 {{- end -}}
+{{- with include "berth.extender" . | fromJson -}}
+{{- $_ := set $own "extenderListen" (printf "%s:%d" (ternary "[::]" "127.0.0.1" $encrypted) (int .port)) -}}
+{{- if .profile -}}
+{{- $_ := set $own "extenderProfile" .profile -}}
+{{- end -}}
+{{- if $encrypted -}}
+{{- $_ := set $own "extenderClientCaFile" "/etc/berth/extender/ca.crt" -}}
+{{- $_ := set $own "certificateUsers" (dict .clientName (dict "user" .clientName)) -}}
+{{- end -}}
+{{- end -}}
 {{- if .Values.metrics.tls -}}
 {{- $_ := set $own "metricsTls" true -}}
 {{- end -}}

@@ -1,4 +1,5 @@
 {{- $encrypted := ne .Values.tls.mode "disabled" -}}
+{{- $extender := ternary (include "berth.extender" . | fromJson) dict $encrypted -}}
 {{- /* Secret files belong to root and to the fsGroup. Without one, the server can read them only as "other". */ -}}
 {{- $secretMode := hasKey (include "berth.podSecurityContext" . | fromYaml) "fsGroup" | ternary "0440" "0444" -}}
 apiVersion: apps/v1
@@ -77,6 +78,9 @@ spec:
           ports:
             - {name: grpc, containerPort: 50051}
             - {name: health, containerPort: 50052}
+            {{- with $extender }}
+            - {name: extender, containerPort: {{ int .port }}}
+            {{- end }}
             {{- if .Values.metrics.enabled }}
             - {name: metrics, containerPort: {{ .Values.metrics.port }}}
             {{- end }}
@@ -100,6 +104,9 @@ spec:
             {{- if $encrypted }}
             - {name: tls, mountPath: /etc/berth/tls, readOnly: true}
             {{- end }}
+            {{- if $extender }}
+            - {name: extender-ca, mountPath: /etc/berth/extender, readOnly: true}
+            {{- end }}
             {{- if .Values.metrics.tokenSecretName }}
             - {name: metrics-token, mountPath: /etc/berth/metrics, readOnly: true}
             {{- end }}
@@ -118,6 +125,10 @@ spec:
         {{- if $encrypted }}
         - name: tls
           secret: {secretName: {{ include "berth.tlsSecret" . }}, defaultMode: {{ $secretMode }}}
+        {{- end }}
+        {{- with $extender }}
+        - name: extender-ca
+          configMap: {name: {{ quote .clientCAConfigMap }}}
         {{- end }}
         {{- with .Values.metrics.tokenSecretName }}
         - name: metrics-token

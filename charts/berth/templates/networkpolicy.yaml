@@ -19,6 +19,10 @@ spec:
         - podSelector:
             matchLabels: {{- include "berth.testSelector" $ | nindent 14 }}
       {{- end }}
+    {{- if and (include "berth.extender" . | fromJson) (ne .Values.tls.mode "disabled") }}
+    # kube-scheduler usually runs on a host's network, which no selector matches. It needs a client certificate.
+    - ports: [{port: extender}]
+    {{- end }}
     {{- if .Values.metrics.enabled }}
     - ports: [{port: metrics}]
       {{- with .Values.networkPolicy.scrapers }}

@@ -69,13 +69,18 @@ rules:
     resources: [runs/status]
     verbs: [patch]
   {{- end }}
-  {{- if eq $pods "schedule" }}
+  {{- if or (eq $pods "schedule") (include "berth.extender" . | fromJson) }}
   - apiGroups: [""]
-    resources: [pods/status, persistentvolumes, persistentvolumeclaims]
+    resources: [pods/status]
     verbs: [patch]
   - apiGroups: [""]
     resources: [pods/binding]
     verbs: [create]
+  {{- end }}
+  {{- if eq $pods "schedule" }}
+  - apiGroups: [""]
+    resources: [persistentvolumes, persistentvolumeclaims]
+    verbs: [patch]
   {{- end }}
   {{- if ne .Values.groups.podGroup "off" }}
   - apiGroups: [scheduling.k8s.io]

@@ -13,6 +13,9 @@ spec:
   selector: {{- include "berth.selector" . | nindent 4 }}
   ports:
     - {name: grpc, port: {{ .Values.service.port }}, targetPort: grpc}
+    {{- with include "berth.extender" . | fromJson }}
+    - {name: extender, port: {{ int .port }}, targetPort: extender}
+    {{- end }}
 ---
 # Every replica by its address: gRPC keeps one connection for all its calls, so callers balance over these themselves
 # (dns:///NAME:50051 with round_robin).

@@ -14,6 +14,17 @@
 {{- if and (eq (include "berth.runMode" .) "off") (eq (include "berth.podMode" .) "off") -}}
 {{- fail "kinds.run.mode and kinds.pod.mode are both off: set kinds.pod.mode to read or schedule" -}}
 {{- end -}}
+{{- with include "berth.extender" . | fromJson -}}
+{{- if or (eq $.Values.role "reader") (eq (include "berth.podMode" $) "off") -}}
+{{- fail "extender.enabled: needs role scheduler, and kinds.pod.mode read or schedule" -}}
+{{- end -}}
+{{- if and (eq $.Values.auth "none") (ne $.Values.tls.mode "disabled") (eq .clientCAConfigMap "kube-root-ca.crt") -}}
+{{- fail "extender.clientCAConfigMap: with auth none, every kubelet's certificate could bind Pods: name a CA of your own" -}}
+{{- end -}}
+{{- end -}}
+{{- if get (.Values.config | default dict) "extenderListen" -}}
+{{- fail "config.extenderListen: the roles depend on it: set the value extender.enabled instead" -}}
+{{- end -}}
 {{- range $path := list "role" "events" "auth" "leaseName" "leaseNamespace" "kinds.run.mode" "kinds.pod.mode" "groups.podGroup" "groups.compositePodGroup" -}}
 {{- $given := $.Values.config -}}
 {{- range splitList "." $path -}}

@@ -44,6 +44,10 @@ class Candidacy:
         self._leads = asyncio.Event()
         elector.changed = self._changed
 
+    def publish_extender(self, url: str) -> None:
+        """Set the URL to which the other replicas redirect the extender's calls while this one leads."""
+        self._elector.extender = url
+
     async def run(self, service: PlacementService, address: str, lead: Lead) -> None:
         """Acquire the Lease, wait for the watches to catch up, and call `lead`. Return when the Lease is lost.
 
@@ -107,6 +111,7 @@ class Candidacy:
         leader = election.leader(self._clock.monotonic())
         self._replica.other = leader is not None
         self._replica.address = "" if leader is None else leader.address
+        self._replica.extender = "" if leader is None else leader.extender
         if election.state is LeaderState.LEADING:
             self._leads.set()
 

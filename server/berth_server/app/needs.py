@@ -24,9 +24,10 @@ def needed_rights(settings: Settings, config: Config, kinds: Kinds, lease_namesp
     if writes:
         if "Run" in kinds:
             yield NeededRight("patch", kinds.followed["Run"].api, "status")
-        if config.pods.mode == "schedule":
+        if config.pods.mode == "schedule" or settings.extender_listen is not None:
             yield NeededRight("patch", kinds.followed["Pod"].api, "status")
             yield NeededRight("create", kinds.followed["Pod"].api, "binding")
+        if config.pods.mode == "schedule":
             for each in kinds.followed.values():
                 yield from (NeededRight(verb, each.api, subresource) for verb, subresource in each.writes)
         for followed in kinds.followed.values():

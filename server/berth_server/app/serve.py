@@ -16,6 +16,7 @@ import structlog
 import uvloop
 
 from berth_server.app.demo.console import Console
+from berth_server.app.extender import Extension, build_extension
 from berth_server.app.leadership import Candidacy, Lead, drive, keep_health
 from berth_server.app.stopping import Stopping, listen_for_signals
 from berth_server.app.wiring import Parts, StartError, build_parts
@@ -23,6 +24,8 @@ from berth_server.config.addresses import TcpAddress
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
 from berth_server.driver.loop import Driver
+from berth_server.extender.handler import Limits
+from berth_server.extender.server import ExtenderError
 from berth_server.kube.client.credentials import CredentialsError
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.observability.collector import Collector, reading_much
@@ -35,6 +38,7 @@ from berth_server.rpc.tls import Certificates, TlsError
 
 GRACE_SECONDS: Final = 25.0
 """How long shutdown waits for gRPC calls. It is shorter than a Pod's default termination grace period of 30 s."""
+EXTENDER_GRACE_SECONDS: Final = 3.0
 OPEN_FILES: Final = 65_536
 
 
@@ -45,7 +49,7 @@ def serve(settings: Settings, config: Config) -> None:
     _raise_file_limit()
     try:
         stopping = uvloop.run(_serve(settings, config, log))
-    except (CredentialsError, ListenError, ManifestError, ExpositionError, TlsError) as error:
+    except (CredentialsError, ListenError, ManifestError, ExpositionError, ExtenderError, TlsError) as error:
         raise StartError(str(error)) from None
     if stopping.failed:
         sys.exit(1)
@@ -84,6 +88,10 @@ async def _serve(settings: Settings, config: Config, log: Log) -> Stopping:
         )
         if settings.metrics_listen is not None:
             stack.callback(_serve_metrics(parts, settings, settings.metrics_listen).close)
+        extension = build_extension(settings, parts, Limits(server.guard.admission, server.guard.pace), log)
+        if extension is not None:
+            stack.push_async_callback(extension.server.stop)
+            await extension.server.start()
         if parts.connection is not None:
             await stack.enter_async_context(parts.connection)
         stopping = listen_for_signals()
@@ -96,8 +104,9 @@ async def _serve(settings: Settings, config: Config, log: Log) -> Stopping:
         await server.set_synced(synced=True)
         # With --show, the console prints the cluster's description, wrapped to its width, so the log omits it.
         origin = {} if settings.show else {"cluster": parts.origin}
-        log.info("serving", listen=[str(address) for address in server.addresses], **origin)
-        await _run_until(stopping, settings, parts, server, log)
+        extender = {} if extension is None else {"extender": str(extension.server.address)}
+        log.info("serving", listen=[str(address) for address in server.addresses], **extender, **origin)
+        await _run_until(stopping, settings, parts, server, extension, log)
     log.info("stopped")
     return stopping
 
@@ -113,7 +122,9 @@ def _serve_metrics(parts: Parts, settings: Settings, address: TcpAddress) -> Exp
     )
 
 
-async def _run_until(stopping: Stopping, settings: Settings, parts: Parts, server: RpcServer, log: Log) -> None:
+async def _run_until(
+    stopping: Stopping, settings: Settings, parts: Parts, server: RpcServer, extension: Extension | None, log: Log
+) -> None:
     def supervised(name: str, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         return _supervised(name, work, stopping, log)
 
@@ -127,6 +138,8 @@ async def _run_until(stopping: Stopping, settings: Settings, parts: Parts, serve
         await server.set_writer(writer=service.reader.replica.leader)
         if driver is not None and not stopping.is_set():
             ended_first.append(supervised("driver", drive(driver)))
+        if extension is not None and not stopping.is_set():
+            ended_first.append(supervised("extender wake-ups", extension.service.waker.run()))
 
     if candidacy is None:
         await lead()
@@ -145,6 +158,8 @@ async def _run_until(stopping: Stopping, settings: Settings, parts: Parts, serve
         await driver.settle()
     await parts.service.drain()
     await closing
+    if extension is not None:
+        await extension.server.stop(EXTENDER_GRACE_SECONDS)
     await _cancel(background)
     await service.stop()
     if candidacy is not None:

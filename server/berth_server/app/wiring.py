@@ -112,7 +112,8 @@ def kinds_of(settings: Settings, config: Config) -> tuple[Kind, ...]:
     """Return the enabled adapters, for Runs, Pods or both. Raises StartError if both are off, or for a plugin."""
     kinds: list[Kind] = [] if config.run_mode == "off" else [RunKind(required=config.run_mode == "schedule")]
     pods = config.pods
-    mode = pods.mode or ("off" if settings.cluster == KUBERNETES else "schedule")
+    on_cluster = "off" if settings.extender_listen is None else "read"
+    mode = pods.mode or (on_cluster if settings.cluster == KUBERNETES else "schedule")
     if mode != "off":
         schedulers = frozenset(pods.scheduler_names if mode == "schedule" else ())
         kinds.append(PodKind(Ownership(schedulers, pods.runtime_pods, frozenset(pods.extended_schedulers))))

@@ -19,6 +19,8 @@ def resolve(flags: Mapping[str, Any], environ: Mapping[str, str]) -> tuple[Setti
     given |= given_values(Settings, {**flags, "config": str(path) if path else None}, environ)
     values = parse_values(Settings, given, faults)
     faults.extend(_contradictions(values))
+    if not faults:
+        faults.extend(_extender_faults(Settings(**values), config))
     if faults:
         raise ConfigError(faults)
     if values.get("role") == "reader":
@@ -57,3 +59,26 @@ def _contradictions(values: Mapping[str, Any]) -> Iterator[str]:
         yield f"--auth: {KUBERNETES} needs a real cluster: leave it out, or set it to none"
     if values.get("role") == "reader" and values.get("driver") == "in-process":
         yield "--driver: a reader does not schedule: leave it out, or set it to off"
+
+
+def _extender_faults(settings: Settings, config: Config) -> Iterator[str]:
+    address, tls = settings.extender_listen, settings.extender_tls
+    if address is None:
+        return
+    if tls is None and settings.extender_client_ca_file is not None:
+        yield "--extender-client-ca-file: needs --tls-cert-file and --tls-key-file"
+    elif tls is None or tls.client_ca is None:
+        if not address.is_loopback:
+            yield (
+                "--extender-listen: without client certificates only loopback addresses are allowed, such as"
+                f" 127.0.0.1:{address.port}; for {address}, use TLS with --extender-client-ca-file"
+            )
+        elif settings.reviews_callers:
+            yield "--extender-listen: kube-scheduler sends no token: set --extender-client-ca-file, or --auth none"
+    if settings.role == "reader":
+        yield "--extender-listen: a reader knows no reservations and cannot bind: leave out one of it and --role"
+    if config.pods.mode == "off":
+        yield "--extender-listen: the extender needs Pods: set kinds.pod.mode to read or schedule"
+    names = [each.name for each in config.profiles]
+    if settings.extender_profile not in ("", *names):
+        yield f"--extender-profile: no profile {settings.extender_profile!r}; known profiles: {', '.join(names)}"

@@ -58,7 +58,7 @@ def _tcp(raw: Any) -> TcpAddress:
     return parse_tcp_address(parse_text(raw))
 
 
-def _metrics_listen(raw: Any) -> TcpAddress | None:
+def _tcp_or_off(raw: Any) -> TcpAddress | None:
     return None if raw == _OFF else _tcp(raw)
 
 
@@ -114,7 +114,7 @@ class Settings:
     )
     metrics_listen: TcpAddress | None = option(
         TcpAddress("127.0.0.1", 9464),
-        _metrics_listen,  # type: ignore[arg-type]  # mypy infers the type from the default alone
+        _tcp_or_off,  # type: ignore[arg-type]  # mypy infers the type from the default alone
         "ADDRESS|off",
         "Serve Prometheus metrics on host:port (default 127.0.0.1:9464).",
     )
@@ -171,6 +171,15 @@ class Settings:
     auth: Literal["kubernetes", "none"] | None = choice(
         None, "kubernetes|none", "Check callers with Kubernetes RBAC (default: kubernetes with TLS, otherwise none)."
     )
+    extender_listen: TcpAddress | None = option(
+        None, _tcp_or_off, "ADDRESS|off", "Serve the HTTP extender for kube-scheduler on host:port (default off)."
+    )
+    extender_client_ca_file: Path | None = _file(
+        "Require client certificates of these CAs on the extender's port (default: --tls-client-ca-file)."
+    )
+    extender_profile: str = option(
+        "", parse_text, "NAME", "The profile whose custom plugins the extender runs (default: the first)."
+    )
     show: bool = option(False, _truth, "", "Print placements and pending work at startup.", in_file=False, is_flag=True)
 
     @property
@@ -186,6 +195,12 @@ class Settings:
         if self.tls_cert_file is None or self.tls_key_file is None:
             return None
         return TlsFiles(self.tls_cert_file, self.tls_key_file, self.tls_client_ca_file)
+
+    @property
+    def extender_tls(self) -> TlsFiles | None:
+        """The TLS files of the extender's port, or None without TLS."""
+        tls = self.tls
+        return tls and TlsFiles(tls.certificate, tls.key, self.extender_client_ca_file or tls.client_ca)
 
 
 FILE_SETTINGS: Final = {file_key_of(name): name for name, each in options_of(Settings).items() if each.in_file}

@@ -106,3 +106,13 @@ class StoppedClock:
     def call_at(self, when: float, call: Callable[[], object]) -> Timer:  # noqa: ARG002 -- the Protocol requires them
         """See Clock. The timer never fires."""
         return _Never()
+
+
+async def sleep(clock: Clock, seconds: float) -> None:
+    """Wait for `seconds` of the clock's monotonic time."""
+    over = asyncio.Event()
+    timer = clock.call_at(clock.monotonic() + seconds, over.set)
+    try:
+        await over.wait()
+    finally:
+        timer.cancel()

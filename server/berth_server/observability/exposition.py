@@ -30,11 +30,21 @@ class ExpositionError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Pair:
-    """PEM files for TLS. If `client_ca` is set, a scraper needs a certificate signed by one of its CAs."""
+    """PEM files for TLS. If `client_ca` is set, a client needs a certificate signed by one of its CAs."""
 
     certificate: Path
     key: Path
     client_ca: Path | None = None
+
+    def context(self) -> ssl.SSLContext:
+        """Read the files into a server's TLS context. Raises OSError."""
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.minimum_version = ssl.TLSVersion.TLSv1_2
+        context.load_cert_chain(self.certificate, self.key)
+        if self.client_ca is not None:
+            context.load_verify_locations(self.client_ca)
+            context.verify_mode = ssl.CERT_REQUIRED
+        return context
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,7 +131,7 @@ class _Encryption:
         """Load the files. Raises ExpositionError."""
         self._files = files
         try:
-            self._context = self._read()
+            self._context = self._files.context()
         except OSError as error:
             raise ExpositionError(f"cannot serve metrics with the certificate {files.certificate}: {error}") from None
 
@@ -129,17 +139,8 @@ class _Encryption:
         """Encrypt a connection. The handshake is left to the thread that reads from it."""
         # Keep the previous certificate while the files are half written.
         with suppress(OSError):
-            self._context = self._read()
+            self._context = self._files.context()
         return self._context.wrap_socket(plain, server_side=True, do_handshake_on_connect=False)
-
-    def _read(self) -> ssl.SSLContext:
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        context.minimum_version = ssl.TLSVersion.TLSv1_2
-        context.load_cert_chain(self._files.certificate, self._files.key)
-        if self._files.client_ca is not None:
-            context.load_verify_locations(self._files.client_ca)
-            context.verify_mode = ssl.CERT_REQUIRED
-        return context
 
 
 class _Connections:

@@ -37,6 +37,8 @@ CYCLE_PHASES: Final = ("decide", "pre_bind", "bind")
 QUEUES: Final = ("active", "backoff", "unschedulable", "gated")
 WATCH_RESTART_CAUSES: Final = ("gone", "error", "closed")
 EVENT_RESULTS: Final = ("sent", "dropped", "failed")
+EXTENDER_VERBS: Final = ("filter", "prioritize", "preempt", "bind")
+EXTENDER_RESULTS: Final = ("ok", "refused", "redirected", "invalid", "denied", "error")
 
 NOTHING: Final[Mapping[str, str]] = MappingProxyType({})
 ObserveCall = Callable[[str, float], None]
@@ -65,6 +67,7 @@ class Metrics:
         self._add_plugins(plugins)
         self._add_state()
         self._add_watches()
+        self._add_extender()
 
     def set_build(self, version: str, revision: str = "") -> None:
         """Publish the versions of Berth, Python and grpcio."""
@@ -254,6 +257,40 @@ class Metrics:
             (kind, cause): restarts.labels(self._resources[kind], cause)
             for kind, cause in product(self._resources, WATCH_RESTART_CAUSES)
         }
+
+    def _add_extender(self) -> None:
+        requests = Counter(
+            "berth_extender_requests_total",
+            "Requests to the HTTP extender, by verb and result. `refused` counts binds that failed their check.",
+            ["verb", "result"],
+            registry=self._registry,
+        )
+        self.extender_requests: Mapping[tuple[str, str], Counter] = {
+            pair: requests.labels(*pair) for pair in product(EXTENDER_VERBS, EXTENDER_RESULTS)
+        }
+        durations = Histogram(
+            "berth_extender_request_duration_seconds",
+            "Duration of a request to the HTTP extender, in seconds.",
+            ["verb"],
+            buckets=CALL_BUCKETS,
+            registry=self._registry,
+        )
+        self.extender_duration: Mapping[str, Histogram] = {verb: durations.labels(verb) for verb in EXTENDER_VERBS}
+        self.extender_rejections = self._counters(
+            "berth_extender_rejections_total",
+            "Nodes that the extender's filter rejected, by cause.",
+            "cause",
+            ("reservation", "plugin", "unknown_node"),
+        )
+        self.extender_waiting = self._gauge(
+            "berth_extender_waiting_pods", "Pods that the extender rejected on every offered Node, and will wake."
+        )
+        self.extender_wakeups = self._counters(
+            "berth_extender_wakeups_total",
+            "Annotations that the extender wrote to make kube-scheduler retry a Pod, by result.",
+            "result",
+            ("sent", "failed"),
+        )
 
     def _counter(self, name: str, text: str) -> Counter:
         return Counter(name, text, registry=self._registry)

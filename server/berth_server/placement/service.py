@@ -138,7 +138,7 @@ class PlacementService:
         ingest.subscribe(changes.updated)
         ingest.subscribe_rewound(writer.rewound)
         self._pre_binder = pre = PreBinder(reader, held, attempts, writer, changes, api, telemetry, self.work.done)
-        self._binder = Binder(reader, held, attempts, api, breaker, telemetry, self._reserver, pre, self.settler.take)
+        self.binder = Binder(reader, held, attempts, api, breaker, telemetry, self._reserver, pre, self.settler.take)
 
         trees = Trees(reader)
         self._group_planner = planner = GroupPlanner(reader, trees)
@@ -147,7 +147,7 @@ class PlacementService:
         self._group_placer = GroupPlacer(
             reader, held, attempts, given.tracer, trees, planner, committer, holds, decided, keys.report_later
         )
-        self._group_binder = GroupBinder(reader, held, attempts, trees, holds, self._binder, pre)
+        self._group_binder = GroupBinder(reader, held, attempts, trees, holds, self.binder, pre)
 
         self.preemption_planner = PreemptionPlanner(reader)
 
@@ -170,7 +170,7 @@ class PlacementService:
         """Wait until all writes in flight have finished, without cancelling any."""
         await self.claim_writer.drain()
         await self._group_binder.drain()
-        await self._binder.drain()
+        await self.binder.drain()
         await self.reporter.drain()
         await self.rescuer.drain()
         await self.group_reporter.drain()
@@ -237,7 +237,7 @@ class PlacementService:
     async def bind(self, request: BindRequest) -> results.BindResult:
         """See ports.Service."""
         self._begin()
-        return await self._binder.bind(request)
+        return await self.binder.bind(request)
 
     def reservation(self, reservation_id: str) -> results.ReservationInfo | None:
         """See ports.Service."""
@@ -277,11 +277,11 @@ class PlacementService:
             return None  # its attempt reports the error
 
     def _bind_landed(self, reservation: Reservation) -> None:
-        self._binder.count_scheduled(reservation)
+        self.binder.count_scheduled(reservation)
 
     def _reservation_ended(self, reservation: Reservation, end: End) -> None:
         if end is End.HANDED_OVER and reservation.state is State.UNCONFIRMED:
-            self._binder.count_scheduled(reservation)
+            self.binder.count_scheduled(reservation)
         self._pre_binder.ended(reservation, end)
         self.handlers.reservation_ended(reservation, end)
 

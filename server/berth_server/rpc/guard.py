@@ -61,7 +61,7 @@ class CallGuard:
     ) -> None:
         """`authenticator` checks every call, except calls to the services in `open_to_all`."""
         self._server = server
-        self._admission = admission
+        self.admission = admission
         self._metrics = metrics
         self._deadlines = deadlines
         self._tracer = tracer
@@ -86,12 +86,12 @@ class CallGuard:
     @property
     def turned_away(self) -> int:
         """How many calls were refused since `drain`."""
-        return self._admission.turned_away
+        return self.admission.turned_away
 
     def drain(self) -> None:
         """Reject new Berth calls and end open streams, both with SHUTTING_DOWN. Unary calls in progress continue."""
         self._draining = True
-        self._admission.close()
+        self.admission.close()
         end = asyncio.get_running_loop().time() + _DRAIN_SECONDS
         for stream in self._streams:
             stream.reschedule(end)
@@ -120,7 +120,7 @@ class CallGuard:
         return wrapped
 
     def _unary(self, method: str, handler: Handler, authenticator: Authenticator | None) -> Behaviour:
-        gate = self._admission if method.startswith(_OURS) else _OPEN
+        gate = self.admission if method.startswith(_OURS) else _OPEN
         turns = self.turns if method in READS else None
         behaviour: Behaviour = handler.unary_unary or handler.stream_unary  # type: ignore[assignment]
         if method.rpartition("/")[2] in LONG_CALLS:

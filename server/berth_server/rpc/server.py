@@ -85,7 +85,7 @@ class RpcServer:
         """
         self.addresses = tuple(addresses)
         self._server = server
-        self._guard = guard
+        self.guard = guard
         self._health = health.aio.HealthServicer()
         health_pb2_grpc.add_HealthServicer_to_server(self._health, guard)
         self.health_address: ListenAddress | None = None
@@ -119,18 +119,18 @@ class RpcServer:
         that is rejected here can safely be retried on another replica.
         """
         await self._health.enter_graceful_shutdown()
-        self._guard.drain()
+        self.guard.drain()
         with suppress(TimeoutError):
             async with asyncio.timeout(DRAIN_LIMIT):
                 seen = -1
-                while seen != self._guard.turned_away:
-                    seen = self._guard.turned_away
+                while seen != self.guard.turned_away:
+                    seen = self.guard.turned_away
                     await asyncio.sleep(DRAIN_QUIET)
 
     async def stop(self, grace: float) -> None:
         """Report NOT_SERVING, reject new calls, and give calls in progress `grace` seconds before cancelling them."""
         await self._health.enter_graceful_shutdown()
-        self._guard.drain()
+        self.guard.drain()
         await self._server.stop(grace)
         if self._health_server is not None:
             await self._health_server.stop(0)

@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import Enum
 from math import inf
+from typing import Final
 
 from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.candidate import Candidate
@@ -24,6 +25,9 @@ from berth_server.objects.clock import ScheduleWakeup, ignored
 from berth_server.objects.heap import LazyHeap
 from berth_server.objects.item import Item, Stage
 from berth_server.state.cluster import ClusterState
+
+EXTENDER: Final = "extender"
+"""The owner of the reservations for other schedulers' items, which the HTTP extender binds."""
 
 
 class State(Enum):

@@ -12,7 +12,7 @@ KNOWN_KEYS = (
     "certificateUsers, cluster, listen, metricsListen, driver, role, asOf, play, logFormat, "
     "reflection, kubeconfig, context, events, logDecisions, rescueScheduled, traces, "
     "leaderElect, leaseName, leaseNamespace, advertise, tlsCertFile, tlsKeyFile, tlsClientCaFile, healthListen, "
-    "metricsTokenFile, metricsTls, auth"
+    "metricsTokenFile, metricsTls, auth, extenderListen, extenderClientCaFile, extenderProfile"
 )
 
 

@@ -53,6 +53,8 @@ class LeaseRecord:
     """The address at which clients reach the holder, if it publishes one."""
     version: str = ""
     """The resourceVersion; empty in a record that has not been written yet."""
+    extender: str = ""
+    """The URL of the holder's HTTP extender, if it has one."""
 
 
 class LeaderState(Enum):

@@ -38,7 +38,7 @@ class Lease(Protocol):
 
 
 class Elector:
-    """Runs one replica's election. It calls `changed` after each step, and publishes `address` in the Lease."""
+    """Runs one replica's election. It calls `changed` after each step, and publishes its addresses in the Lease."""
 
     def __init__(
         self,
@@ -50,7 +50,7 @@ class Elector:
         sleep: Sleep = asyncio.sleep,
     ) -> None:
         self.election = election
-        self.address = ""
+        self.address = self.extender = ""
         self.changed: Callable[[], None] = _nothing
         self._lease = lease
         self._clock = clock
@@ -85,7 +85,9 @@ class Elector:
                 found = await self._in_time(self._lease.read)
                 if found is None or found.holder != election.identity:
                     break
-                nobody = replace(found, holder="", duration=RELEASED_SECONDS, renewed=self._stamp(), address="")
+                nobody = replace(
+                    found, holder="", duration=RELEASED_SECONDS, renewed=self._stamp(), address="", extender=""
+                )
                 await self._write(nobody, found.version)
                 break
             except ConflictError:
@@ -109,7 +111,9 @@ class Elector:
             if proposal is not None:
                 version = "" if election.absent or election.record is None else election.record.version
                 election.sends(stamp, self._clock.monotonic())
-                election.sees(await self._write(proposal, version), self._clock.monotonic())
+                election.sees(
+                    await self._write(replace(proposal, extender=self.extender), version), self._clock.monotonic()
+                )
         except (ConflictError, NotFoundError) as error:
             # Another replica changed the Lease, or one of our renewals was applied late, so read the Lease again at
             # once. A second failure in a row is logged and retried after a delay, because its cause may be permanent,

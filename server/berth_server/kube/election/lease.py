@@ -19,6 +19,7 @@ from berth_server.objects.followed import Api
 
 LEASES: Final = Api("Lease", "coordination.k8s.io", plural="leases")
 ADDRESS_ANNOTATION: Final = "berth.dev/leader-address"
+EXTENDER_ANNOTATION: Final = "berth.dev/extender-url"
 _CREATED: Final = frozenset({200, 201})
 _FORBIDDEN: Final = 403
 
@@ -127,6 +128,7 @@ def _record(answer: Response) -> LeaseRecord:
         transitions=spec.lease_transitions or 0,
         address=(found.metadata.annotations or {}).get(ADDRESS_ANNOTATION, ""),
         version=found.metadata.resource_version,
+        extender=(found.metadata.annotations or {}).get(EXTENDER_ANNOTATION, ""),
     )
 
 
@@ -139,4 +141,5 @@ def _body(record: LeaseRecord) -> dict[str, Any]:
         "leaseTransitions": record.transitions,
     }
     # None removes the annotation, so that the previous leader's address does not remain.
-    return {"metadata": {"annotations": {ADDRESS_ANNOTATION: record.address or None}}, "spec": spec}
+    annotations = {ADDRESS_ANNOTATION: record.address or None, EXTENDER_ANNOTATION: record.extender or None}
+    return {"metadata": {"annotations": annotations}, "spec": spec}

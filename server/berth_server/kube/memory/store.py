@@ -153,7 +153,8 @@ class EmbeddedStore:
             await self.delete(ref)
             return Identity(write.name, write.namespace, write.uid)
         assert isinstance(write, PatchObject)
-        if write.subresource:
+        # As on an API server, a patch of the status subresource may change the metadata instead.
+        if write.subresource and "status" in write.body:
             return (await self.patch_status(ref, write.body["status"], version=stored.version)).metadata
         patch = msgspec.json.decode(msgspec.json.encode(write.body))
         return msgspec.convert((await self.update(merge_patch(_json(stored), patch)))["metadata"], Identity)

@@ -40,7 +40,7 @@ from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.cycle.descriptions import check_owner, check_single, conflict, not_eligible
 from berth_server.placement.cycle.reserve import Reserver, blocked, stale_target
 from berth_server.placement.cycle.rows import rejection_at
-from berth_server.state.reservations import End, Reservation, Reservations, State
+from berth_server.state.reservations import EXTENDER, End, Reservation, Reservations, State
 
 MAX_BINDS_IN_FLIGHT: Final = 64
 DEFAULT_HOLD_SECONDS: Final = 30.0
@@ -79,7 +79,7 @@ class Binder:
         if found.state is State.HELD:
             self._check(found)
             if with_group or not self._pre_binder.is_needed(found):
-                self._send(found)
+                self.send(found)
             else:
                 self._start_pre_bind(found)
         if found.state is State.PRE_BINDING:
@@ -146,7 +146,7 @@ class Binder:
             self._check(reservation)
         except Exception as lost:  # noqa: BLE001 -- `_check` has recorded it
             return CycleResult(CycleStatus.CONFLICT, lost)
-        self._send(reservation)
+        self.send(reservation)
         return await asyncio.shield(self._writes[reservation.id])
 
     def _check(self, reservation: Reservation) -> None:
@@ -162,7 +162,8 @@ class Binder:
             self._abort(reservation, end, CycleResult(CycleStatus.CONFLICT, error))
             raise error
 
-    def _send(self, reservation: Reservation) -> None:
+    def send(self, reservation: Reservation) -> None:
+        """Start the write of a reservation that was checked since the last await. `bind` waits for its outcome."""
         item = self._reader.state.items[reservation.item.uid]
         self._reservations.send(reservation, item.version)
         task = asyncio.create_task(self._write(reservation, item), name=f"bind {item.uid}")
@@ -237,6 +238,8 @@ class Binder:
 
     def count_scheduled(self, reservation: Reservation) -> None:
         """Update the breaker and metrics, and emit the Scheduled Event. Call once, when the bind is confirmed."""
+        if reservation.owner == EXTENDER:
+            return  # the item's own scheduler reports it
         self._breaker.bound(reservation.item)
         self._telemetry.metrics.sync["scheduled"].inc()
         waited = (self._reader.clock.wall() - reservation.item.arrival) / SECOND

@@ -50,6 +50,8 @@ class Replica:
     """Whether another replica is known to be the leader."""
     address: str = ""
     """The address of that leader, if it advertises one."""
+    extender: str = ""
+    """The URL of that leader's HTTP extender, if it has one."""
 
 
 class Reader:

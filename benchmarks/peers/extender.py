@@ -1,0 +1,73 @@
+"""kube-scheduler with Berth's extender, beside kube-scheduler alone. The CPU and memory are those of both processes.
+
+`python -m benchmarks.peers.extender` measures how soon rejected Pods are bound after a reservation is released.
+"""
+
+import subprocess
+import tempfile
+import time
+import urllib.request
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any, Final
+
+import uvloop
+import yaml
+
+from benchmarks.peers.case import Case
+from benchmarks.peers.pods import PLAIN
+from benchmarks.peers.schedulers import berth, kube_scheduler
+from testkit.cluster.api import admin
+from testkit.cluster.binaries import require
+from testkit.cluster.extender import GROUPS, flood
+from testkit.cluster.gates import workload_flags
+from testkit.cluster.processes import CRDS, Cluster, free_port, running
+from testkit.e2e.process import COMMAND, DEADLINE
+
+
+@contextmanager
+def extended(cluster: Cluster, config: Mapping[str, Any], *flags: str) -> Iterator[Sequence[int]]:
+    """Run Berth, and once its extender answers, kube-scheduler with the configuration that Berth prints."""
+    flag = f"--extender-listen=127.0.0.1:{free_port()}"
+    printed = subprocess.run([COMMAND, "extender-config", flag], capture_output=True, check=True).stdout  # noqa: S603
+    extenders = yaml.safe_load(printed)["extenders"]
+    with berth(cluster, {**GROUPS, **config}, flag, *flags) as ours:
+        _until_ready(extenders[0]["urlPrefix"])
+        with kube_scheduler(cluster, config, extenders=extenders) as theirs:
+            yield [*ours, *theirs]
+
+
+def _until_ready(url: str) -> None:
+    deadline, body = time.monotonic() + DEADLINE, b'{"Pod": {"metadata": {"name": "probe"}}, "NodeNames": []}'
+    while time.monotonic() < deadline:
+        with suppress(OSError), urllib.request.urlopen(f"{url}/filter", body) as response:  # noqa: S310 -- loopback
+            if b"NodeNames" in response.read():
+                return
+        time.sleep(0.1)
+    raise TimeoutError("the extender did not become ready")
+
+
+CASES: Final = (
+    Case("extender", "2,000 plain Pods, kube-scheduler with the extender", PLAIN.world, 0.6, None, ours=extended),
+)
+
+
+async def _release_seconds(cluster: Cluster) -> float:
+    address = f"127.0.0.1:{free_port()}"
+    async with admin(cluster) as api:
+        with extended(cluster, {}, "--driver=off", f"--listen={address}"):
+            return await flood(api, address)
+
+
+def main() -> None:
+    """Print the time from the release of a gang's reservation until the Pods that it kept out are bound."""
+    flags = (*workload_flags(), "--disable-admission-plugins=TaintNodesByCondition")
+    with tempfile.TemporaryDirectory() as folder, running(require(), Path(folder), CRDS, flags=flags) as cluster:
+        print(
+            f"300 rejected Pods were bound {uvloop.run(_release_seconds(cluster)):.1f} s after the release (goal: 5 s)."
+        )
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,65 @@
+"""Builds the HTTP extender for kube-scheduler from the server's parts. It starts nothing."""
+
+from dataclasses import dataclass
+
+import structlog
+
+from berth_server.app.wiring import Parts
+from berth_server.config.addresses import TcpAddress
+from berth_server.config.settings import Settings
+from berth_server.extender.handler import Handler, Limits
+from berth_server.extender.server import ExtenderServer
+from berth_server.extender.verbs import Verbs
+from berth_server.framework.profile import build
+from berth_server.kinds.pod.objects import POD
+from berth_server.kinds.pod.plugins.inter_pod_affinity import InterPodAffinity
+from berth_server.kinds.pod.plugins.node_ports import NodePorts
+from berth_server.observability.exposition import Pair
+from berth_server.observability.logging import Log
+from berth_server.placement.extender.service import ExtenderService
+from berth_server.placement.service import PlacementService
+
+
+@dataclass(frozen=True, slots=True)
+class Extension:
+    """The extender's decisions and its listener."""
+
+    service: ExtenderService
+    server: ExtenderServer
+
+
+def extender_of(service: PlacementService, profile: str = "") -> ExtenderService:
+    """Return the extender's decisions for Pods, with the custom plugins of a profile."""
+    custom = service.reader.engine(profile, POD).profile.only_custom()
+    return ExtenderService(service, POD, custom, build("conflicts", (), (NodePorts, InterPodAffinity)))
+
+
+def build_extension(settings: Settings, parts: Parts, limits: Limits, log: Log) -> Extension | None:
+    """Return the extender with its port bound, or None if it is off. Raises ExtenderError."""
+    if settings.extender_listen is None:
+        return None
+    service, replica = extender_of(parts.service, settings.extender_profile), parts.service.reader.replica
+
+    def leader_url() -> str:
+        # Sidecars on different machines publish the same loopback URL, and cannot reach each other.
+        return "" if replica.leader or replica.extender == own_url else replica.extender
+
+    authenticator, authorizer = parts.access or (None, None)
+    verbs = Verbs(service, authorizer, structlog.get_logger().bind())
+    handler = Handler(verbs, limits, authenticator, leader_url, parts.metrics, parts.service.clock, log)
+    tls = settings.extender_tls
+    files = None if tls is None else Pair(tls.certificate, tls.key, tls.client_ca)
+    server = ExtenderServer(handler, settings.extender_listen, files)
+    own_url = url_of(settings, server.address)
+    if parts.candidacy is not None:
+        parts.candidacy.publish_extender(own_url)
+    return Extension(service, server)
+
+
+def url_of(settings: Settings, address: TcpAddress) -> str:
+    """Return the URL of this replica's extender, or an empty string if its host is unknown."""
+    if address.is_wildcard:
+        if settings.advertise is None:
+            return ""
+        address = TcpAddress(settings.advertise.host, address.port)
+    return f"{'http' if settings.tls is None else 'https'}://{address}"

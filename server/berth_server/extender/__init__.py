@@ -1,0 +1,1 @@
+"""The HTTP extender: the transport through which kube-scheduler calls Berth."""

@@ -1,0 +1,102 @@
+"""The extender's listener, on aiohttp's low-level server. Certificates are reloaded when their files change."""
+
+import asyncio
+import logging
+import socket
+import ssl
+from contextlib import suppress
+from typing import Final
+
+from aiohttp import web
+
+from berth_server.config.addresses import TcpAddress
+from berth_server.extender.handler import Handler
+from berth_server.observability.exposition import Pair
+
+MAX_CONNECTIONS: Final = 4096
+IDLE_SECONDS: Final = 120.0
+"""Longer than the 90 s of Go's client, so that the server never closes a connection that the client is about to use."""
+_HANDSHAKE_SECONDS: Final = 10.0
+
+
+class ExtenderError(Exception):
+    """The extender cannot listen. The message is one sentence for the operator."""
+
+
+class ExtenderServer:
+    """Serves `handler` on one address. Needs a running event loop."""
+
+    def __init__(self, handler: Handler, address: TcpAddress, tls: Pair | None) -> None:
+        """Bind the address. Raises ExtenderError."""
+        assert address.is_loopback or (tls is not None and tls.client_ca is not None), "config.resolve checks this"
+        # aiohttp would log a traceback for each request that is not HTTP. Its sender gets status 400.
+        silent = logging.Logger(__name__, logging.CRITICAL)  # noqa: LOG001 -- not shared with anything
+        self._http = web.Server(
+            handler, access_log=None, logger=silent, keepalive_timeout=IDLE_SECONDS, auto_decompress=False
+        )
+        self._listener: asyncio.Server | None = None
+        try:
+            self._tls = None if tls is None else _Reloading(tls).context
+        except OSError as error:
+            raise ExtenderError(f"cannot load the certificates of the extender: {error}") from None
+        try:
+            self._socket = _bound(address)
+        except OSError as error:
+            reason = (error.strerror or str(error)).partition(" (")[0].lower()
+            raise ExtenderError(f"cannot serve the extender on {address}: {reason}") from None
+        self.address = TcpAddress(address.host, self._socket.getsockname()[1])
+
+    async def start(self) -> None:
+        """Accept connections."""
+        self._listener = await asyncio.get_running_loop().create_server(
+            self._protocol,
+            sock=self._socket,
+            backlog=socket.SOMAXCONN,
+            ssl=self._tls,
+            ssl_handshake_timeout=None if self._tls is None else _HANDSHAKE_SECONDS,
+        )
+
+    async def stop(self, grace: float = 0.1) -> None:
+        """Close the port, and give the requests in progress `grace` seconds. Calling this again has no effect."""
+        (self._listener or self._socket).close()
+        self._http.pre_shutdown()
+        await self._http.shutdown(grace)
+
+    def _protocol(self) -> asyncio.Protocol:
+        # At the limit, close the oldest connection, so that idle clients cannot lock kube-scheduler out.
+        if len(connections := self._http.connections) >= MAX_CONNECTIONS:
+            connections[0].force_close()
+        return self._http()
+
+
+class _Reloading:
+    """A TLS context that switches each new connection to the newest valid files."""
+
+    def __init__(self, files: Pair) -> None:
+        self._files = files
+        self._stamps = self._stamp()
+        self.context = self._newest = files.context()
+        self.context.sni_callback = self._choose
+
+    def _choose(self, connection: ssl.SSLSocket | ssl.SSLObject, _name: str | None, _context: ssl.SSLContext) -> None:
+        # Keep the previous certificate while the files are half written.
+        with suppress(OSError):
+            if (stamps := self._stamp()) != self._stamps:
+                self._newest, self._stamps = self._files.context(), stamps
+        connection.context = self._newest
+
+    def _stamp(self) -> list[tuple[int, int, int]]:
+        files = self._files
+        found = [path.stat() for path in (files.certificate, files.key, files.client_ca) if path is not None]
+        return [(each.st_mtime_ns, each.st_ino, each.st_size) for each in found]
+
+
+def _bound(address: TcpAddress) -> socket.socket:
+    """Return a listening socket. The host `::` means every address, also on a machine without IPv6."""
+    if address.host == "::":
+        both = socket.has_dualstack_ipv6()
+        return socket.create_server(
+            ("", address.port), family=socket.AF_INET6 if both else socket.AF_INET, dualstack_ipv6=both
+        )
+    family = socket.AF_INET6 if ":" in address.host else socket.AF_INET
+    return socket.create_server((address.host, address.port), family=family)

@@ -1,0 +1,1 @@
+"""The decisions of the HTTP extender, for Pods that kube-scheduler places."""

@@ -1,0 +1,105 @@
+"""The extender's bind: checks the candidate, reserves it and sends the Binding, with no await in between.
+
+The other scheduler has written the item's claims, so no Reserve or PreBind plugin runs. Its view may be ahead of
+Berth's, so a bind waits briefly for the item, for the candidate, and for the item's newest version.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.requests import BindRequest, ExistingItem
+from berth_server.api.results import BindOutcome
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.clock import sleep
+from berth_server.objects.item import Item, Stage
+from berth_server.placement.binding.binder import DEFAULT_HOLD_SECONDS, Binder
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.extender.checks import Checks
+from berth_server.placement.extender.guard import lacking
+from berth_server.state.reservations import EXTENDER, Reservation, Reservations
+
+WAIT_SECONDS: Final = 2.0
+"""How long a bind waits for the view. kube-scheduler's default timeout is 5 s."""
+POLL_SECONDS: Final = 0.01
+
+
+@dataclass(eq=False)
+class ExtenderBinder:
+    """Binds the items of other schedulers."""
+
+    _reader: Reader
+    _reservations: Reservations
+    _checks: Checks
+    _binder: Binder
+    _begin: Callable[[], None]
+    """Requires leadership, and runs the timers that are due."""
+
+    async def bind(self, named: ExistingItem, node: str) -> BindOutcome:
+        """See ports.Extender."""
+        clock = self._reader.clock
+        deadline, stale = clock.monotonic() + WAIT_SECONDS, -1
+        while True:
+            self._begin()
+            is_last = clock.monotonic() >= deadline
+            if not is_last and not self._is_in_view(named, node, stale):
+                await sleep(clock, POLL_SECONDS)
+                continue
+            item = self._reader.find(named)
+            try:
+                return await self._bind(item, node)
+            except PlacementError as error:
+                # The Binding is conditional on the item's version, and the other scheduler often updates its status.
+                if error.reason is not Reason.STALE_ITEM or is_last:
+                    raise
+                stale = item.version
+
+    def _is_in_view(self, named: ExistingItem, node: str, stale: int) -> bool:
+        state = self._reader.state
+        item = state.items.get(named.uid)
+        return item is not None and item.version != stale and state.candidate_named(item.pool, node) is not None
+
+    async def _bind(self, item: Item, node: str) -> BindOutcome:
+        held = self._reservations.of_item(item.uid)
+        target = item.assigned_name or (node if held is None else held.candidate.name)
+        if self._reader.kind(item).is_ours(item):
+            raise _not_eligible(item, "its schedulerName selects Berth: use Bind of the gRPC API")
+        if target != node:
+            raise _not_eligible(item, f"it is {'already' if item.assigned else 'being'} bound to {target}")
+        if item.assigned:
+            return BindOutcome.ALREADY_BOUND
+        if held is None:
+            held = self._reserve(item, node)
+            self._binder.send(held)
+        return (await self._binder.bind(BindRequest(held.id, EXTENDER))).outcome
+
+    def _reserve(self, item: Item, node: str) -> Reservation:
+        if item.terminating or item.stage is not Stage.PENDING:
+            raise _not_eligible(item, "it is terminating or has ended")
+        clock = self._reader.clock
+        until = clock.monotonic() + DEFAULT_HOLD_SECONDS
+        candidate = self._checked(item, node)
+        return self._reservations.hold(
+            item, candidate, owner=EXTENDER, attempt_id="", held_until=until, wall=clock.wall()
+        )
+
+    def _checked(self, item: Item, node: str) -> Candidate:
+        state = self._reader.state
+        candidate = state.candidate_named(item.pool, node)
+        if candidate is None:
+            where = self._reader.kind(item).describe_pool(item.pool, node)
+            raise PlacementError(Reason.UNKNOWN_CANDIDATE, f"there is no {where}.")
+        why = self._checks.rejections(item, [node]).get(node)
+        if why is None:
+            # Since the other scheduler's filter ran, a reservation may have become an assignment that it had not seen.
+            view = state.view(item)
+            if short := lacking(item, view, view.columns.row_of_name[node]):
+                why = f"node(s) had insufficient {', '.join(short)}"
+        if why is not None:
+            raise PlacementError(Reason.RESERVATION_CONFLICT, f"{item.title} cannot be bound to {node}: {why}.")
+        return candidate
+
+
+def _not_eligible(item: Item, why: str) -> PlacementError:
+    return PlacementError(Reason.NOT_ELIGIBLE, f"the extender cannot bind {item.title}, because {why}.")

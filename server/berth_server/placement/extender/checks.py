@@ -1,0 +1,91 @@
+"""The extender's filter and score: the custom plugins of a profile, and the guard of reservations."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Final
+
+import numpy as np
+
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.ports.extender import MAX_PRIORITY
+from berth_server.framework.contracts import MAX_NODE_SCORE, CustomPluginError
+from berth_server.framework.cycle import Cycle
+from berth_server.framework.profile import Profile
+from berth_server.objects.item import Item
+from berth_server.placement.extender.guard import ReservationGuard
+from berth_server.state.cluster import ClusterState
+from berth_server.state.trial import Trial
+from berth_server.state.view import Rows, View
+
+SIGNATURE: Final = "Berth"
+"""Every reason contains this word, so a new leader can find the items that its predecessor rejected."""
+RESERVED: Final = "node(s) had capacity reserved through Berth"
+CONFLICTS: Final = "node(s) had a host port or affinity conflict with a Pod reserved through Berth"
+UNKNOWN: Final = "node(s) were not yet known to Berth"
+
+
+@dataclass(frozen=True, slots=True)
+class Checks:
+    """Evaluates an item on the candidates that its scheduler offers. `custom` has only the custom plugins."""
+
+    _state: ClusterState
+    _guard: ReservationGuard
+    _custom: Profile
+
+    def rejections(self, item: Item, names: Sequence[str], trial: Trial | None = None) -> dict[str, str]:
+        """Return the reason for each rejected candidate. Raises PlacementError INTERNAL if a plugin fails."""
+        guards, custom = self._guard.refresh(), self._custom
+        if not guards and not custom.filters:
+            return {}
+        view = self._state.view(item) if trial is None else trial.view(item)
+        rows, known = _rows(view, names), view.columns.names
+        rejected: dict[str, str] = {}
+        with _naming_plugin(item):
+            if guards:
+                for reason, check in ((CONFLICTS, self._guard.conflicts), (RESERVED, self._guard.takes_capacity)):
+                    rejected.update((known[row], reason) for row in rows[check(item, view, rows)].tolist())
+            if custom.filters:
+                # A plugin's reason replaces the guard's, because it will outlast the reservation.
+                codes = Cycle(custom, item, view).filter(rows)
+                if len(failed := np.flatnonzero(codes)):
+                    reasons = ["", *(_rejected_by(*each) for each in custom.reasons)]
+                    pairs = zip(rows[failed].tolist(), codes[failed].tolist(), strict=True)
+                    rejected.update((known[row], reasons[code]) for row, code in pairs)
+                if len(rows) < len(names):
+                    rejected.update((name, UNKNOWN) for name in names if name not in view.columns.row_of_name)
+        return rejected
+
+    def scores(self, item: Item, names: Sequence[str]) -> list[int]:
+        """Return the weighted mean of the plugins' scores for each candidate, scaled to 0..MAX_PRIORITY."""
+        highest = MAX_NODE_SCORE * sum(weight for _, weight in self._custom.scores)
+        if not highest:
+            return [0] * len(names)
+        view = self._state.view(item)
+        rows = _rows(view, names)
+        scores = np.zeros(len(view.columns) + 1, np.int64)  # the last entry is for unknown candidates
+        with _naming_plugin(item):
+            scores[rows] = (Cycle(self._custom, item, view).score(rows).total * MAX_PRIORITY + highest // 2) // highest
+        row_of = view.columns.row_of_name.get
+        found: list[int] = scores[[row_of(name, -1) for name in names]].tolist()
+        return found
+
+
+def _rejected_by(plugin: str, reason: str) -> str:
+    return f"node(s) were rejected by Berth's plugin {plugin} ({reason})"
+
+
+def _rows(view: View, names: Sequence[str]) -> Rows:
+    """Return the rows of the known names, ascending and without duplicates, as plugins expect them."""
+    row_of = view.columns.row_of_name.get
+    offered = np.zeros(len(view.columns) + 1, np.bool_)
+    offered[[row_of(name, -1) for name in names]] = True
+    return np.flatnonzero(offered[:-1])
+
+
+@contextmanager
+def _naming_plugin(item: Item) -> Iterator[None]:
+    try:
+        yield
+    except CustomPluginError as error:
+        raise PlacementError(Reason.INTERNAL, f"{item.title} cannot be evaluated: {error}") from error

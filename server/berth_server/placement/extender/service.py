@@ -1,0 +1,85 @@
+"""Implements `ports.Extender` on top of the scheduler."""
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from berth_server.api.errors import invalid_field
+from berth_server.api.requests import Consistency, ExistingItem, HypotheticalItem, ReadOptions
+from berth_server.api.results import BindOutcome
+from berth_server.framework.profile import Profile
+from berth_server.objects.item import Item
+from berth_server.placement.extender.binding import ExtenderBinder
+from berth_server.placement.extender.checks import CONFLICTS, RESERVED, UNKNOWN, Checks
+from berth_server.placement.extender.guard import ReservationGuard
+from berth_server.placement.extender.waker import Waker
+from berth_server.placement.service import PlacementService
+from berth_server.state.trial import Trial
+
+_FROM_LEADER: Final = ReadOptions(consistency=Consistency.LEADER)
+_CAUSES: Final = {RESERVED: "reservation", CONFLICTS: "reservation", UNKNOWN: "unknown_node"}
+
+
+class ExtenderService:
+    """Extends another scheduler for items of one kind.
+
+    `custom` has the profile's custom plugins. `conflicts` has the filters that compare items with each other.
+    """
+
+    def __init__(self, service: PlacementService, kind: str, custom: Profile, conflicts: Profile) -> None:
+        self._service = service
+        self._reader = reader = service.reader
+        self._kind = kind
+        guard = ReservationGuard(service.state, service.reservations, kind, conflicts)
+        self._checks = checks = Checks(service.state, guard, custom)
+        self._binder = ExtenderBinder(reader, service.reservations, checks, service.binder, self._begin)
+        self.waker = Waker(reader, checks, service.api, service.telemetry)
+        service.ingest.subscribe(self.waker.updated)
+
+    def filter(self, manifest: bytes, names: Sequence[str]) -> Mapping[str, str]:
+        """See ports.Extender."""
+        item = self._item(manifest)
+        rejected = self._checks.rejections(item, names)
+        if rejected:
+            counts = Counter(rejected.values())
+            for reason, count in counts.items():
+                self._service.metrics.extender_rejections[_CAUSES.get(reason, "plugin")].inc(count)
+            if item.uid and all(name in rejected for name in names):
+                self.waker.rejected(item, names, set(counts))
+        return rejected
+
+    def prioritize(self, manifest: bytes, names: Sequence[str]) -> Sequence[int]:
+        """See ports.Extender."""
+        return self._checks.scores(self._item(manifest), names)
+
+    def preempt(self, manifest: bytes, victims: Mapping[str, Sequence[str]]) -> Sequence[str]:
+        """See ports.Extender."""
+        item, trial = self._item(manifest), Trial(self._service.state)
+        # One trial serves all candidates: the victims of one free nothing on another.
+        for uids in victims.values():
+            for uid in uids:
+                trial.remove(uid)
+        names = list(victims)
+        rejected = self._checks.rejections(item, names, trial)
+        if item.uid and rejected and len(rejected) == len(names):
+            self.waker.rejected(item, names, set(rejected.values()))
+        return [name for name in names if name not in rejected]
+
+    async def bind(self, namespace: str, name: str, uid: str, candidate: str) -> BindOutcome:
+        """See ports.Extender."""
+        return await self._binder.bind(ExistingItem(self._kind, namespace, name, uid), candidate)
+
+    def _begin(self) -> None:
+        self._reader.check_view(_FROM_LEADER)
+        self._service.run_due_timers()
+
+    def _item(self, manifest: bytes) -> Item:
+        """Translate the manifest. The API server has admitted it, so it needs no defaults."""
+        reader = self._reader
+        reader.check_view(_FROM_LEADER)
+        resource = reader.decode(HypotheticalItem(self._kind, manifest), self._kind)
+        if not resource.metadata.name:
+            raise invalid_field(f"{self._kind}.metadata.name", "is required")
+        item = reader.kinds[self._kind].translate(resource, monotonic=reader.clock.monotonic(), before=None)
+        assert isinstance(item, Item)
+        return item

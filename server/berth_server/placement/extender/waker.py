@@ -1,0 +1,190 @@
+"""Wakes the Pods that the extender rejected, once one of their candidates would pass.
+
+The end of a reservation is no event for kube-scheduler, which would retry the Pod only after five minutes. Any update
+of the Pod makes it retry at once, so the waker changes an annotation. It writes through the status subresource, which
+cannot change the Pod's spec.
+"""
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from functools import lru_cache, partial
+from typing import Final
+
+from berth_server.api.errors import PlacementError
+from berth_server.api.ports import ConflictError, KubeError, NotFoundError
+from berth_server.objects.changes import ChangeKind
+from berth_server.objects.clock import sleep
+from berth_server.objects.item import Item, Stage
+from berth_server.objects.timestamps import instant
+from berth_server.objects.writes import PatchObject
+from berth_server.placement.context.api_client import ApiClient
+from berth_server.placement.context.ingest import Update
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.steps import ShortSteps
+from berth_server.placement.context.telemetry import Telemetry
+from berth_server.placement.extender.checks import CONFLICTS, SIGNATURE, Checks
+
+ANNOTATION: Final = "berth.dev/woken-at"
+MAX_WAITING: Final = 50_000
+MIN_SAMPLE: Final = 100
+"""kube-scheduler offers every feasible Node if there are fewer than this. Otherwise it may offer only a sample."""
+WRITERS: Final = 8
+RETRY_SECONDS: Final = 5.0
+PAUSE_SECONDS: Final = 0.25
+"""How long a writer pauses after a failure, which limits the load on a failing API server."""
+_HELPFUL: Final = frozenset(
+    {
+        ChangeKind.CAPACITY_RELEASED,
+        ChangeKind.CANDIDATE_ADDED,
+        ChangeKind.CANDIDATE_AVAILABLE,
+        ChangeKind.CANDIDATE_CAPACITY,
+        ChangeKind.CANDIDATE_CHANGED,
+    }
+)
+
+
+@dataclass(frozen=True, slots=True)
+class _Waiting:
+    """A rejected item."""
+
+    item: Item
+    names: frozenset[str]
+    """The candidates on which it was rejected."""
+    conflicts: bool
+    """Whether a reserved item conflicts with it. That reservation may be on any candidate."""
+
+
+class Waker:
+    """Remembers rejected items, and wakes them while `run` is running."""
+
+    def __init__(self, reader: Reader, checks: Checks, api: ApiClient, telemetry: Telemetry) -> None:
+        self._reader = reader
+        self._checks = checks
+        self._api = api
+        self._telemetry = telemetry
+        self._waiting: dict[str, _Waiting] = {}
+        self._due: dict[str, Item] = {}
+        """The items whose annotation is still to be written."""
+        self._changed: set[str] = set()
+        """The names of the candidates that changed since the last review."""
+        self._has_departures = False
+        self._has_changes = asyncio.Event()
+        self._has_due = asyncio.Event()
+        self._is_failing = False
+        telemetry.metrics.extender_waiting.set_function(lambda: len(self._waiting))
+
+    def rejected(self, item: Item, names: Sequence[str], reasons: set[str]) -> None:
+        """Record that the item was rejected on all offered candidates."""
+        # The names add up, because a member of a group is offered one topology domain at a time.
+        before = self._waiting.pop(item.uid, None) or _Waiting(item, frozenset(), conflicts=False)
+        known = _shared(before.names.union(names))
+        self._waiting[item.uid] = _Waiting(item, known, before.conflicts or CONFLICTS in reasons)
+        if len(self._waiting) > MAX_WAITING:
+            del self._waiting[next(iter(self._waiting))]
+        if len(names) >= MIN_SAMPLE and len(known) > len(before.names):
+            # The next sample may be better. This ends when a sample has no new candidate.
+            others = [name for name in self._reader.state.view(item).columns.names if name not in known]
+            if self._passes(item, others):
+                self._wake(item)
+
+    def updated(self, change: Update) -> None:
+        """Forget items that no longer wait, and note the candidates that may now pass. Subscribed to `Ingest`."""
+        if not self._waiting and not self._due:
+            return
+        one = change.after or change.before
+        if one is not None and (change.after is None or not _is_pending(one)):
+            self._waiting.pop(one.uid, None)
+            self._due.pop(one.uid, None)
+        candidates = self._reader.state.candidates
+        for event in change.events:
+            if event.change is ChangeKind.TARGET_REMOVED:
+                self._has_departures = True
+                self._has_changes.set()
+            elif event.change in _HELPFUL and event.subject in candidates:
+                self._changed.add(candidates[event.subject].name)
+                self._has_changes.set()
+
+    async def run(self) -> None:
+        """Wake items until cancelled. Start this when the replica becomes the leader."""
+        # The previous leader's reservations ended with it.
+        for item in self._reader.state.items.values():
+            if SIGNATURE in item.message and _is_pending(item) and not self._reader.kind(item).is_ours(item):
+                self._wake(item)
+        async with asyncio.TaskGroup() as tasks:
+            for number in range(WRITERS):
+                tasks.create_task(self._write_due(), name=f"extender wake-ups {number}")
+            while True:
+                await self._has_changes.wait()
+                self._has_changes.clear()
+                await self._review()
+
+    async def _review(self) -> None:
+        pause = ShortSteps(self._reader.clock)
+        for waiting, names in self._affected():
+            await pause()
+            item = self._reader.state.items.get(waiting.item.uid, waiting.item)
+            if item.uid in self._waiting and self._passes(item, list(names)):
+                del self._waiting[item.uid]
+                self._wake(item)
+
+    def _affected(self) -> Iterator[tuple[_Waiting, frozenset[str]]]:
+        changed, departures = self._changed, self._has_departures
+        self._changed, self._has_departures = set(), False
+        for each in list(self._waiting.values()):
+            if names := each.names if each.conflicts and departures else each.names & changed:
+                yield each, names
+
+    def _passes(self, item: Item, names: Sequence[str]) -> bool:
+        try:
+            return len(self._checks.rejections(item, names)) < len(names)
+        except PlacementError:
+            return True  # the next filter call reports the plugin's error
+
+    def _wake(self, item: Item) -> None:
+        self._due[item.uid] = item
+        self._has_due.set()
+
+    async def _write_due(self) -> None:
+        clock = self._reader.clock
+        while True:
+            while not self._due:
+                self._has_due.clear()
+                await self._has_due.wait()
+            item = self._due.pop(next(iter(self._due)))
+            if not await self._annotate(item):
+                clock.call_at(clock.monotonic() + RETRY_SECONDS, partial(self._retry, item.uid))
+                await sleep(clock, PAUSE_SECONDS)
+
+    def _retry(self, uid: str) -> None:
+        if (item := self._reader.state.items.get(uid)) is not None and _is_pending(item):
+            self._wake(item)
+
+    async def _annotate(self, item: Item) -> bool:
+        """Write the annotation. Return False if that should be tried again."""
+        stamp = instant(self._reader.clock.wall()).isoformat(timespec="microseconds")
+        body = {"metadata": {"annotations": {ANNOTATION: stamp}}}
+        counters = self._telemetry.metrics.extender_wakeups
+        try:
+            await self._api.store.apply(PatchObject(item.kind, item.namespace, item.name, item.uid, 0, body, "status"))
+        except (NotFoundError, ConflictError):
+            return True  # it was deleted
+        except KubeError as error:
+            counters["failed"].inc()
+            if not self._is_failing:
+                self._telemetry.log.warning("cannot wake a Pod; retrying", pod=item.title, reason=str(error))
+            self._is_failing = True
+            return False
+        self._is_failing = False
+        counters["sent"].inc()
+        return True
+
+
+def _is_pending(item: Item) -> bool:
+    return item.stage is Stage.PENDING and not item.terminating
+
+
+@lru_cache(maxsize=256)
+def _shared(names: frozenset[str]) -> frozenset[str]:
+    """Intern a set, because the Pods of one workload are rejected on the same candidates."""
+    return names

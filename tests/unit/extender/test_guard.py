@@ -1,0 +1,135 @@
+"""Filter and preempt protect reservations, and rejected Pods are woken."""
+
+import pytest
+
+from berth_server.api.ports import RefusedError
+from berth_server.placement.extender.checks import CONFLICTS, RESERVED
+from berth_server.placement.extender.waker import MIN_SAMPLE, RETRY_SECONDS
+from testkit.pods import node_json, pod_json
+from tests.unit.extender.rig import rig_of, theirs
+
+NODES = (node_json("n1", labels={"zone": "a"}), node_json("n2", labels={"zone": "a"}), node_json("n3"))
+HELD = pod_json("held")
+TERM = {"topologyKey": "zone", "labelSelector": {"matchLabels": {"app": "x"}}}
+REPELS = {"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [TERM]}}}
+PORT = {"containers": [{"name": "main", "image": "main:1", "ports": [{"containerPort": 80, "hostPort": 80}]}]}
+X = {"labels": {"app": "x"}}
+ZONE_A = {"n1": CONFLICTS, "n2": CONFLICTS}
+
+
+def asking(**requests):
+    return {"containers": [{"name": "main", "image": "main:1", "resources": {"requests": requests}}]}
+
+
+@pytest.mark.parametrize(
+    ("held", "pod", "others", "want"),
+    [
+        pytest.param({}, {"cpu": "1"}, [], {}, id="fits exactly beside it"),
+        pytest.param({}, {"cpu": "1001m"}, [], {"n1": RESERVED}, id="needs a millicore of it"),
+        pytest.param({}, {}, [theirs("o", on="n1")], {"n1": RESERVED}, id="a bound Pod has the rest"),
+        pytest.param({}, {"cpu": "9"}, [], {"n1": RESERVED}, id="other Nodes are kube-scheduler's to judge"),
+        pytest.param({}, asking(memory="9Gi"), [], {}, id="so are resources that are not held"),
+        pytest.param({}, asking(**{"example.com/gpu": "1"}), [], {}, id="and those that no Node advertises"),
+        pytest.param(PORT, PORT, [], {"n1": CONFLICTS}, id="a host port"),
+        pytest.param(REPELS, X, [], ZONE_A, id="the reserved Pod repels it"),
+        pytest.param(X, REPELS, [], ZONE_A, id="it repels the reserved Pod"),
+        pytest.param({}, REPELS, [theirs("o", on="n2", **X)], {}, id="it repels only a bound Pod"),
+    ],
+)
+async def test_filter_rejects_what_would_break_a_reservation(held, pod, others, want):
+    """The Pod is not in the view. After the release it is woken, and passes."""
+    rig = await rig_of(*NODES, pod_json("held", **held), *others)
+    reservation = await rig.reserve()
+    rig.harness.put(theirs(**pod))
+    assert rig.filter("n3", "n2", "n1", "unknown") == want
+    async with rig.waking():
+        if want:
+            assert rig.filter(last := max(want)) == {last: want[last]}
+        assert not await rig.is_woken()
+        await rig.release(reservation)
+        assert await rig.is_woken() == bool(want)
+    assert rig.filter("n1", "n2", "n3") == {}
+
+
+async def test_the_last_pod_slot_is_capacity():
+    rig = await rig_of(node_json("n1", pods="1"), HELD, theirs(cpu="0"))
+    await rig.reserve()
+    assert rig.filter("n1") == {"n1": RESERVED}
+
+
+async def test_a_reservation_follows_a_change_of_the_nodes():
+    rig = await rig_of(*NODES, HELD, theirs(cpu="2"))
+    await rig.reserve("n2")
+    assert rig.filter("n1", "n2") == {"n2": RESERVED}
+    await rig.harness.delete("Node", "n1", "")
+    rig.harness.pump()
+    assert rig.filter("n2", "n3") == {"n2": RESERVED}
+
+
+async def test_preempt_drops_nodes_where_evictions_leave_too_little():
+    bound = [theirs(f"v{number}", on=f"n{number}") for number in (1, 2)]
+    rig = await rig_of(*NODES, HELD, *bound, theirs("small"), theirs("large", cpu="2"))
+    await rig.reserve()
+    victims = {f"n{number}": [rig.stored(f"v{number}")["metadata"]["uid"], "unknown"] for number in (1, 2)}
+    assert rig.extender.preempt(rig.manifest("small"), victims) == ["n1", "n2"]
+    assert rig.extender.preempt(rig.manifest("large"), victims) == ["n2"]
+
+
+@pytest.mark.parametrize(
+    ("event", "want"),
+    [
+        pytest.param("expired", True, id="the reservation expires"),
+        pytest.param("neighbour", True, id="a bound Pod leaves"),
+        pytest.param("smaller", False, id="too little is freed"),
+        pytest.param("elsewhere", False, id="capacity is freed on another Node"),
+        pytest.param("bound", False, id="the Pod was bound meanwhile"),
+    ],
+)
+async def test_what_wakes_a_pod(event, want):
+    others = theirs("neighbour", on="n1", cpu="900m"), theirs("smaller", on="n1", cpu="50m")
+    rig = await rig_of(*NODES, HELD, theirs(cpu="500m"), *others, theirs("elsewhere", on="n2"))
+    await rig.reserve()
+    async with rig.waking():
+        assert rig.filter("n1")
+        if event == "bound":
+            await rig.bind("n2")
+            rig.harness.pump()
+        await (rig.harness.advance(31) if event in ("expired", "bound") else rig.harness.delete("Pod", event))
+        assert await rig.is_woken() is want
+    assert rig.harness.metric("berth_extender_waiting_pods") == (event in ("smaller", "elsewhere"))
+
+
+async def test_a_failed_wake_up_is_repeated():
+    rig = await rig_of(*NODES, HELD, theirs(cpu="2"))
+    reservation = await rig.reserve()
+    rig.filter("n1")
+    rig.harness.store.failures.append(RefusedError("forbidden", code=403, reason="Forbidden"))
+    async with rig.waking():
+        await rig.release(reservation)
+        assert not await rig.is_woken()
+        await rig.harness.advance(RETRY_SECONDS)
+        assert await rig.is_woken()
+    assert [rig.harness.metric("berth_extender_wakeups_total", result=each) for each in ("failed", "sent")] == [1, 1]
+
+
+async def test_a_new_leader_wakes_what_its_predecessor_rejected():
+    def waiting(name, message):
+        return theirs(name, status={"conditions": [{"type": "PodScheduled", "status": "False", "message": message}]})
+
+    rig = await rig_of(*NODES, waiting("p", f"0/3 nodes are available: 3 {RESERVED}."), waiting("other", "no cpu"))
+    async with rig.waking():
+        assert [await rig.is_woken(name) for name in ("p", "other")] == [True, False]
+
+
+@pytest.mark.parametrize("spare", [pytest.param(True, id="another Node"), pytest.param(False, id="no other Node")])
+async def test_a_rejected_sample_is_retried_once(spare):
+    names = [f"n{number}" for number in range(MIN_SAMPLE)]
+    nodes = [node_json(name, cpu="4") for name in [*names, *(["spare"] if spare else [])]]
+    rig = await rig_of(*nodes, *(pod_json(name) for name in names), theirs(cpu="4"))
+    for name in names:
+        await rig.reserve(name, name, owner=name)
+    async with rig.waking():
+        for _ in range(2):
+            assert len(rig.filter(*names)) == MIN_SAMPLE
+            await rig.harness.rest()
+    assert rig.harness.metric("berth_extender_wakeups_total", result="sent") == spare
