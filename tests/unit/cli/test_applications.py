@@ -102,6 +102,12 @@ def ask(cluster, command, *manifests):
             "0 of 9 Pods)",
             id="coscheduling",
         ),
+        pytest.param(
+            [made("kruntimes.io/v1alpha1", "Runtime", {"replicas": 9, "template": POD})],
+            0,
+            "8 of 9 Pods), 1 with caveats",
+            id="kruntimes",
+        ),
         pytest.param([UNKNOWN], 1, "1 of 1 Pod), 1 with caveats", id="unknown"),
     ],
 )

@@ -59,3 +59,99 @@ async def test_a_drain_places_the_evicted_pods(cpu, want):
     running = pod_json("a", cpu=cpu, on="n1"), pod_json("b", cpu="2", on="n2")
     answer = await ask(cluster=running, changes=[pb.ClusterChange(drain=whatif.node("n1"))])
     assert (answer.fits, [each.title for each in answer.evicted]) == (want, ["Pod ns/a"])
+
+
+def stateful_set():
+    """Each of its two Pods has a claim named data-w-N."""
+    spec = {"replicas": 2, "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": {}}]}
+    return workload("StatefulSet") | {"spec": workload()["spec"] | spec}
+
+
+def bound_claim(name, node):
+    """Return a claim in the default namespace, and its volume on one Node."""
+    term = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [node]}]}
+    metadata = {"name": name, "namespace": "default", "annotations": {"pv.kubernetes.io/bind-completed": "yes"}}
+    affinity = {"nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}}
+    return (
+        {"kind": "PersistentVolumeClaim", "metadata": metadata, "spec": {"volumeName": name}},
+        {"kind": "PersistentVolume", "metadata": {"name": name}, "spec": affinity},
+    )
+
+
+async def test_a_stateful_set_uses_the_claims_that_exist():
+    claims = *bound_claim("data-w-0", "n2"), *bound_claim("data-w-1", "n2")
+    (result,) = (await ask(stateful_set(), cluster=claims)).results
+    assert [(each.candidate, each.count) for each in result.placements] == [("n2", 2)]
+    (result,) = (await ask(stateful_set(), cluster=(*claims[:2], *bound_claim("data-w-1", "gone")))).results
+    assert (result.placed, result.requested) == (1, 2)
+
+
+async def test_a_stateful_set_creates_the_claims_that_are_missing():
+    storage = {"kind": "StorageClass", "metadata": {"name": "c"}, "provisioner": "p"}
+    manifest = stateful_set()
+    manifest["spec"]["volumeClaimTemplates"][0]["spec"] = {"storageClassName": "c"}
+    (result,) = (await ask(manifest, objects=[storage | {"volumeBindingMode": "WaitForFirstConsumer"}])).results
+    assert (result.placed, result.reason) == (2, "")
+
+
+SYSTEM_CLASS = {"kind": "PriorityClass", "metadata": {"name": "system-node-critical"}, "value": 2_000_001_000}
+ONLY_P = {"scopeName": "PriorityClass", "operator": "In", "values": ["p"]}
+QUOTA_OF_P = policy("ResourceQuota", spec={"hard": {"pods": "2"}, "scopeSelector": {"matchExpressions": [ONLY_P]}})
+
+
+@pytest.mark.parametrize(
+    ("name", "objects", "cluster", "want"),
+    [
+        pytest.param("p", [policy("PriorityClass", value=5)], [SYSTEM_CLASS], (9, "", 0), id="in-the-input"),
+        pytest.param("p", [], [SYSTEM_CLASS], (0, "Forbidden", 0), id="missing"),
+        pytest.param("p", [], [], (9, "", 1), id="the-files-lack-the-kind"),
+        pytest.param("system-cluster-critical", [], [], (9, "", 0), id="built-in"),
+        pytest.param("", [policy("PriorityClass", value=5), QUOTA_OF_P], [], (9, "", 0), id="no-default"),
+        pytest.param(
+            "",
+            [policy("PriorityClass", value=5, globalDefault=True), QUOTA_OF_P],
+            [],
+            (2, "ExceededQuota", 0),
+            id="default",
+        ),
+    ],
+)
+async def test_priority_classes(name, objects, cluster, want):
+    (result,) = (await ask(workload(priorityClassName=name), objects=objects, cluster=cluster)).results
+    assert (result.placed, result.reason, len(result.caveats)) == want
+
+
+def taint(key):
+    return {"taints": [{"key": key, "effect": "NoSchedule"}]}
+
+
+UNFIT = {
+    "control-plane": {"labels": {"node-role.kubernetes.io/control-plane": ""}},
+    "cordoned": {"unschedulable": True},
+    "not-ready": taint("node.kubernetes.io/not-ready"),
+    "scaled-down": taint("ToBeDeletedByClusterAutoscaler"),
+    "disrupted": taint("karpenter.sh/disrupted"),
+}
+
+
+@pytest.mark.parametrize("unfit", UNFIT.values(), ids=UNFIT)
+async def test_added_nodes_are_copies_of_a_healthy_worker(unfit):
+    """The other Nodes come first by name, and have the most common capacity."""
+    others = [node_json(f"a{number}", cpu="8", **unfit) for number in range(3)]
+    answer = await ask(pod_json("a"), cluster=others, changes=[whatif.add(whatif.node())])
+    assert [each.like for each in answer.added] == ["n1"]
+
+
+async def test_added_nodes_get_their_daemon_pods():
+    def owned(name, kind):
+        pod = pod_json(name, on="n1")
+        owner = {"apiVersion": "apps/v1", "kind": kind, "name": name, "uid": name, "controller": True}
+        return pod | {"metadata": pod["metadata"] | {"ownerReferences": [owner]}}
+
+    running = owned("agent", "DaemonSet"), owned("web", "ReplicaSet")
+    request = {"cluster": running, "changes": [whatif.add(whatif.node("n1"), 2)]}
+    answer = await ask(
+        workload(container=CPU) | {"spec": workload(container=CPU)["spec"] | {"replicas": 99}}, **request
+    )
+    assert answer.added[0].daemon_pods == 1
+    assert sorted(each.count for each in answer.results[0].placements) == [2, 3, 3, 4]
