@@ -1,11 +1,14 @@
-"""Tests a pip install of the built wheel in an empty environment: `make test-wheel`. Needs a package index."""
+"""Tests a pip install of the wheel, and of the last commit by its git URL: `make test-wheel`. Needs a package index."""
 
+import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 from berth.channel import DEFAULT_TARGET
-from testkit.e2e.process import ROOT, environment, serving, short_directory
+from testkit.chart.binaries import obtain
+from testkit.e2e.process import DEADLINE, ROOT, environment, serving, short_directory
 from testkit.markdown import blocks
 
 OF_THE_SERVER = {"numpy", "kubernetes-asyncio", "aiohttp", "uvloop"}
@@ -33,6 +36,34 @@ def main() -> None:
         assert "pip install 'berth-scheduler[server]'" in _run(home, *why, "--cluster", ".", want_code=1)
         sys.stdout.write(f"wheel[cli], berth why:\n{said}")
 
+        _run(home, "bin/pip", "install", "--no-compile", f"{wheel}[cli,server]")
+        sys.stdout.write(f"wheel[cli,server], Berth's chart on the demo:\n{_first_run(home)}")
+        _run(home, "bin/pip", "uninstall", "--yes", "berth-scheduler")
+        commit = _run(ROOT, "git", "rev-parse", "HEAD").strip()
+        _run(home, "bin/pip", "install", "--no-compile", f"berth-scheduler[cli,server] @ git+{ROOT.as_uri()}@{commit}")
+        sys.stdout.write(f"git URL, Berth's chart on the demo:\n{_first_run(home)}")
+
+
+def _first_run(home: Path) -> str:
+    """In an empty directory, start `berth demo`, and simulate the output of `helm template` on it."""
+    berth, address = home / "bin" / "berth", f"unix://{home}/demo.sock"
+    chart = _run(ROOT, obtain().helm, "template", "berth", "charts/berth")
+    with short_directory() as empty:
+        assert _run(empty, berth, "--version").startswith("berth, version ")
+        command, variables = (berth, "demo", "--listen", address), environment() | {"PYTHONPATH": ""}
+        with subprocess.Popen(command, cwd=empty, env=variables, stdout=subprocess.DEVNULL) as demo:
+            try:
+                asking, end = (berth, "--server", address), time.monotonic() + DEADLINE
+                while subprocess.run((*asking, "get", "nodes"), capture_output=True, check=False).returncode:
+                    assert demo.poll() is None
+                    assert time.monotonic() < end
+                said = _run(empty, *asking, "simulate", "-f", "-", "--exit-code", given=chart)
+            finally:
+                demo.send_signal(signal.SIGTERM)
+    assert demo.returncode == 0
+    assert "1 of 1 workload fits" in said, said
+    return said
+
 
 def _install(home: Path, requirement: str) -> list[str]:
     _run(home, "bin/pip", "install", "--no-compile", requirement)
@@ -43,10 +74,10 @@ def _install(home: Path, requirement: str) -> list[str]:
     return names
 
 
-def _run(folder: Path, *command: str | Path, want_code: int = 0) -> str:
+def _run(folder: Path, *command: str | Path, want_code: int = 0, given: str = "") -> str:
     """Return the standard output of a command, or the standard error of one that is meant to fail."""
     variables = environment() | {"PYTHONPATH": ""}
-    done = subprocess.run(command, cwd=folder, env=variables, capture_output=True, text=True, check=False)
+    done = subprocess.run(command, cwd=folder, env=variables, input=given, capture_output=True, text=True, check=False)
     assert done.returncode == want_code, f"{command}: {done.stdout}{done.stderr}"
     return done.stderr if want_code else done.stdout
 

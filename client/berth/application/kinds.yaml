@@ -81,6 +81,9 @@ kinds:
           minAvailable: the minAvailable of single tasks
           dependsOn: the order of its tasks; all are placed at once
           partitionPolicy: the partitions of its tasks
+  - group: batch.volcano.sh
+    kind: CronJob
+    embeds: {path: spec.jobTemplate.spec, group: batch.volcano.sh, kind: Job}
   - group: workload.codeflare.dev
     kind: AppWrapper
     embeds: {each: spec.components, path: template}

@@ -8,6 +8,7 @@ from berth.application.values import JSON, api_group, get, mapping, put, sequenc
 
 GROUP: Final = "trainer.kubeflow.org"
 RUNTIMES: Final = ("ClusterTrainingRuntime", "TrainingRuntime")
+_STEP: Final = f"{GROUP}/trainjob-ancestor-step"
 _POD: Final = ("template", "spec", "template", "spec")
 _BARE: Final[JSON] = put({"name": "node"}, _POD, {"containers": [{"name": "node"}]})
 
@@ -27,10 +28,12 @@ def job_set(job: Scope, manifests: Sequence[Any]) -> tuple[JSON, bool]:
     nodes = job.number("spec.trainer.numNodes", Scope(policy, (), job.origin).number("numNodes", 1))
     if get(policy, "mpi", "runLauncherAsNode"):
         nodes = max(nodes - 1, 1)
-    jobs = [
-        _trainer(each, nodes, mapping(spec, "trainer", "resourcesPerNode")) if text(each, "name") == "node" else each
-        for each in sequence(template, "spec", "replicatedJobs")
-    ]
+    jobs = sequence(template, "spec", "replicatedJobs")
+    # With MPI the launcher has the label, and the Job named `node` has the training Pods.
+    labelled = (each for each in jobs if text(each, "template", "metadata", "labels", _STEP) == "trainer")
+    main = next((each for each in jobs if text(each, "name") == "node"), next(labelled, None))
+    resources = mapping(spec, "trainer", "resourcesPerNode")
+    jobs = [_trainer(each, nodes, resources) if each is main else each for each in jobs]
     return put(template, ("spec", "replicatedJobs"), jobs), bool(get(runtime, "spec", "podGroupPolicy"))
 
 

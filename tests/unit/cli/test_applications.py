@@ -60,6 +60,8 @@ TORCH = made(
 )
 TRAIN = made("trainer.kubeflow.org/v1alpha1", "TrainJob", {"runtimeRef": {"name": "x"}, "trainer": {"numNodes": 9}})
 RUNTIME = made("trainer.kubeflow.org/v1alpha1", "ClusterTrainingRuntime", {"template": {"spec": job_set(1, 1)["spec"]}})
+STEP = {"metadata": {"labels": {"trainer.kubeflow.org/trainjob-ancestor-step": "trainer"}}, "spec": {"template": POD}}
+RENAMED = RUNTIME | {"spec": {"template": {"spec": {"replicatedJobs": [{"name": "workers", "template": STEP}]}}}}
 UNKNOWN = made("example.com/v1", "Render", {"pools": [{"count": 3, "pod": POD}]})
 JOB_APART = {"alpha.jobset.sigs.k8s.io/exclusive-topology": "zone"}
 GROUP_APART = {"leaderworkerset.sigs.k8s.io/exclusive-topology": "zone"}
@@ -92,6 +94,13 @@ def ask(cluster, command, *manifests):
             id="wrapped",
         ),
         pytest.param([TRAIN, RUNTIME], 0, "8 of 9 Pods)", id="runtime"),
+        pytest.param([TRAIN, RENAMED], 0, "8 of 9 Pods)", id="runtime-with-another-job-name"),
+        pytest.param(
+            [made("batch.volcano.sh/v1alpha1", "CronJob", {"jobTemplate": volcano(9)})],
+            0,
+            "0 of 9 Pods)",
+            id="cron-gang",
+        ),
         pytest.param([TRAIN], 1, "9 of 9 Pods), 1 with caveats", id="no-runtime"),
         pytest.param([volcano(9)], 0, "0 of 9 Pods)", id="gang"),
         pytest.param([volcano(9, minAvailable=8)], 1, "8 of 9 Pods)", id="minimum"),
