@@ -61,7 +61,7 @@ def _first_run(home: Path) -> str:
             finally:
                 demo.send_signal(signal.SIGTERM)
     assert demo.returncode == 0
-    assert "1 of 1 workload fits" in said, said
+    assert "Deployment default/berth: 2 of 2 fit" in said, said
     return said
 
 
