@@ -4,7 +4,8 @@ gRPC is imported inside functions, so a command that fails before its first call
 """
 
 import asyncio
-from contextlib import AsyncExitStack, aclosing
+import gc
+from contextlib import AsyncExitStack, aclosing, contextmanager
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
@@ -18,7 +19,7 @@ from berth.cli.terminal import Progress
 from berth.embedded import EmbeddedError, snapshot
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+    from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
 
     from berth.client import Client
     from berth.v1 import resources_pb2 as pb
@@ -146,9 +147,12 @@ class Session:
         async with AsyncExitStack() as stack:
             target, credentials = self.settings.server, _credentials(self.settings)
             if self.kubernetes is not None:
-                target = await self._snapshot(self.kubernetes, stack, progress)
+                with _without_collections():
+                    target = await self._snapshot(self.kubernetes, stack, progress)
             elif self.cluster:
-                return await ask(await stack.enter_async_context(self._offline(progress)))
+                with _without_collections():
+                    offline = await stack.enter_async_context(self._offline(progress))
+                return await ask(offline)
             client = Client(target, deadline=self.timeout, credentials=credentials)
             return await ask(await stack.enter_async_context(client))
 
@@ -195,6 +199,18 @@ class Session:
         from berth.items import pod, run  # noqa: PLC0415 - imports protobuf
 
         return (pod if kind == "Pod" else run)(name, namespace=self.settings.namespace, uid=uid)
+
+
+@contextmanager
+def _without_collections() -> "Iterator[None]":
+    """Pause the garbage collector while a cluster is read. It would scan millions of live objects several times."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
 
 
 async def now(client: "Client") -> datetime:

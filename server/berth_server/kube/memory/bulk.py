@@ -6,14 +6,18 @@ JSON keys wins, as in kubectl. Anything unusual goes to `unpack`, which handles 
 
 import codecs
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from itertools import pairwise
+from pathlib import PurePath
 from typing import Any, Final
 
 import msgspec
 
+from berth.manifests.block_yaml import UnusualError, block_value
 from berth.manifests.documents import documents
-from berth.manifests.faults import Fault, shown
+from berth.manifests.faults import Fault, UnreadableError, shown
 from berth.manifests.sources import File
+from berth.manifests.yaml_values import yaml_value
 from berth_server.kube.memory.decoded import Decoded
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.kube.memory.unpack import JSON, Found, Unpacker
@@ -23,6 +27,13 @@ from berth_server.objects.timestamps import parse_time
 LARGE: Final = 2**18
 """The size in bytes from which a file is read here."""
 _PIECE: Final = 2**20
+_TYPE_FIRST: Final = re.compile(rb'\{\s*"apiVersion": ?"([\w./-]+)",\s*"kind": ?"(\w+)"')
+"""kubectl prints these fields first, which saves a pass over the object."""
+_SEPARATOR: Final = re.compile(rb"^---\n", re.MULTILINE)
+_ITEMS: Final = re.compile(rb"^items:\n(?=- )", re.MULTILINE)
+_OTHER_BREAKS: Final = (b"\r", b"\n...", b"\n--- ", b"\n---\t", *(each.encode() for each in "\x85\u2028\u2029\ufeff"))
+"""These may start a line or a document in ways that only the full parser knows."""
+_UNINDENTED: Final = re.compile(rb"\n(?=[^ \n])")
 _BETWEEN: Final = re.compile(rb"\n(?=\{)")
 
 
@@ -36,11 +47,15 @@ _heads: Final = msgspec.json.Decoder(_Head)
 _resources: Final = msgspec.json.Decoder(Resource)
 
 
-def bulk_objects(file: File, unpacker: Unpacker, implied: JSON) -> Iterator[Found] | None:
+def bulk_objects(
+    file: File, unpacker: Unpacker, implied: JSON, progress: Callable[[str], None]
+) -> Iterator[Found] | None:
     """Return the objects of a file, or None if it is small or is not a sequence of objects and lists."""
     if len(file.data) < LARGE or not _is_utf8(file.data):
         return None
     values = _json_values(file.data)
+    if values is None and not file.is_json:
+        values = _yaml_values(file, progress)
     if values is None or not all(head.kind for head, _ in values):
         return None
     if file.is_member and any(head.items is msgspec.UNSET for head, _ in values):
@@ -75,6 +90,51 @@ def _json_values(data: bytes) -> list[tuple[_Head, msgspec.Raw]] | None:
         return None
 
 
+def _yaml_values(file: File, progress: Callable[[str], None]) -> list[tuple[_Head, msgspec.Raw]] | None:
+    """Convert YAML in kubectl's layout to JSON, one object at a time. Return None for any other layout."""
+    data = file.data.replace(b"\r\n", b"\n") if b"\r" in file.data else file.data
+    if any(each in data for each in _OTHER_BREAKS):
+        return None
+
+    def encoded(start: int, end: int, *, is_item: bool = False) -> msgspec.Raw:
+        progress(f"parsing {PurePath(file.name).name}: {100 * start // len(data)}%")
+        value = _yaml(data[start:end].decode())
+        return msgspec.Raw(msgspec.json.encode(value[0] if is_item else value))
+
+    values = []
+    bounds = [0, *(at for each in _SEPARATOR.finditer(data) for at in each.span()), len(data)]
+    try:
+        for start, end in zip(bounds[::2], bounds[1::2], strict=True):
+            if (items := _ITEMS.search(data, start, end)) is None:
+                if start < end:
+                    source = encoded(start, end)
+                    values.append((_heads.decode(source), source))
+                continue
+            starts = [items.end()]
+            for each in _UNINDENTED.finditer(data, items.end(), end):
+                starts.append(each.end())
+                if not data.startswith(b"- ", each.end()):
+                    break
+            else:
+                starts.append(end)
+            rest = _yaml((data[start : items.start()] + b"items: []\n" + data[starts[-1] : end]).decode())
+            head = _heads.decode(msgspec.json.encode(rest))
+            if not (head.kind or "").endswith("List") or head.items != []:
+                return None
+            head.items = [encoded(*each, is_item=True) for each in pairwise(starts)]
+            values.append((head, msgspec.Raw()))
+    except (UnreadableError, msgspec.MsgspecError, UnicodeError, OverflowError):
+        return None  # for example, an alias of an anchor in another item
+    return values
+
+
+def _yaml(text: str) -> Any:
+    try:
+        return block_value(text)
+    except UnusualError:
+        return yaml_value(text)
+
+
 class _Reader:
     def __init__(self, unpacker: Unpacker) -> None:
         self._unpacker = unpacker
@@ -104,8 +164,11 @@ class _Reader:
         yield from self._unpacker.unpack(where, getattr(values[0], "value", None) if values else None, implied)
 
     def _decoded(self, where: str, source: msgspec.Raw, implied: JSON) -> Found | None:
-        head = _heads.decode(source)
-        key = head.api_version or implied.get("apiVersion"), head.kind or implied.get("kind")
+        if first := _TYPE_FIRST.match(source):
+            key = first[1].decode(), first[2].decode()
+        else:
+            head = _heads.decode(source)
+            key = head.api_version or implied.get("apiVersion", ""), head.kind or implied.get("kind", "")
         if key not in self._kinds:
             self._kinds[key] = self._kind(*key)
         if (known := self._kinds[key]) is None:
@@ -114,15 +177,15 @@ class _Reader:
         decoder = self._unpacker.scheme.decoder
         is_read = kind in decoder
         resource = decoder.decode(kind, source) if is_read else _resources.decode(source)
-        metadata, decoded = resource.metadata, Decoded(kind, type_meta, source, resource)
-        created = metadata.creation_timestamp
+        metadata = resource.metadata
+        created = metadata.creation_timestamp or ""
         if not metadata.name or (metadata.namespace and not is_namespaced) or (created and not parse_time(created)):
             return None
-        if is_namespaced and not metadata.namespace:
-            decoded = decoded.with_metadata(namespace="default")
-        namespace = decoded.resource.metadata.namespace
-        identity = namespace, metadata.name, metadata.uid, created or "", metadata.resource_version
-        return Found(where, kind, *identity, decoded, resource if is_read else None)
+        identity = metadata.namespace or "default" * is_namespaced, metadata.name, metadata.uid, created
+        kept = resource if is_read else None
+        return Found(
+            where, kind, *identity, metadata.resource_version, Decoded(kind, type_meta, source, kept, *identity), kept
+        )
 
     def _kind(self, api_version: str | None, kind: str | None) -> tuple[str, JSON, bool] | None:
         type_meta = {"apiVersion": api_version, "kind": kind} if api_version else {"kind": kind}

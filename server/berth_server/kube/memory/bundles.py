@@ -78,7 +78,7 @@ class BundleReader:
     def _objects(self, file: File, skipped: list[str]) -> Iterator[Found]:
         implied = self._implied(file) if file.is_member else {}
         unpacker = Unpacker(self.scheme, self.listed)
-        if (found := bulk_objects(file, unpacker, implied)) is not None:
+        if (found := bulk_objects(file, unpacker, implied, self.reporter.progress)) is not None:
             yield from found
             return
         is_empty = True

@@ -24,6 +24,7 @@ from berth_server.objects.timestamps import format_time, parse_time
 
 _UIDS: Final = uuid.uuid5(uuid.NAMESPACE_DNS, "berth.dev")
 """The UUIDv5 namespace of generated UIDs. Never change it: a file must always yield the same UIDs."""
+_USUAL_TIME: Final = 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,8 +153,10 @@ def _heartbeats(found: list[Found], scheme: Scheme) -> Iterator[_AsOf]:
 
 def _creations(found: list[Found]) -> Iterator[_AsOf]:
     """Yield the creation times. A deletionTimestamp is not used, because it is usually in the future."""
-    for text, one in {one.created: one for one in reversed(found)}.items():
-        if (instant := parse_time(text)) is not None:
+    # Times of the usual form, such as 2026-01-01T00:00:00Z, are ordered like their text. Only the newest is needed.
+    newest = max((one.created for one in found if len(one.created) == _USUAL_TIME), default="")
+    for one in found:
+        if (one.created == newest or len(one.created) != _USUAL_TIME) and (instant := parse_time(one.created)):
             yield _AsOf(instant, f"newest creationTimestamp, of {one.title}")
 
 
@@ -169,7 +172,8 @@ def _completed(one: Found, as_of: str) -> JSON | Decoded:
         return one.raw
     uid, created = _uid(one), one.created or as_of
     if isinstance(one.raw, Decoded):
-        return one.raw.with_metadata(uid=uid, creation_timestamp=created)
+        one.raw.uid, one.raw.created = uid, created
+        return one.raw
     return {**one.raw, "metadata": {**one.raw["metadata"], "uid": uid, "creationTimestamp": created}}
 
 

@@ -81,7 +81,7 @@ class EmbeddedStore:
             is_last = start + PAGE >= len(every)
             page = every[start : start + PAGE]
             resources, undecodable = self._scheme.decoder.decode_all(
-                kind, (each.resource if isinstance(each, Decoded) else each.json for each in page)
+                kind, (each.take() if isinstance(each, Decoded) else each.json for each in page)
             )
             yield Listing(kind, version, resources, undecodable, first=not start, last=is_last)
 
@@ -215,11 +215,9 @@ class EmbeddedStore:
 
     def _add_decoded(self, new: Decoded) -> None:
         """Add an object that has its UID and creation time. Watches get no event for it, so they must list again."""
-        objects, metadata = self._objects.setdefault(new.kind, {}), new.resource.metadata
-        if (metadata.namespace, metadata.name) in objects:
-            raise ConflictError(f"{_named(ObjectRef(new.kind, metadata.namespace, metadata.name))} already exists")
-        self._version += 1
-        objects[metadata.namespace, metadata.name] = new.with_metadata(resource_version=str(self._version))
+        if self._objects.setdefault(new.kind, {}).setdefault((new.namespace, new.name), new) is not new:
+            raise ConflictError(f"{_named(ObjectRef(new.kind, new.namespace, new.name))} already exists")
+        new.version = self._version = self._version + 1
         self._history(new.kind).skip_to(self._version)
 
     def _decoded(self, kind: str, stored: _Stored) -> Resource:

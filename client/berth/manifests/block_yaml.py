@@ -1,0 +1,121 @@
+"""A fast reader of the block-style YAML that kubectl prints, for large files.
+
+Most lines of a dump repeat, so each distinct line is parsed once. Whatever is not one plain `key: value` or `- value`
+on one line goes to `yaml_value`, so both readers give equal results. If the layout is unusual in any way, this reader
+gives up, and the caller uses `yaml_value` for the whole text.
+"""
+
+import re
+from functools import lru_cache
+from typing import Any, Final
+
+from berth.manifests.faults import UnreadableError
+from berth.manifests.scalars import resolve
+from berth.manifests.yaml_values import yaml_value
+
+_WORD: Final = r"[\w/.](?:[\w/.@=+,()-]|:(?=[\w/{])|(?<=:)\{[!-~]*\}(?=:))*"
+_LINE: Final = re.compile(
+    rf"( *)(- )?(?:({_WORD}):(?: |\Z))?"
+    rf"(?:({_WORD}(?: {_WORD})*)|\"([ !#-\[\]-~]*)\"|'([ -&(-~]*)'|(\{{\}}|\[\])|([ -~]*))",
+    re.ASCII,
+)
+_LONGEST_KEY: Final = 1000
+_MOST_INDENT: Final = 200
+_NESTED: Final = object()
+"""The value is on the following lines, or is null."""
+_COMPLEX: Final = object()
+_MAPPING: Final = object()
+_SEQUENCE: Final = object()
+_Line = tuple[int, bool, str | None, Any]
+"""The column of the key or value, whether a dash precedes it, the key, and the value."""
+
+
+class UnusualError(Exception):
+    """The text needs the full parser. It may be valid."""
+
+
+@lru_cache(maxsize=2**14)
+def _parsed(line: str) -> _Line:
+    if (found := _LINE.fullmatch(line)) is None:
+        found = _LINE.match(line)
+        assert found is not None
+        spaces, dash, key, plain, double, single, empty, other = *found.groups()[:3], None, None, None, None, "?"
+    else:
+        spaces, dash, key, plain, double, single, empty, other = found.groups()
+    if not (key or dash) or len(spaces) > _MOST_INDENT:
+        raise UnusualError
+    if key is not None and (len(key) > _LONGEST_KEY or resolve(key) != key):
+        raise UnusualError
+    if plain is not None:
+        value = resolve(plain)
+    elif empty is not None:
+        value = _MAPPING if empty == "{}" else _SEQUENCE
+    elif other is not None:
+        value = _COMPLEX if other or key is None else _NESTED
+    else:
+        value = single if double is None else double
+    return len(spaces) + 2 * bool(dash), bool(dash), key, value
+
+
+def block_value(text: str) -> Any:
+    """Return the mapping or sequence in `text`, which starts in the first column. Raises UnusualError."""
+    try:
+        return _read(text.removesuffix("\n").split("\n"), ends_line=text.endswith("\n"))
+    except UnreadableError:
+        raise UnusualError from None
+
+
+def _read(lines: list[str], *, ends_line: bool) -> Any:  # noqa: C901, PLR0912 - a call for each line doubles the time
+    root: dict[Any, Any] = {}
+    stack: list[tuple[int, Any]] = []
+    level, into = -1, root  # the open container; a sequence has the odd level just above the column of its dashes
+    pending: tuple[Any, Any] | None = root, None
+    number, count = 0, len(lines)
+    while number < count:
+        column, has_dash, key, value = _parsed(lines[number])
+        start, number = number, number + 1
+        own = 2 * column - 3 if has_dash else 2 * column
+        if pending is not None and own > level:
+            stack.append((level, into))
+            level = own
+            into = pending[0][pending[1]] = [] if has_dash else {}  # type: ignore[assignment]
+        while own < level:
+            level, into = stack.pop()
+        if own != level:
+            raise UnusualError
+        pending = None
+        if has_dash and key is not None:
+            stack.append((level, into))
+            into.append(into := {})  # type: ignore[attr-defined]
+            level = 2 * column
+        if value is _NESTED:
+            value, pending = None, (into, key)
+        elif value is _MAPPING:
+            value = {}
+        elif value is _SEQUENCE:
+            value = []
+        else:
+            deeper = " " * (level // 2 + 1)
+            while number < count and (lines[number].startswith(deeper) or not lines[number]):
+                value, number = _COMPLEX, number + 1
+            if value is _COMPLEX:
+                value = _complex(lines[start:number], ends_line=ends_line or number < count, is_keyed=key is not None)
+        if key is None:
+            into.append(value)  # type: ignore[attr-defined]
+        elif key in into:
+            raise UnusualError
+        else:
+            into[key] = value
+    return root[None]
+
+
+def _complex(lines: list[str], *, ends_line: bool, is_keyed: bool) -> Any:
+    """Return the value of one entry with the full parser."""
+    found = yaml_value("\n".join(lines) + "\n" * ends_line)
+    if isinstance(found, list) and len(found) == 1:
+        if not is_keyed:
+            return found[0]
+        found = found[0]
+    if not (is_keyed and isinstance(found, dict) and len(found) == 1):
+        raise UnusualError
+    return next(iter(found.values()))
