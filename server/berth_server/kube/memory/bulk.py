@@ -18,7 +18,7 @@ from berth.manifests.documents import documents
 from berth.manifests.faults import Fault, UnreadableError, shown
 from berth.manifests.sources import File
 from berth.manifests.yaml_values import yaml_value
-from berth_server.kube.memory.decoded import Decoded
+from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.kube.memory.unpack import JSON, Found, Unpacker
 from berth_server.objects.resources import Resource
@@ -179,13 +179,14 @@ class _Reader:
         resource = decoder.decode(kind, source) if is_read else _resources.decode(source)
         metadata = resource.metadata
         created = metadata.creation_timestamp or ""
-        if not metadata.name or (metadata.namespace and not is_namespaced) or (created and not parse_time(created)):
+        if not metadata.name or (metadata.namespace and not is_namespaced):
             return None
-        identity = metadata.namespace or "default" * is_namespaced, metadata.name, metadata.uid, created
-        kept = resource if is_read else None
-        return Found(
-            where, kind, *identity, metadata.resource_version, Decoded(kind, type_meta, source, kept, *identity), kept
-        )
+        if created and not metadata.resource_version and not parse_time(created):
+            return None
+        namespace, name, uid = metadata.namespace or "default" * is_namespaced, metadata.name, metadata.uid
+        heartbeat = is_read and self._unpacker.scheme.followed[kind].heartbeat(resource)
+        verbatim = Verbatim(kind, type_meta, source, namespace, name, uid, created)
+        return Found(where, kind, namespace, name, uid, created, metadata.resource_version, verbatim, heartbeat or "")
 
     def _kind(self, api_version: str | None, kind: str | None) -> tuple[str, JSON, bool] | None:
         type_meta = {"apiVersion": api_version, "kind": kind} if api_version else {"kind": kind}

@@ -15,11 +15,11 @@ from typing import BinaryIO, Final
 from msgspec import structs
 
 from berth_server.kube.memory.bundles import BundleReader, Reporter
-from berth_server.kube.memory.decoded import Decoded
+from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.kube.memory.unpack import JSON, Found
 from berth_server.kube.scheme import Scheme
-from berth_server.objects.resources import is_version
+from berth_server.objects.resources import Resource, is_version
 from berth_server.objects.timestamps import format_time, parse_time
 
 _UIDS: Final = uuid.uuid5(uuid.NAMESPACE_DNS, "berth.dev")
@@ -43,7 +43,7 @@ class _AsOf:
 class LoadedCluster:
     """A cluster's objects in input order, and the cluster's current time."""
 
-    objects: list[JSON | Decoded]
+    objects: list[JSON | Verbatim]
     as_of: datetime
     as_of_origin: str
     live: bool
@@ -71,29 +71,29 @@ def load_cluster(
     reader = BundleReader(scheme, reporter or Reporter())
     stdin = stdin or getattr(sys.stdin, "buffer", None)
     files = (each for one in (source, *more) for each in reader.read(one, stdin, alone=not more))
-    found = _merged(files, reader.reporter)
+    found = _merged(files, scheme, reader.reporter)
     if not found:
         raise ManifestError(f"{'stdin' if source == '-' else source}: there is no Kubernetes object in it")
-    told = given or _newest(_heartbeats(found, scheme)) or _newest(_creations(found))
+    told = given or _newest(_heartbeats(found)) or _newest(_creations(found))
     moment = told or _AsOf(now, "now, the input has no timestamp")
     created = format_time(moment.instant)
     objects = [_completed(one, created) for one in found]
-    _check_uids(one for one in found if one.resource is not None)
+    _check_uids(one for one in found if one.kind in scheme.followed)
     lacking = frozenset(scheme.followed.keys() - reader.listed - {one.kind for one in found})
-    if "Pod" in lacking and any(map(_is_real_node, found)):
+    if "Pod" in lacking and any(_is_real_node(one, scheme) for one in found):
         reader.reporter.note("the dump contains no Pods, so all Nodes seem empty: add `pods -A` to kubectl get")
     return LoadedCluster(objects, moment.instant, moment.origin, moment.live, lacking)
 
 
-def _is_real_node(one: Found) -> bool:
-    labels = one.resource.metadata.labels if one.kind == "Node" and one.resource is not None else None
-    return bool(one.version) and "kubernetes.io/os" in (labels or ())
+def _is_real_node(one: Found, scheme: Scheme) -> bool:
+    node = one.resource(scheme) if one.kind == "Node" and one.version else None
+    return node is not None and "kubernetes.io/os" in (node.metadata.labels or ())
 
 
 # --- merging -------------------------------------------------------------------------------------------------------
 
 
-def _merged(files: Iterable[list[Found]], reporter: Reporter) -> list[Found]:
+def _merged(files: Iterable[list[Found]], scheme: Scheme, reporter: Reporter) -> list[Found]:
     """Keep one copy of each object: the one with the highest resourceVersion, or else the last one.
 
     Two objects of one name in one file are an error, unless their UID shows that a program listed one object twice.
@@ -110,7 +110,7 @@ def _merged(files: Iterable[list[Found]], reporter: Reporter) -> list[Found]:
                 continue
             if not (is_version(one.version) and is_version(other.version) and int(one.version) < int(other.version)):
                 merged[key] = one
-            if _content(one) != _content(other):
+            if _content(one, scheme) != _content(other, scheme):
                 differing[key] = None
     if differing:
         kept, more = merged[next(iter(differing))], len(differing) - 1
@@ -119,12 +119,12 @@ def _merged(files: Iterable[list[Found]], reporter: Reporter) -> list[Found]:
     return list(merged.values())
 
 
-def _content(one: Found) -> object:
-    """Return what Berth reads of an object, with the labels and annotations."""
-    if one.resource is None:
+def _content(one: Found, scheme: Scheme) -> Resource | None:
+    """Return what Berth reads of an object, apart from its identity."""
+    if (resource := one.resource(scheme)) is None:
         return None
-    metadata = structs.replace(one.resource.metadata, resource_version="", namespace="")
-    return structs.replace(one.resource, metadata=metadata)
+    metadata = structs.replace(resource.metadata, resource_version="", uid="", creation_timestamp=None)
+    return structs.replace(resource, metadata=metadata)
 
 
 # --- as of ---------------------------------------------------------------------------------------------------------
@@ -143,12 +143,10 @@ def _newest(stamps: Iterable[_AsOf]) -> _AsOf | None:
     return max(stamps, key=lambda stamp: stamp.instant, default=None)
 
 
-def _heartbeats(found: list[Found], scheme: Scheme) -> Iterator[_AsOf]:
+def _heartbeats(found: list[Found]) -> Iterator[_AsOf]:
     for one in found:
-        if one.resource is not None:
-            instant = parse_time(scheme.followed[one.kind].heartbeat(one.resource) or "")
-            if instant is not None:
-                yield _AsOf(instant, f"newest lastProbeTime, of {one.title}")
+        if one.heartbeat and (instant := parse_time(one.heartbeat)):
+            yield _AsOf(instant, f"newest lastProbeTime, of {one.title}")
 
 
 def _creations(found: list[Found]) -> Iterator[_AsOf]:
@@ -167,11 +165,11 @@ def _uid(one: Found) -> str:
     return one.uid or str(uuid.uuid5(_UIDS, f"{one.kind}/{one.namespace}/{one.name}"))
 
 
-def _completed(one: Found, as_of: str) -> JSON | Decoded:
+def _completed(one: Found, as_of: str) -> JSON | Verbatim:
     if one.uid and one.created:
         return one.raw
     uid, created = _uid(one), one.created or as_of
-    if isinstance(one.raw, Decoded):
+    if isinstance(one.raw, Verbatim):
         one.raw.uid, one.raw.created = uid, created
         return one.raw
     return {**one.raw, "metadata": {**one.raw["metadata"], "uid": uid, "creationTimestamp": created}}

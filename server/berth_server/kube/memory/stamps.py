@@ -8,7 +8,7 @@ from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import Any
 
-from berth_server.kube.memory.decoded import Decoded
+from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.kube.memory.manifests import LoadedCluster
 from berth_server.objects.timestamps import format_time, parse_time
 
@@ -24,7 +24,7 @@ def brought_to(cluster: LoadedCluster, now: datetime) -> LoadedCluster:
 
 def _moved(value: Any, by: timedelta, field: str = "") -> Any:
     match value:
-        case Decoded():
+        case Verbatim():
             return _moved(value.whole(), by)
         case dict():
             return {key: _moved(member, by, key) for key, member in value.items()}

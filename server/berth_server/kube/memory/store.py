@@ -15,7 +15,7 @@ from typing import Any, Final
 import msgspec
 
 from berth_server.api.ports import ConflictError, EventType, Listing, NotFoundError, ObjectRef, RefusedError
-from berth_server.kube.memory.decoded import Decoded
+from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.kube.memory.history import History, StoredChange
 from berth_server.kube.memory.mergepatch import merge_by_type, merge_patch
 from berth_server.kube.memory.watch import Watch
@@ -41,7 +41,7 @@ class _Encoded:
     version: int
 
 
-_Stored = _Encoded | Decoded
+_Stored = _Encoded | Verbatim
 
 
 class EmbeddedStore:
@@ -79,9 +79,9 @@ class EmbeddedStore:
         version, every = self._version, [stored for _, stored in sorted(self._objects.get(kind, {}).items())]
         for start in range(0, len(every) or 1, PAGE):
             is_last = start + PAGE >= len(every)
-            page = every[start : start + PAGE]
-            resources, undecodable = self._scheme.decoder.decode_all(
-                kind, (each.take() if isinstance(each, Decoded) else each.json for each in page)
+            page, decoder = every[start : start + PAGE], self._scheme.decoder
+            resources, undecodable = decoder.decode_all(
+                kind, (each.resource(decoder) if isinstance(each, Verbatim) else each.json for each in page)
             )
             yield Listing(kind, version, resources, undecodable, first=not start, last=is_last)
 
@@ -161,14 +161,14 @@ class EmbeddedStore:
 
     # --- writes of other clients -------------------------------------------------------------------------------
 
-    def load(self, objects: Iterable[JSON | Decoded]) -> None:
+    def load(self, objects: Iterable[JSON | Verbatim]) -> None:
         """Add objects with their status, as when restoring a backup. Versions are assigned in the given order.
 
         A missing uid or creationTimestamp is generated. Raises ConflictError if an object already exists.
         """
         for raw in objects:
-            if isinstance(raw, Decoded):
-                self._add_decoded(raw)
+            if isinstance(raw, Verbatim):
+                self._add_verbatim(raw)
             else:
                 ref, stored = self._new(raw, raw["metadata"])
                 self._record(ref, EventType.ADDED, stored)
@@ -213,7 +213,7 @@ class EmbeddedStore:
 
     # --- helpers -----------------------------------------------------------------------------------------------
 
-    def _add_decoded(self, new: Decoded) -> None:
+    def _add_verbatim(self, new: Verbatim) -> None:
         """Add an object that has its UID and creation time. Watches get no event for it, so they must list again."""
         if self._objects.setdefault(new.kind, {}).setdefault((new.namespace, new.name), new) is not new:
             raise ConflictError(f"{_named(ObjectRef(new.kind, new.namespace, new.name))} already exists")

@@ -12,7 +12,7 @@ import msgspec
 from berth.manifests.exact import InexactError, plain
 from berth.manifests.faults import shown
 from berth.manifests.metadata import no_texts, with_texts
-from berth_server.kube.memory.decoded import Decoded
+from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.decode import DecodeError
@@ -37,10 +37,18 @@ class Found(msgspec.Struct, frozen=True, gc=False):
     created: str
     version: str
     """The UID, creationTimestamp and resourceVersion are empty if the manifest has none."""
-    raw: JSON | Decoded
+    raw: JSON | Verbatim
     """The JSON, with the default namespace filled in."""
-    resource: Resource | None
-    """The decoded object, or None for a kind that Berth does not decode."""
+    heartbeat: str
+    """The time of the last heartbeat, or empty."""
+
+    def resource(self, scheme: Scheme) -> Resource | None:
+        """Return the decoded object, or None for a kind that Berth does not decode."""
+        if self.kind not in scheme.decoder:
+            return None
+        if isinstance(self.raw, Verbatim):
+            return self.raw.resource(scheme.decoder)
+        return scheme.decoder.decode(self.kind, msgspec.json.encode(self.raw))
 
     @property
     def title(self) -> str:
@@ -132,7 +140,9 @@ def _found(where: str, kind: str, value: JSON, unpacker: Unpacker) -> Found:
     except InexactError as error:
         raise ManifestError(f"{where}: {title}: {shown(str(error))}") from None
     version = str(metadata.get("resourceVersion") or "")
-    return Found(where, kind, namespace, name, uid, created, version, raw, _decoded(where, title, kind, raw, scheme))
+    resource = _decoded(where, title, kind, raw, scheme)
+    heartbeat = "" if resource is None else scheme.followed[kind].heartbeat(resource) or ""
+    return Found(where, kind, namespace, name, uid, created, version, raw, heartbeat)
 
 
 def _completed(metadata: JSON, namespace: str) -> JSON:

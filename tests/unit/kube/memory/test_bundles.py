@@ -12,7 +12,7 @@ from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
 from berth_server.kube.memory import bulk
 from berth_server.kube.memory.bundles import Reporter
-from berth_server.kube.memory.decoded import Decoded
+from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.kube.memory.manifests import load_cluster
 from berth_server.kube.scheme import Scheme
@@ -42,7 +42,7 @@ def load(request, tmp_path, monkeypatch):
         notes = []
         first, *more = sources or ["."]
         loaded = load_cluster(first, SCHEME, *more, reporter=Reporter(note=notes.append))
-        return [each.whole() if isinstance(each, Decoded) else each for each in loaded.objects], notes
+        return [each.whole() if isinstance(each, Verbatim) else each for each in loaded.objects], notes
 
     return write_and_load
 

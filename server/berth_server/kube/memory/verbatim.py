@@ -1,14 +1,18 @@
-"""An object that was decoded straight from a large file. Its full JSON is built only if something asks for it."""
+"""An object of a large file that is known to decode. It is only a view of the file's bytes.
+
+Decoding it again when it is listed costs less than keeping the structs of all objects in memory.
+"""
 
 from typing import Any
 
 import msgspec
 from msgspec.structs import force_setattr
 
+from berth_server.objects.decode import Decoder
 from berth_server.objects.resources import Resource
 
 
-class Decoded(msgspec.Struct, gc=False):
+class Verbatim(msgspec.Struct, gc=False):
     """`source` is the JSON from the file. The namespace, UID, creation time and version here override it.
 
     The loader fills in those fields, and one store then owns the object.
@@ -19,7 +23,6 @@ class Decoded(msgspec.Struct, gc=False):
     type_meta: dict[str, Any]
     """The apiVersion and kind, which the items of a typed list omit."""
     source: msgspec.Raw
-    resource: Resource | None
     namespace: str
     name: str
     uid: str
@@ -42,11 +45,9 @@ class Decoded(msgspec.Struct, gc=False):
         }
         return {**raw, **self.type_meta, "metadata": raw["metadata"] | {key: each for key, each in own.items() if each}}
 
-    def take(self) -> Resource | bytes:
-        """Hand over the decoded object, so that its memory is freed after use. Later calls return the JSON."""
-        resource, self.resource = self.resource, None
-        if resource is None:
-            return self.json
+    def resource(self, decoder: Decoder) -> Resource:
+        """Return the object as its struct."""
+        resource = decoder.decode_valid(self.kind, self.source)
         metadata = resource.metadata
         force_setattr(metadata, "namespace", self.namespace)
         force_setattr(metadata, "uid", self.uid)
