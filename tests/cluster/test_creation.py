@@ -44,15 +44,18 @@ async def test_predicted_pods_equal_stored_pods(binaries, tmp_path_factory):
                     await objects.create(each)
                 await eventually("the Pods of all workloads", lambda: _are_settled(objects))
                 stored = await objects.listed("Pod")
-    harness, compared = await stage(*things), Counter()
+    harness, compared, different = await stage(*things), Counter(), []
     for manifest in manifests:
         is_daemon = manifest["kind"] == "DaemonSet"
         real = [each for each in stored if each["metadata"]["labels"][WORKLOAD] == manifest["metadata"]["name"]]
         predicted = await _predicted(harness, manifest)
         want, got = (_sorted(pods, is_daemon=is_daemon) for pods in (real, predicted))
-        assert got == want, json.dumps(manifest)
+        assert len(got) == len(want), json.dumps(manifest)
+        for one, other in zip(got, want, strict=True):
+            different += [(key, one.get(key), other.get(key)) for key in one | other if one.get(key) != other.get(key)]
         compared[manifest["kind"]] += len(real)
     await harness.service.stop()
+    assert not different, "\n".join(f"{key}: predicted {got}, stored {want}" for key, got, want in different)
     assert sum(compared.values()) >= MANIFESTS, compared
 
 

@@ -1,5 +1,6 @@
 """Sorts the objects of the input into workloads, objects that affect placement, and objects that are skipped."""
 
+import unicodedata
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, BinaryIO, Final
@@ -113,6 +114,8 @@ class _Reader:
             self._applied.append(Entry(_in_namespace(body, origin), origin))
         elif group in gangs.FOREIGN_GROUPS and kind == "PodGroup":
             self._foreign.append(Entry(body, origin))
+        elif meant := self._misspelled(group, kind):
+            raise InputError(origin.say((*whole.path, "kind"), f"must be written {meant}"))
         elif group != trainer.GROUP and (sets := list(pod_sets.guessed(body, whole.path))):
             origin.caveats.append(f"the kind {kind} is unknown, so its Pod counts are guessed; describe it in --kinds")
             self._expand(whole, KindRule(group=group, kind=kind), sets, name)
@@ -120,6 +123,13 @@ class _Reader:
             self._skipped[kind] += 1
             if get(body, "spec", "replicas") or kind.lower() in map(str.lower, (*TEMPLATES, "Run")):
                 self._warnings.append(origin.say(whole.path, "skipped, but it may create Pods; describe it in --kinds"))
+
+    def _misspelled(self, group: str, kind: str) -> str:
+        """Return the known kind that differs from `kind` only in case, punctuation or the width of its letters."""
+        known = [name for its_group, name in self._rules if its_group == group]
+        known += (*TEMPLATES, *GROUPS, "Run", *_APPLIED) if group in _OWN_GROUPS else ()
+        letters = "".join(filter(str.isalnum, unicodedata.normalize("NFKC", kind))).lower()
+        return next((each for each in known if each.lower() == letters), "")
 
     def _described(self, whole: Scope, rule: KindRule, name: str, depth: int) -> None:
         before = len(self._entries)

@@ -65,7 +65,8 @@ def block_value(text: str) -> Any:
         raise UnusualError from None
 
 
-def _read(lines: list[str], *, ends_line: bool) -> Any:  # noqa: C901, PLR0912 - a call for each line doubles the time
+def _read(lines: list[str], *, ends_line: bool) -> Any:
+    """Build the value in one loop, because a call for each line would double the time."""
     root: dict[Any, Any] = {}
     stack: list[tuple[int, Any]] = []
     level, into = -1, root  # the open container; a sequence has the odd level just above the column of its dashes

@@ -7,6 +7,7 @@ the outer levels are decoded. Truncation loses data: never write the result back
 
 import re
 from collections.abc import Iterable
+from itertools import accumulate
 from typing import Final
 
 MAX_DEPTH: Final = 500
@@ -16,22 +17,19 @@ Span = tuple[int, int]
 
 # Matches brackets and whole strings, so that brackets in strings are skipped. An unterminated string runs to the end.
 _TOKENS: Final = re.compile(rb'"(?:[^"\\]|\\.)*(?:"|\Z)|[\[\]{}]', re.DOTALL)
+_STEPS: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
+"""Maps each bracket to its change of depth, as a signed byte."""
+_NO_TOKENS: Final = bytes(set(range(256)) - set(b'"[]{}'))
 
 
 def is_too_deep(data: bytes, most: int = MAX_DEPTH) -> bool:
     """Whether JSON is nested deeper than `most` levels. Input with at most `most` opening brackets is not scanned."""
     if data.count(b"{") + data.count(b"[") <= most:
         return False
-    depth = 0
-    for token in _TOKENS.finditer(data):
-        match token[0]:
-            case b"{" | b"[":
-                depth += 1
-                if depth > most:
-                    return True
-            case b"}" | b"]":
-                depth -= 1
-    return False
+    # Large objects with managedFields get here, so no step runs Python code for each token.
+    tokens = data.replace(b"\\\\", b"").replace(b'\\"', b"").translate(_STEPS, _NO_TOKENS)
+    steps = b"".join(tokens.split(b'"')[::2])
+    return max(accumulate(memoryview(steps).cast("b")), default=0) > most
 
 
 def containers(data: bytes, level: int) -> list[Span]:

@@ -85,7 +85,7 @@ def placement_fields(whole: JSON, *, is_daemon: bool) -> JSON:
             "schedulerName": spec.get("schedulerName") or "default-scheduler",
             "affinity": _merged(affinity, given),
             "spread": _merged(spec.get("topologySpreadConstraints"), given),
-            "tolerations": sorted({_toleration(each) for each in spec.get("tolerations", ())}),
+            "tolerations": _tolerations(spec.get("tolerations", ())),
             "overhead": _amounts(spec.get("overhead")),
             "requests": _amounts(spec.get("resources", {}).get("requests")),
             "containers": [_container(each) for each in _containers(spec)],
@@ -108,8 +108,15 @@ def _amounts(found: JSON | None) -> JSON:
     return {name: amount(text) for name, text in (found or {}).items()}
 
 
-def _toleration(found: JSON) -> tuple[str, ...]:
-    return (*(found.get(key) or "" for key in ("key", "value", "effect")), found.get("operator") or "Equal")
+def _tolerations(found: list[JSON]) -> list[tuple[str, ...]]:
+    """Drop each toleration that another one includes, as the RuntimeClass admission plugin does."""
+    every = {(*(one.get(key) or "" for key in ("key", "value", "effect")), one.get("operator") or "Equal") for one in found}
+
+    def includes(wide: tuple[str, ...], narrow: tuple[str, ...]) -> bool:
+        has_key = wide[0] in ("", narrow[0]) if wide[3] == "Exists" else (*wide[:2], wide[3]) == (*narrow[:2], narrow[3])
+        return has_key and wide[2] in ("", narrow[2])
+
+    return sorted(one for one in every if not any(includes(other, one) for other in every - {one}))
 
 
 def _claim(volume: JSON, pod_name: str) -> str:

@@ -24,6 +24,13 @@ class Creator:
         item, admitted = self._reader.admitted(self._next(what, field), field)
         return replace(item, uid=""), admitted
 
+    def template(self, what: HypotheticalItem, field: str) -> Item:
+        """Return the item as its controller sees it, before admission."""
+        resource = self._reader.decode(what, field)
+        item = self._reader.kinds[what.kind].translate(resource, monotonic=0.0, before=None)
+        assert isinstance(item, Item)
+        return item
+
     def tree(self, inline: InlineGroup) -> tuple[InlineGroup, list[tuple[str, Admitted]]]:
         """Create the next copy of a tree. Return it with the kind and the admission of each member."""
         objects: list[InlineObject] = []

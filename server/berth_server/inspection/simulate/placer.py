@@ -116,7 +116,10 @@ class Placer:
     async def _on_each(self, result: StepResult, item: Item, admitted: Admitted) -> StepResult:
         """Place one copy on each candidate that a DaemonSet selects."""
         fork, kind, engine = self._fork, self._reader.kind(item), self._engines[item.kind]
-        rows = kind.daemon_candidates(item, fork.view(item))
+        # The controller selects the candidates before admission adds the selector and tolerations of a RuntimeClass.
+        what, field = result.step.what, result.step.manifest_field
+        template = self._creator.template(what, field) if isinstance(what, HypotheticalItem) else item
+        rows = kind.daemon_candidates(template, fork.view(template))
         result = replace(result, step=replace(result.step, count=len(rows)), items=len(rows))
         placements, failed = Counter[str](), []
         for row in rows:

@@ -18,9 +18,9 @@ from berth.manifests.documents import documents
 from berth.manifests.faults import Fault, UnreadableError, shown
 from berth.manifests.sources import File
 from berth.manifests.yaml_values import yaml_value
-from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.kube.memory.unpack import JSON, Found, Unpacker
+from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.objects.resources import Resource
 from berth_server.objects.timestamps import parse_time
 

@@ -15,9 +15,9 @@ from typing import BinaryIO, Final
 from msgspec import structs
 
 from berth_server.kube.memory.bundles import BundleReader, Reporter
-from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.kube.memory.unpack import JSON, Found
+from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.resources import Resource, is_version
 from berth_server.objects.timestamps import format_time, parse_time

@@ -15,9 +15,9 @@ from typing import Any, Final
 import msgspec
 
 from berth_server.api.ports import ConflictError, EventType, Listing, NotFoundError, ObjectRef, RefusedError
-from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.kube.memory.history import History, StoredChange
 from berth_server.kube.memory.mergepatch import merge_by_type, merge_patch
+from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.kube.memory.watch import Watch
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.decode import DecodeError

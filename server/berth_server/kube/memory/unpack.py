@@ -3,6 +3,7 @@
 An error names the file, the object and the field. Specs are validated later, by the adapters in the `kinds` package.
 """
 
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, Final
@@ -12,8 +13,8 @@ import msgspec
 from berth.manifests.exact import InexactError, plain
 from berth.manifests.faults import shown
 from berth.manifests.metadata import no_texts, with_texts
-from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.kube.memory.errors import ManifestError
+from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.decode import DecodeError
 from berth_server.objects.followed import Api
@@ -21,6 +22,7 @@ from berth_server.objects.resources import Resource
 from berth_server.objects.timestamps import parse_time
 
 JSON = dict[str, Any]
+_KIND: Final = re.compile(r"[A-Za-z][A-Za-z0-9-]*")
 _DEFAULT_NAMESPACE: Final = "default"
 
 
@@ -98,7 +100,7 @@ class Unpacker:
                     return f"kind must be written {api.name}"
                 if "." not in group and group != "extensions":  # the group of a custom resource has a dot
                     return f"apiVersion must be {api.group}{'/' if api.group else ''}{api.version}"
-        return ""
+        return "" if _KIND.fullmatch(value["kind"]) else "kind must consist of ASCII letters and digits"
 
     def _unpack(self, where: str, value: Any, implied: JSON) -> Iterator[Found]:
         if not isinstance(value, dict):

@@ -61,6 +61,13 @@ async def test_a_drain_places_the_evicted_pods(cpu, want):
     assert (answer.fits, [each.title for each in answer.evicted]) == (want, ["Pod ns/a"])
 
 
+async def test_a_runtime_class_does_not_narrow_the_nodes_of_a_daemon_set():
+    """The controller creates a Pod for each Node, and those that the class excludes stay Pending."""
+    only_n1 = policy("RuntimeClass", scheduling={"nodeSelector": {"kubernetes.io/hostname": "n1"}})
+    (result,) = (await ask(workload("DaemonSet", runtimeClassName="p"), objects=[only_n1])).results
+    assert (result.placed, result.requested, result.fits) == (1, 2, False)
+
+
 def stateful_set():
     """Each of its two Pods has a claim named data-w-N."""
     spec = {"replicas": 2, "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": {}}]}

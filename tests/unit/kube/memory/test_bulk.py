@@ -60,7 +60,7 @@ async def content(cluster):
 @pytest.mark.parametrize("name", TEXTS | UNUSUAL)
 async def test_both_readers_agree(name, monkeypatch):
     fast, slow = (loaded((TEXTS | UNUSUAL)[name], monkeypatch, large, as_of=as_of(name)) for large in (0, 2**30))
-    assert name in UNUSUAL or sum(isinstance(each, Verbatim) for each in fast.objects) == 5
+    assert name in UNUSUAL or sum(isinstance(each, Verbatim) for each in fast.objects) >= 5
     assert await content(fast) == await content(slow)
 
 

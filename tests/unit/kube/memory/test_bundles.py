@@ -12,9 +12,9 @@ from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
 from berth_server.kube.memory import bulk
 from berth_server.kube.memory.bundles import Reporter
-from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.kube.memory.manifests import load_cluster
+from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.kube.scheme import Scheme
 
 KINDS = Kinds(kinds_of(Settings(cluster="-"), Config()), groups_of(Settings(cluster="-"), Config()))
@@ -104,6 +104,8 @@ def test_cluster_info_on_standard_output(load, log):
         pytest.param("a.yaml", "kind: Node", "metadata.name is missing", id="no-name"),
         pytest.param("a.json", listed("", thing("p")), r"items\[0\]: kind is missing", id="no-kind"),
         pytest.param("a.json", listed("", thing("n", "node")), "kind must be written Node", id="lower-case"),
+        pytest.param("a.json", listed("", thing("n", "Node.")), "ASCII letters", id="punctuation"),
+        pytest.param("a.json", listed("", thing("n", "\uff2eode")), "ASCII letters", id="full-width"),
         pytest.param("a.json", listed("", thing("n", "Node", namespace="a")), "must be empty", id="namespace"),
         pytest.param("a.json", listed("Pod", thing("p", creationTimestamp="x")), "RFC 3339", id="time"),
         pytest.param("a.json", listed("Pod", thing("p", labels={"a": 1})), r"labels\[a\] must be a str", id="label"),
