@@ -110,10 +110,14 @@ def _amounts(found: JSON | None) -> JSON:
 
 def _tolerations(found: list[JSON]) -> list[tuple[str, ...]]:
     """Drop each toleration that another one includes, as the RuntimeClass admission plugin does."""
-    every = {(*(one.get(key) or "" for key in ("key", "value", "effect")), one.get("operator") or "Equal") for one in found}
+    every = {
+        (*(one.get(key) or "" for key in ("key", "value", "effect")), one.get("operator") or "Equal") for one in found
+    }
 
     def includes(wide: tuple[str, ...], narrow: tuple[str, ...]) -> bool:
-        has_key = wide[0] in ("", narrow[0]) if wide[3] == "Exists" else (*wide[:2], wide[3]) == (*narrow[:2], narrow[3])
+        has_key = (
+            wide[0] in ("", narrow[0]) if wide[3] == "Exists" else (*wide[:2], wide[3]) == (*narrow[:2], narrow[3])
+        )
         return has_key and wide[2] in ("", narrow[2])
 
     return sorted(one for one in every if not any(includes(other, one) for other in every - {one}))
