@@ -31,7 +31,7 @@ def job_set(job: Scope, manifests: Sequence[Any]) -> tuple[JSON, bool]:
     jobs = sequence(template, "spec", "replicatedJobs")
     # With MPI the launcher has the label, and the Job named `node` has the training Pods.
     labelled = (each for each in jobs if text(each, "template", "metadata", "labels", _STEP) == "trainer")
-    main = next((each for each in jobs if text(each, "name") == "node"), next(labelled, {}))
+    main: JSON = next((each for each in jobs if text(each, "name") == "node"), next(labelled, {}))
     resources = mapping(spec, "trainer", "resourcesPerNode")
     jobs = [_trainer(each, nodes, resources) if main and each is main else each for each in jobs]
     return put(template, ("spec", "replicatedJobs"), jobs), bool(get(runtime, "spec", "podGroupPolicy"))
